@@ -79,6 +79,8 @@ class Machine:
     """Further names and addresses of the API server, of a lone master."""
     snapshots: tuple[str, ...] = ()
     """Flags of the store about the snapshots that it saves."""
+    apiserver_flags: tuple[str, ...] = ()
+    """Further flags of the API server; they come last, so they win."""
     context: str = ""
     """Name of the cluster's context in the user's kubeconfig, "" for none."""
 
@@ -208,6 +210,7 @@ def _apiserver(machine: Machine) -> Planned:
             *("--kubelet-client-key", pki / "apiserver-kubelet-client.key"),
             *("--token-auth-file", machine.directory / "tokens.csv"),
             *("--service-account-signing-key-file", pki / "sa.key"),
+            *machine.apiserver_flags,
         ],
     )
 

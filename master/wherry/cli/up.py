@@ -125,6 +125,11 @@ class Flags:
         str, "How long certificates of nodes that join last; nodes renew them in time."
     ] = "8760h0m0s"
     snapshots: SnapshotFlags
+    kube_apiserver_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry apiserver', as audit-log-path=/var/log/audit.log; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
     kubeconfig_context: Annotated[
         str,
         "While it runs, have this context in the kubeconfig that kubectl reads ($KUBECONFIG, "
@@ -162,6 +167,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         service_cidr=flags.service_cidr,
         signing_duration=flags.cluster_signing_duration,
         snapshots=flags.snapshots.arguments(),
+        apiserver_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kube_apiserver_arg),
         sans=parse_sans(flags.tls_san),
         context=flags.kubeconfig_context,
     )
