@@ -1,7 +1,8 @@
-"""The Kubernetes version that `/version` and nodes report."""
+"""The version of Kubernetes whose API is served: `/version`, nodes and `scripts/schema` follow it."""
 
 from typing import Final
 
 MAJOR: Final = "1"
-MINOR: Final = "33"
-KUBERNETES: Final = "v1.33.1+wherry"
+MINOR: Final = "36"
+RELEASE: Final = f"v{MAJOR}.{MINOR}.0"
+KUBERNETES: Final = f"{RELEASE}+wherry"
