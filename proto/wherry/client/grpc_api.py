@@ -40,6 +40,7 @@ from wherry.api.kinds import Kind
 from wherry.client.api import EventType, ObjectList, PatchType, WatchEvent
 from wherry.client.backoff import Backoff
 from wherry.client.endpoints import expand
+from wherry.client.grpc_batching import Outcome, WriteBatcher, outcomes
 from wherry.client.grpc_channel import Files, Link, Server
 from wherry.client.grpc_failure import LostError, translate, was_too_slow
 from wherry.wire.v1 import cluster_pb2 as pb
@@ -67,6 +68,7 @@ class GrpcApi:
         token: A bearer token; it then says who we are instead of the certificate.
         rng: For the first endpoint and jitter.
         timeout_s: How long a call may take, with all its attempts.
+        batch_writes: Whether concurrent writes may share a call (`grpc_batching`).
     """
 
     def __init__(
@@ -79,6 +81,7 @@ class GrpcApi:
         token: str | None = None,
         rng: Random,
         timeout_s: float = 10.0,
+        batch_writes: bool = False,
     ) -> None:
         addresses = expand(endpoints)
         if not addresses:
@@ -90,6 +93,7 @@ class GrpcApi:
         self._at = rng.randrange(len(addresses))
         self._timeout_s = timeout_s
         self._metadata = (("authorization", f"Bearer {token}"),) if token else None
+        self._batches = WriteBatcher(self._write_many) if batch_writes else None
 
     @property
     def server(self) -> str:
@@ -287,8 +291,17 @@ class GrpcApi:
         return await self._call(method, request, again=True)
 
     async def _write(self, method: str, request: Any) -> bytes:
+        if self._batches and (written := await self._batches.write(method, request)) is not None:
+            return written
         reply: pb.ObjectReply = await self._call(method, request, again=False)
         return reply.object
+
+    async def _write_many(self, request: pb.WriteManyRequest) -> Sequence[Outcome]:
+        server = self._servers[self._at]
+        answers = outcomes(await self._call("WriteMany", request, again=False))
+        if any(isinstance(answer, UnavailableError) for answer in answers):
+            await self._leave(server)
+        return answers
 
     async def _call(self, method: str, request: Any, *, again: bool) -> Any:
         """Perform a call; `again` allows to repeat it after it may have been performed."""

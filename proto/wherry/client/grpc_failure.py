@@ -35,6 +35,10 @@ class LostError(Exception):
         self.sent = sent
 
 
+class UnimplementedError(InternalError):
+    """The server is of a version that lacks the method; it has done nothing."""
+
+
 def translate(failure: grpc.aio.AioRpcError, address: str) -> WherryError | LostError:
     """Return the Status that the server sent, or what gRPC itself found wrong."""
     code, details = failure.code(), failure.details() or ""
@@ -49,7 +53,8 @@ def translate(failure: grpc.aio.AioRpcError, address: str) -> WherryError | Lost
         return LostError(f"{address}: {details}", sent=not was_never_sent(failure))
     if code is grpc.StatusCode.UNAUTHENTICATED:
         return UnauthorizedError(details)
-    return InternalError(f"{address}: {code.name}: {details}")
+    error = UnimplementedError if code is grpc.StatusCode.UNIMPLEMENTED else InternalError
+    return error(f"{address}: {code.name}: {details}")
 
 
 def was_never_sent(failure: grpc.aio.AioRpcError) -> bool:

@@ -47,7 +47,12 @@ class ClientFlags:
     def connect(self, rng: Random) -> GrpcApi:
         """Return a client of the API servers."""
         return GrpcApi(
-            self.apiserver, ca=self.ca_file, cert=self.cert_file, key=self.key_file, rng=rng
+            self.apiserver,
+            ca=self.ca_file,
+            cert=self.cert_file,
+            key=self.key_file,
+            rng=rng,
+            batch_writes=True,
         )
 
 

@@ -42,6 +42,7 @@ from wherry.apiserver.verbs import (
     propagation_causes,
 )
 from wherry.client.api import WatchEvent
+from wherry.client.grpc_batching import MOST_WRITES
 from wherry.client.grpc_failure import STATUS_KEY
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.resource import Resource
@@ -179,11 +180,7 @@ class ClusterService(ClusterServicer):
         self, request_iterator: AsyncIterator[pb.BatchRequest], context: Call
     ) -> None:
         """Perform writes as they come, some at once, and answer each by its id."""
-        shown = _shown(context)
-        try:
-            await self._gate.authenticate(*shown)
-        except StatusError as error:
-            await abort(context, error)
+        shown = await self._accepted(context)
         writing = asyncio.Lock()
         slots = asyncio.Semaphore(_BATCH_WRITES)
 
@@ -205,6 +202,24 @@ class ClusterService(ClusterServicer):
                 reader = tasks.create_task(read())
                 self._streams.add(reader)
                 reader.add_done_callback(self._streams.discard)
+
+    async def WriteMany(self, request: pb.WriteManyRequest, context: Call) -> pb.WriteManyReply:
+        """Perform independent writes at once, and answer them in their order."""
+        shown = await self._accepted(context)
+        if len(request.writes) > MOST_WRITES:
+            await abort(context, BadRequestError(f"a call takes at most {MOST_WRITES} writes"))
+        async with asyncio.TaskGroup() as tasks:
+            writes = [tasks.create_task(self._batched(shown, one)) for one in request.writes]
+        return pb.WriteManyReply(replies=[write.result() for write in writes])
+
+    async def _accepted(self, context: Call) -> Shown:
+        """Return the credentials of a call with many writes, or end the call."""
+        shown = _shown(context)
+        try:
+            await self._gate.authenticate(*shown)
+        except StatusError as error:
+            await abort(context, error)
+        return shown
 
     async def _batched(self, shown: Shown, request: pb.BatchRequest) -> pb.BatchReply:
         verb = request.WhichOneof("request")

@@ -79,6 +79,11 @@ class ClusterStub:
                 request_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.BatchRequest.SerializeToString,
                 response_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.BatchReply.FromString,
                 _registered_method=True)
+        self.WriteMany = channel.unary_unary(
+                '/wherry.wire.v1.Cluster/WriteMany',
+                request_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.WriteManyRequest.SerializeToString,
+                response_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.WriteManyReply.FromString,
+                _registered_method=True)
 
 
 class ClusterServicer:
@@ -141,6 +146,13 @@ class ClusterServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def WriteMany(self, request, context):
+        """Up to 64 independent writes in one call, performed at once and answered in their order.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ClusterServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -188,6 +200,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.Batch,
                     request_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.BatchRequest.FromString,
                     response_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.BatchReply.SerializeToString,
+            ),
+            'WriteMany': grpc.unary_unary_rpc_method_handler(
+                    servicer.WriteMany,
+                    request_deserializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.WriteManyRequest.FromString,
+                    response_serializer=wherry_dot_wire_dot_v1_dot_cluster__pb2.WriteManyReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -433,6 +450,33 @@ class Cluster:
             '/wherry.wire.v1.Cluster/Batch',
             wherry_dot_wire_dot_v1_dot_cluster__pb2.BatchRequest.SerializeToString,
             wherry_dot_wire_dot_v1_dot_cluster__pb2.BatchReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def WriteMany(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wherry.wire.v1.Cluster/WriteMany',
+            wherry_dot_wire_dot_v1_dot_cluster__pb2.WriteManyRequest.SerializeToString,
+            wherry_dot_wire_dot_v1_dot_cluster__pb2.WriteManyReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -48,6 +48,8 @@ class ClusterStub:
     """Changes after `revision`, batched; ends when the server drains."""
     Batch: _grpc.StreamStreamMultiCallable[_cluster_pb2.BatchRequest, _cluster_pb2.BatchReply]
     """Many writes on one stream; each answer carries its request's id, in any order."""
+    WriteMany: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.WriteManyRequest, _cluster_pb2.WriteManyReply]
+    """Up to 64 independent writes in one call, performed at once and answered in their order."""
 
 @_typing.type_check_only
 class ClusterAsyncStub(ClusterStub):
@@ -64,6 +66,8 @@ class ClusterAsyncStub(ClusterStub):
     """Changes after `revision`, batched; ends when the server drains."""
     Batch: _aio.StreamStreamMultiCallable[_cluster_pb2.BatchRequest, _cluster_pb2.BatchReply]  # type: ignore[assignment]
     """Many writes on one stream; each answer carries its request's id, in any order."""
+    WriteMany: _aio.UnaryUnaryMultiCallable[_cluster_pb2.WriteManyRequest, _cluster_pb2.WriteManyReply]  # type: ignore[assignment]
+    """Up to 64 independent writes in one call, performed at once and answered in their order."""
 
 class ClusterServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -131,5 +135,13 @@ class ClusterServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_cluster_pb2.BatchReply], _abc.AsyncIterator[_cluster_pb2.BatchReply]]:
         """Many writes on one stream; each answer carries its request's id, in any order."""
+
+    @_abc_1.abstractmethod
+    def WriteMany(
+        self,
+        request: _cluster_pb2.WriteManyRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_cluster_pb2.WriteManyReply, _abc.Awaitable[_cluster_pb2.WriteManyReply]]:
+        """Up to 64 independent writes in one call, performed at once and answered in their order."""
 
 def add_ClusterServicer_to_server(servicer: ClusterServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
