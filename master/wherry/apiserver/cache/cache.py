@@ -20,6 +20,7 @@ the latter with the object's last selected state, as kube-apiserver's cacher doe
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import takewhile
 from operator import attrgetter
 from typing import Any
 
@@ -280,15 +281,14 @@ class WatchCache:
         """
         if since < self.floor:
             raise ExpiredError(f"too old resource version: {since} ({self.floor})")
-        missed: list[WatchEvent] = []
-        for change in reversed(self._ring):
-            if change.revision <= since:
-                break
-            event = change.event(selection)
-            if event is not None:
-                missed.append(event)
-        missed.reverse()
-        return self._open(selection, missed, bookmarks=bookmarks)
+        events = (change.event(selection) for change in self.changes_after(since))
+        return self._open(selection, [e for e in events if e is not None], bookmarks=bookmarks)
+
+    def changes_after(self, revision: int) -> list[Change]:
+        """Return the changes after `revision`, oldest first; all of them if it is not below `floor`."""
+        changes = list(takewhile(lambda change: change.revision > revision, reversed(self._ring)))
+        changes.reverse()
+        return changes
 
     def watch_state(
         self, selection: Selection, *, bookmarks: bool = False, mark_end: bool = False

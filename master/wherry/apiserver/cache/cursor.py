@@ -1,0 +1,46 @@
+"""`Cursor`: keeps an index in step with a watch cache, at no cost to writes.
+
+The owner of the index calls `advance()` before it reads. The index is then exactly as new as the
+cache, so a client that has seen an object in a watch is never judged by an older state.
+"""
+
+from collections.abc import Callable
+
+from wherry.apiserver.cache.cache import Entries, WatchCache
+from wherry.apiserver.cache.storage import Entry
+
+
+class Cursor:
+    """See the module.
+
+    Args:
+        cache: What is indexed.
+        apply: Takes the old and the new entry of a change; None where there is none.
+        clear: Empties the index. All objects are then applied as new ones.
+    """
+
+    def __init__(
+        self,
+        cache: WatchCache,
+        apply: Callable[[Entry | None, Entry | None], None],
+        clear: Callable[[], None],
+    ) -> None:
+        self._cache = cache
+        self._apply = apply
+        self._clear = clear
+        self._entries: Entries | None = None  # a cache that is rebuilt gets new ones
+        self._revision = 0
+
+    def advance(self) -> None:
+        """Apply what has changed since the last call."""
+        cache = self._cache
+        if self._entries is cache.entries and self._revision == cache.changed:
+            return
+        if self._entries is cache.entries and self._revision >= cache.floor:
+            for change in cache.changes_after(self._revision):
+                self._apply(change.old, change.new)
+        else:
+            self._clear()
+            for entry in cache.entries.all():
+                self._apply(None, entry)
+        self._entries, self._revision = cache.entries, cache.changed
