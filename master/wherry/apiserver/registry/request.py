@@ -24,7 +24,7 @@ from wherry.kinds.schema import GVK, Problem, Refuse
 from wherry.kinds.schema.scalar import json_type
 
 Object = dict[str, Any]
-VIEWS = ("", "status", "ephemeralcontainers", "resize")
+VIEWS = ("", "status", "approval", "ephemeralcontainers", "resize")
 """Subresources that are read as the object itself."""
 _CHANGEABLE = ("status", "scale", "finalize", "approval", "ephemeralcontainers", "resize")
 
