@@ -21,7 +21,13 @@ from urllib.parse import unquote
 
 import msgspec
 
-from wherry.api.errors import BadRequestError, ForbiddenError
+from wherry.api.errors import (
+    BadRequestError,
+    ForbiddenError,
+    InvalidSelectorError,
+    ServiceUnavailableError,
+)
+from wherry.api.selectors import parse_fields
 from wherry.apiserver.access.certified import Certified
 from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
 
@@ -35,10 +41,11 @@ _AUTHN_GROUP = "authentication.k8s.io"
 
 
 class Decision(msgspec.Struct, frozen=True):
-    """Allowed or not; `reason` is for the user."""
+    """Allowed or not; `reason` is for the user. `pending`: not yet, the server is starting."""
 
     allowed: bool
     reason: str = ""
+    pending: bool = False
 
 
 class Gate(Protocol):
@@ -89,10 +96,48 @@ def authorize(gate: Gate, user: User, attributes: Attributes) -> None:
 
     Raises:
         ForbiddenError: in kube-apiserver's words.
+        ServiceUnavailableError: the roles are not loaded yet; clients retry or ask another server.
     """
     decision = gate.decide(user, attributes)
-    if not decision.allowed:
-        raise forbidden(user, attributes, decision.reason)
+    if decision.allowed:
+        return
+    if decision.pending:
+        raise ServiceUnavailableError(decision.reason, retry_after_s=1)
+    raise forbidden(user, attributes, decision.reason)
+
+
+def acting(gate: Gate, user: User, headers: Iterable[tuple[str, str]]) -> User:
+    """Return the user that the headers impersonate, and `user` itself if they ask for none.
+
+    Raises:
+        BadRequestError, ForbiddenError: the headers make no sense, or `user` may not use them.
+    """
+    wanted = impersonation(headers)
+    if wanted is None:
+        return user
+    for attributes in wanted.needed:
+        authorize(gate, user, attributes)
+    return wanted.user
+
+
+def selected(attributes: Attributes, fields: str) -> Attributes:
+    """Add a field selector to the attributes of a list or watch; other verbs ignore selectors.
+
+    A list with `metadata.name=web` is about the object `web`, so `resourceNames` can allow it.
+    """
+    if not fields or attributes.verb not in ("list", "watch"):
+        return attributes
+    name = attributes.name or required_value(fields, "metadata.name")
+    return msgspec.structs.replace(attributes, name=name, fields=fields)
+
+
+def required_value(fields: str, path: str) -> str:
+    """Return the value that a field selector requires at `path`, "" if it requires none."""
+    try:
+        terms = parse_fields(fields).terms
+    except InvalidSelectorError:
+        return ""
+    return next((term.value for term in terms if term.path == path and not term.negate), "")
 
 
 def forbidden(user: User, attributes: Attributes, reason: str = "") -> ForbiddenError:
@@ -211,7 +256,7 @@ def _of_user(name: str) -> Attributes:
 
 
 def _groups(name: str, asked: Sequence[str]) -> tuple[str, ...]:
-    if name == ANONYMOUS.name:
+    if name == ANONYMOUS.name or ANONYMOUS.groups[0] in asked:
         return tuple(dict.fromkeys((*asked, *ANONYMOUS.groups)))
     account = _account(name)
     own = asked
