@@ -53,7 +53,7 @@ from wherry.controllers.framework import (
 log = logging.getLogger(__name__)
 WORKERS: Final = 5
 """Keys of one controller worked on at once (`--concurrent-*-syncs`)."""
-PARALLEL: Final = 16
+PARALLEL: Final = 64
 """Most calls of one pass under way at once."""
 PAGE: Final = 500
 """Objects that one call lists or deletes."""
@@ -186,8 +186,9 @@ class Driver:
     async def _work(self) -> None:
         while True:
             key = await self.queue.get()
+            pause_s = 0.0
             try:
-                await self._pass(key)
+                pause_s = await self._pass(key)
             except UnavailableError as error:
                 self._retry_soon(key, error)
             except (ConflictError, NotFoundError) as error:
@@ -200,7 +201,7 @@ class Driver:
                 log.exception("%s %s: pass failed", self._controller.name, key)
                 self._retry(key, "bug")
             finally:
-                self.queue.done(key)
+                self.queue.done(key, after_s=pause_s)
 
     def _complain(self, key: str, error: Exception) -> None:
         """Log a failure once, not at each retry."""
@@ -227,7 +228,8 @@ class Driver:
                 self._expectations.wrote(key, kind, obj.metadata, now_s=now_s)
         self._uncertain.pop(key, None)
 
-    async def _pass(self, key: str) -> None:
+    async def _pass(self, key: str) -> float:
+        """Reconcile a key once, and return how long it pauses."""
         await self._settle(key)
         current = self._expectations.current(key, now_s=self._clock.monotonic())
         failure = self._failures.get(key, "")
@@ -241,6 +243,7 @@ class Driver:
         if result.again_s is not None:
             self.queue.add_after(key, result.again_s)
         _PASSES.labels(self._controller.name, "ok").inc()
+        return result.pause_s
 
     async def _perform(self, key: str, actions: Sequence[Action]) -> None:
         for batch in _batches(actions):

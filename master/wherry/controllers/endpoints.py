@@ -7,10 +7,11 @@ slice while it lives, because every proxy in the cluster reads each slice that c
 Source: kubernetes `staging/src/k8s.io/endpointslice`, `pkg/controller/endpoint`.
 """
 
-import ipaddress
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
+
+import msgspec
 
 from wherry.api.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
 from wherry.api.objects import Node, Pod, Service
@@ -34,7 +35,7 @@ from wherry.controllers.framework import (
     split_key,
 )
 from wherry.controllers.topology_hints import ZONE, add_by_cpu, add_near, is_auto, zone_shares
-from wherry.controllers.views import EndpointSlice, to_dict
+from wherry.controllers.views import EndpointSlice, SliceEndpoint, to_dict
 from wherry.controllers.zones import node_ready
 
 MAX_ENDPOINTS: Final = 100
@@ -43,7 +44,7 @@ MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
 MANAGER: Final = "endpointslice-controller.k8s.io"
 SERVICE_NAME: Final = "kubernetes.io/service-name"
 HEADLESS: Final = "service.kubernetes.io/headless"
-BATCH_S: Final = 0.05
+BATCH_S: Final = 0.01
 """Pod changes of this long become one pass: a roll-out must not rewrite slices per pod."""
 
 PortSet = tuple[tuple[str, str, int, str], ...]
@@ -194,7 +195,7 @@ def _desired(
 
 
 def _family(address: str) -> str:
-    return f"IPv{ipaddress.ip_address(address).version}"
+    return "IPv6" if ":" in address else "IPv4"
 
 
 def _endpoint(service: Service, pod: Pod, node: Node | None, address: str) -> Json:
@@ -255,7 +256,7 @@ def _ports_of_slice(slice_: EndpointSlice) -> PortSet:
 
 
 def _changed(service: Service, item: _Slice, old: EndpointSlice) -> bool:
-    if [to_dict(e) for e in old.endpoints] != item.endpoints:
+    if old.endpoints != msgspec.convert(item.endpoints, list[SliceEndpoint]):
         return True
     return not _labels(service).items() <= old.metadata.labels.items()
 

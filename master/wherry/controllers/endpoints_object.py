@@ -8,10 +8,11 @@ Source: kubernetes `pkg/controller/endpoint/endpoints_controller.go`, `pkg/api/v
 from collections.abc import Iterable
 from typing import Final
 
+import msgspec
+
 from wherry.api.kinds import ENDPOINTS, POD, SERVICE
 from wherry.api.objects import Pod, Service
 from wherry.controllers.endpoints import (
-    BATCH_S,
     HEADLESS,
     INDICES,
     PortSet,
@@ -36,9 +37,11 @@ from wherry.controllers.framework import (
     own_key,
     split_key,
 )
-from wherry.controllers.views import Endpoints, to_dict
+from wherry.controllers.views import Endpoints, EndpointSubset
 
 MAX_ADDRESSES: Final = 1000
+BATCH_S: Final = 0.1
+"""Longer than for slices, which proxies wait for: this object is up to ten times as large."""
 OVER_CAPACITY: Final = "endpoints.kubernetes.io/over-capacity"
 MANAGED_BY: Final = "endpoints.kubernetes.io/managed-by"
 _MANAGER: Final = "endpoint-controller"
@@ -74,7 +77,7 @@ def reconcile(service: Service, pods: Iterable[Pod], have: Endpoints | None) -> 
         }
         return [Create(ENDPOINTS, meta.namespace, body)]
     same = (
-        subsets == [_comparable(s) for s in to_dict(have.subsets)]
+        have.subsets == msgspec.convert(subsets, list[EndpointSubset])
         and labels.items() <= have.metadata.labels.items()
         and have.metadata.annotations.get(OVER_CAPACITY) == annotation
     )
@@ -168,4 +171,5 @@ class EndpointsController:
         ignored = not service.spec.selector or service.spec.type == "ExternalName"
         if ignored or service.metadata.deleting:
             return Result()
-        return Result(reconcile(service, selected_pods(env.caches, service), have))
+        pods = selected_pods(env.caches, service)
+        return Result(reconcile(service, pods, have)).paced(len(pods))

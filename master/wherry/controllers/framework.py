@@ -112,10 +112,19 @@ Action = Create | Patch | Delete | DeleteAll | Finalize | Emit
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The decision of one pass: actions in order, and when to run again at the latest."""
+    """The decision of one pass: actions in order, and when to run again at the latest.
+
+    The key is not worked on for `pause_s`: a pass over thousands of pods must not follow each
+    change of one of them.
+    """
 
     actions: Sequence[Action] = ()
     again_s: float | None = None
+    pause_s: float = 0.0
+
+    def paced(self, objects: int) -> "Result":
+        """Add the pause after a pass that read so many objects: 10 ms for each full hundred."""
+        return Result(self.actions, self.again_s, objects // 100 * 0.01)
 
 
 NOTHING = Result()

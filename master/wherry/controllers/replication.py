@@ -122,7 +122,7 @@ def reconcile(
     status = _status(owner, active, available, failure, now, current=current)
     if status != owner.status:
         actions.append(_set_status(owner, status))
-    if current and not owner.meta.deleting:
+    if current and not owner.meta.deleting and len(active) != owner.replicas:
         actions += _scale(owner, active, now, related or {})
     return Result(actions, again_s)
 
@@ -323,12 +323,14 @@ class ReplicaSetController:
         if rs is None:
             return Result()
         related: Counter[str] = Counter()
-        if rs.metadata.controller is not None:
+        owner = from_replica_set(rs)
+        surplus = len(env.caches[POD].by_index(CONTROLLER_UID, rs.metadata.uid)) > owner.replicas
+        if surplus and rs.metadata.controller is not None:
             siblings = env.caches[REPLICA_SET].by_index(CONTROLLER_UID, rs.metadata.controller.uid)
             for sibling in siblings:
                 pods = env.caches[POD].by_index(CONTROLLER_UID, sibling.metadata.uid)
                 related.update(p.spec.node_name for p in pods if p.active)
-        return await _pass(from_replica_set(rs), env, related)
+        return await _pass(owner, env, related)
 
 
 class ReplicationControllerController:
@@ -395,7 +397,7 @@ async def _pass(owner: Replicator, env: Environment, related: Mapping[str, int])
         return Result(claims)  # count again when the cache shows them
     return reconcile(
         owner, mine, now=env.now, current=env.current, failure=env.failure, related=related
-    )
+    ).paced(len(mine))
 
 
 async def still_there(kind: Kind, meta: ObjectMeta, env: Environment) -> bool:

@@ -8,7 +8,6 @@
 """
 
 import asyncio
-from collections import deque
 from dataclasses import dataclass
 from random import Random
 from typing import Final
@@ -35,15 +34,14 @@ class WorkQueue:
     def __init__(self, rng: Random, *, most_delay_s: float = MOST_DELAY_S) -> None:
         self._rng = rng
         self._most_delay_s = most_delay_s
-        self._queue: deque[str] = deque()
+        self._queue: asyncio.Queue[str] = asyncio.Queue()
         self._dirty: set[str] = set()
         self._busy: set[str] = set()
         self._failures: dict[str, int] = {}
         self._timers: dict[str, _Timer] = {}
-        self._wake = asyncio.Event()
 
     def __len__(self) -> int:
-        return len(self._queue)
+        return self._queue.qsize()
 
     def add(self, key: str) -> None:
         """Queue `key`."""
@@ -54,8 +52,7 @@ class WorkQueue:
             return
         self._dirty.add(key)
         if key not in self._busy:
-            self._queue.append(key)
-            self._wake.set()
+            self._queue.put_nowait(key)
 
     def add_after(self, key: str, delay_s: float) -> None:
         """Add `key` in `delay_s` seconds; the earliest of several times counts."""
@@ -94,17 +91,16 @@ class WorkQueue:
 
     async def get(self) -> str:
         """Wait for a key and take it; the caller must call `done`."""
-        while not self._queue:
-            self._wake.clear()
-            await self._wake.wait()
-        key = self._queue.popleft()
+        key = await self._queue.get()
         self._dirty.discard(key)
         self._busy.add(key)
         return key
 
-    def done(self, key: str) -> None:
-        """Release `key` after work on it, successful or not."""
+    def done(self, key: str, *, after_s: float = 0.0) -> None:
+        """Release `key` after work on it, successful or not: at once, or `after_s` later."""
+        if after_s:
+            asyncio.get_running_loop().call_later(after_s, self.done, key)
+            return
         self._busy.discard(key)
         if key in self._dirty:
-            self._queue.append(key)
-            self._wake.set()
+            self._queue.put_nowait(key)

@@ -114,3 +114,17 @@ def test_no_key_is_worked_on_twice_at_once_and_none_is_lost(adds: list[tuple[str
         assert all(last_began[k] >= t for k, t in last_added.items())
 
     virtual_loop.run(main())
+
+
+def test_a_key_that_pauses_comes_again_after_the_pause_and_holds_no_other_back() -> None:
+    async def main() -> None:
+        queue, loop = WorkQueue(Random(1)), asyncio.get_running_loop()
+        began = loop.time()
+        queue.add("a")
+        queue.done(await queue.get(), after_s=2)
+        queue.add("a")
+        queue.add("b")
+        assert (await queue.get(), loop.time()) == ("b", began)
+        assert (await queue.get(), loop.time()) == ("a", pytest.approx(began + 2))
+
+    virtual_loop.run(main())
