@@ -41,6 +41,7 @@ class PodSettings:
     """What the node adds to every pod.
 
     `host_dns` is the node's own resolv.conf; `log_root` is where pod log directories go.
+    Hollow nodes have no volumes to refresh.
     """
 
     log_root: str
@@ -51,6 +52,7 @@ class PodSettings:
     node_memory_bytes: int = 0
     node_cpu_millicores: int = 0
     seccomp_default: str = "RuntimeDefault"
+    refreshes_volumes: bool = True
 
 
 def pod_ref(pod: Pod) -> PodRef:

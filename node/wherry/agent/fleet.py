@@ -79,7 +79,9 @@ class HollowFleet:
         self._nodes = Informer(
             api, NODE, Node, fields=f"metadata.name={only}" if only else "", rng=rng
         )
-        self._statuses = StatusWriter(api, rng, gather_s=config.gather_s)
+        self._statuses = StatusWriter(
+            api, rng, gather_s=config.gather_s, writers=min(4 * len(names), 128)
+        )
         self._recorder = EventRecorder(api, clock, "kubelet", only or "hollow", rng=rng)
         self.runtimes = dict(runtimes or {})
         self.agents: dict[str, Agent] = {}
@@ -88,6 +90,7 @@ class HollowFleet:
             log_root="/var/log/pods",
             node_memory_bytes=machine.info().memory_bytes,
             node_cpu_millicores=machine.info().cpu_millicores,
+            refreshes_volumes=False,
         )
         load = SharedLoad()
         for number, identity in enumerate(config.nodes):

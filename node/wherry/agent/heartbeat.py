@@ -42,7 +42,9 @@ log = logging.getLogger(__name__)
 TICK_S: Final = 10.0
 REPORT_S: Final = 300.0
 RETRY_S: Final = 2.0
-WORKERS: Final = 8
+WORKERS: Final = 64
+GRID_S: Final = 0.5
+"""Beats of a process fall on multiples of this, so that the writes of its nodes share calls."""
 
 Observe = Callable[[], Awaitable[NodeState]]
 Json = dict[str, Any]
@@ -193,6 +195,8 @@ class Heartbeats:
                 log.log(level, "heartbeat of node %s: %s; again every few seconds", name, error)
             finally:
                 self._queue.done(name)
+            if len(self._nodes) > 1:
+                delay_s += -(asyncio.get_running_loop().time() + delay_s) % GRID_S
             self._queue.add_after(name, delay_s)
 
     def _succeeded(self, name: str) -> None:

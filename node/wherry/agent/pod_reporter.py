@@ -63,6 +63,7 @@ class PodReporter:
             status,
             revision=pod.metadata.resource_version if guarded else "",
             remove=plan.settled and pod.metadata.deleting,
+            starting=bool(plan.actions) and status["phase"] == "Pending",
             conflicted=self._conflicted,
         )
 

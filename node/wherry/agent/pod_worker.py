@@ -215,7 +215,7 @@ class PodWorker:
         if pod is None or plan.settled or ending(snapshot) is not None:
             return plan.wake_at
         refresh_at, sandbox = None, self.runtime.sandbox
-        if pod.spec.volumes and sandbox is not None:
+        if pod.spec.volumes and sandbox is not None and self._node.settings.refreshes_volumes:
             pod_ip = self._pod_ip(pod)
             refresh_at = await self._volumes.refresh(pod, sandbox, pod_ip, snapshot.now)
         times = [t for t in (plan.wake_at, refresh_at, self._begin_image_backoff(pod)) if t]

@@ -131,7 +131,7 @@ def _size(resources: ResourceRequirements) -> NodeSize:
 
 def same(left: ResourceRequirements, right: ResourceRequirements) -> bool:
     """Tell whether both name the same amounts of cpu and memory, however they are written."""
-    return _amounts(left) == _amounts(right)
+    return left == right or _amounts(left) == _amounts(right)
 
 
 def _amounts(resources: ResourceRequirements) -> tuple[int, ...]:

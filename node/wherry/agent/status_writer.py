@@ -32,8 +32,9 @@ from wherry.client.workqueue import WorkQueue
 
 log = logging.getLogger(__name__)
 _decode = Decoder(Meta)
-WRITERS: Final = 4
 MOST_RETRY_S: Final = 10.0
+_STARTING: Final = 20
+"""How many times longer the status of a pod that is being started waits for a newer one."""
 
 
 @dataclass(slots=True)
@@ -56,9 +57,11 @@ class StatusWriter:
         api: The API server.
         rng: Jitter of retries.
         gather_s: How long a status waits for a newer one.
+        writers: How many writes may be under way.
     """
 
-    def __init__(self, api: Api, rng: Random, *, gather_s: float = 0.0) -> None:
+    def __init__(self, api: Api, rng: Random, *, gather_s: float = 0.0, writers: int = 4) -> None:
+        self._writers = writers
         self._api = api
         self._gather_s = gather_s
         self._queue = WorkQueue(rng, most_delay_s=MOST_RETRY_S)
@@ -71,6 +74,7 @@ class StatusWriter:
         *,
         revision: str = "",
         remove: bool = False,
+        starting: bool = False,
         conflicted: Callable[[], None],
     ) -> None:
         """Have `status` written; with `remove`, the pod deleted for good after that.
@@ -80,6 +84,7 @@ class StatusWriter:
             status: All of it.
             revision: resourceVersion that it was rendered from, "" not to insist.
             remove: The pod has ended and is being deleted.
+            starting: The agent is starting the pod, so a newer status will follow.
             conflicted: Called if the pod has changed meanwhile.
         """
         entry = self._entries.get(pod.uid)
@@ -88,7 +93,8 @@ class StatusWriter:
         elif entry.status == status and entry.remove == remove and entry.written:
             return
         entry.status, entry.revision, entry.remove = status, revision, remove
-        self._queue.add_after(pod.uid, 0.0 if remove else self._gather_s)
+        wait_s = self._gather_s * (_STARTING if starting else 1)
+        self._queue.add_after(pod.uid, 0.0 if remove else wait_s)
 
     def seen(self, uid: str, revision: int, conditions: Mapping[str, str]) -> None:
         """Compare what the API server has with what was written.
@@ -113,7 +119,7 @@ class StatusWriter:
     async def run(self) -> None:
         """Write until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            for _ in range(WRITERS):
+            for _ in range(self._writers):
                 tasks.create_task(self._work())
 
     async def _work(self) -> None:

@@ -57,11 +57,13 @@ def parse_quantity(text: str) -> Fraction:
     return Fraction(found["number"]) * factor
 
 
+@lru_cache(maxsize=2048)
 def cpu_millicores(text: str) -> int:
     """Parse a CPU quantity into whole millicores, rounded up so that a request is never under-counted."""
     return _ceil(parse_quantity(text) * 1000)
 
 
+@lru_cache(maxsize=2048)
 def whole(text: str) -> int:
     """Parse a quantity into whole units (bytes of memory, number of pods), rounded up."""
     return _ceil(parse_quantity(text))
