@@ -37,10 +37,10 @@ from wherry.scheduler.queue import Place, Queued, SchedulingQueue
 from wherry.scheduler.views import Node, Object, Pod, PodDisruptionBudget
 
 log = logging.getLogger(__name__)
-MOST_CALLS: Final = 64
+MOST_CALLS: Final = 128
 """Bindings and reports under way at once."""
-_TURN: Final = 8
-"""Decisions until the watches and bindings get their turn."""
+_TURN: Final = 32
+"""Decisions until the watches and bindings get their turn; these bindings share a call."""
 
 _ATTEMPTS: Final = Counter("scheduler_schedule_attempts", "Attempts to schedule a pod", ["result"])
 _PREEMPTIONS: Final = Counter("scheduler_preemption_attempts", "Attempts to make room for a pod")

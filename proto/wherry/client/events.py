@@ -83,6 +83,7 @@ class EventRecorder:
         self._host = host
         self._rng = rng
         self._queue: deque[_Recorded] = deque()
+        self._dropping = False  # one warning, until the queue has been empty
         self._wake = asyncio.Event()
         self._series: OrderedDict[tuple[str, ...], _Series] = OrderedDict()
         self._allowances: OrderedDict[tuple[str, ...], tuple[float, float]] = OrderedDict()
@@ -93,7 +94,9 @@ class EventRecorder:
             log.debug("event dropped, too many about %s: %s", ref.get("name"), message)
             return
         if len(self._queue) >= _QUEUE:
-            log.warning("event dropped, queue is full: %s %s", reason, message)
+            level = logging.DEBUG if self._dropping else logging.WARNING
+            log.log(level, "event dropped, queue is full: %s %s", reason, message)
+            self._dropping = True
             return
         text = message.encode()[:MESSAGE_BYTES].decode(errors="ignore")
         self._queue.append(_Recorded(ref, type_, reason, text, self._clock.now()))
@@ -114,6 +117,7 @@ class EventRecorder:
         """Write what is recorded until cancelled."""
         while True:
             while not self._queue:
+                self._dropping = False
                 self._wake.clear()
                 await self._wake.wait()
             entry = self._queue.popleft()

@@ -10,6 +10,7 @@ Logs go to standard error, an event a line, as text or JSON. Values go into `ext
 """
 
 import asyncio
+import gc
 import logging
 import os
 import signal
@@ -30,6 +31,8 @@ from wherry.process.health import Health
 
 log = logging.getLogger(__name__)
 DRAIN_S: Final = 15.0
+_GC_THRESHOLDS: Final = (50_000, 20, 50)
+"""Caches are large and hold no cycles; with Python's (700, 10, 10) they are searched all the time."""
 _PLAIN: Final = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
 _LETTER: Final = {"DEBUG": "D", "INFO": "I", "WARNING": "W", "ERROR": "E", "CRITICAL": "F"}
 
@@ -60,6 +63,7 @@ class Runtime:
 def run(main: Callable[[Runtime], Awaitable[None]], options: ProcessOptions) -> None:
     """Run `main` until it ends or the process is asked to stop; exits the interpreter."""
     _set_up_logs(options.log_level, options.log_format)
+    gc.set_threshold(*_GC_THRESHOLDS)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         code = runner.run(_supervise(main, options))
     sys.exit(code)
