@@ -8,11 +8,13 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from random import SystemRandom
 
 from _report import cpu_s, rss_mb
 from ports import claim
 
 from lablib.chaos.rest import Connection
+from wherry.client.grpc_api import GrpcApi
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, client_context
@@ -55,18 +57,20 @@ class Servers:
         self._wait()
         self.cold_start_s = time.perf_counter() - began
 
-    def schedule(self, health_port: int) -> None:
-        """Start a scheduler."""
+    def lead(self, name: str, *flags: str) -> int:
+        """Start a scheduler or a controller manager, and return its pid."""
+        files = self._tls("admin")
         self._start(
-            *("scheduler", "--no-leader-elect", "--apiserver", f"{LOCALHOST}:{self._grpc_port}"),
-            *(
-                "--ca-file",
-                f"{self.directory}/ca.crt",
-                "--cert-file",
-                f"{self.directory}/admin.crt",
-            ),
-            *("--key-file", f"{self.directory}/admin.key", "--health-port", str(health_port)),
+            *(name, "--no-leader-elect", "--apiserver", f"{LOCALHOST}:{self._grpc_port}"),
+            *("--ca-file", str(files.ca), "--cert-file", str(files.cert)),
+            *("--key-file", str(files.key), *flags),
         )
+        return self._processes[name].pid
+
+    def api(self) -> GrpcApi:
+        """Return a new gRPC client as administrator."""
+        files, address = self._tls("admin"), f"{LOCALHOST}:{self._grpc_port}"
+        return GrpcApi([address], ca=files.ca, cert=files.cert, key=files.key, rng=SystemRandom())
 
     def connection(self) -> Connection:
         """Return a new keep-alive connection as administrator."""

@@ -58,11 +58,13 @@ def rss_mb(pid: int) -> float:
     raise LookupError(pid)
 
 
-def wait_until(condition: Callable[[], bool], *, within_s: float, what: str) -> float:
+def wait_until(
+    condition: Callable[[], bool], *, within_s: float, what: str, every_s: float = 0.02
+) -> float:
     """Poll until `condition`; return the seconds that it took."""
     began = time.perf_counter()
     while not condition():
         if time.perf_counter() - began > within_s:
             raise SystemExit(f"not within {within_s:.0f} s: {what}")
-        time.sleep(0.02)
+        time.sleep(every_s)
     return time.perf_counter() - began

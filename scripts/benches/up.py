@@ -1,4 +1,4 @@
-"""`wherry up`: cold start, memory and idle CPU of one master, and 1,000 pods on 100 hollow nodes."""
+"""`wherry up`: cold start, memory and idle CPU of one master, 10,000 pods on 1,000 hollow nodes."""
 
 import argparse
 import json
@@ -12,13 +12,16 @@ import tempfile
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from _report import Report, cpu_s, rss_mb, wait_until
 
 PORT = 21000
-NODES, REPLICAS = 100, 1000
+PODS_A_NODE = 10
+DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
+LONGEST_S = 600.0
 IDLE_S = 20.0
 
 
@@ -52,7 +55,7 @@ class Cluster:
             data=None if body is None else json.dumps(body).encode(),
             headers={"Content-Type": "application/json"},
         )
-        with urllib.request.urlopen(request, context=self._context, timeout=10) as answer:  # noqa: S310
+        with urllib.request.urlopen(request, context=self._context, timeout=60) as answer:  # noqa: S310
             return json.loads(answer.read())
 
     def ready(self) -> bool:
@@ -65,6 +68,14 @@ class Cluster:
                 return bool(answer.status == 200)
         except (OSError, urllib.error.URLError):
             return False
+
+    def ready_nodes(self) -> int:
+        """Count the nodes that are Ready."""
+        return sum(
+            condition["type"] == "Ready" and condition["status"] == "True"
+            for node in self.call("GET", "/api/v1/nodes")["items"]
+            for condition in node["status"].get("conditions", [])
+        )
 
     def children(self) -> dict[str, int]:
         """Return pids by subcommand."""
@@ -94,15 +105,7 @@ def cold_start(report: Report) -> None:
         wait_until(cluster.ready, within_s=60, what="/readyz")
         report.add("cold start to /readyz", time.perf_counter() - cluster.began, "s", "< 2")
         wait_until(lambda: len(cluster.children()) == 5, within_s=30, what="all processes")
-        wait_until(
-            lambda: any(
-                c["type"] == "Ready" and c["status"] == "True"
-                for n in cluster.call("GET", "/api/v1/nodes")["items"]
-                for c in n["status"].get("conditions", [])
-            ),
-            within_s=60,
-            what="a Ready node",
-        )
+        wait_until(lambda: cluster.ready_nodes() == 1, within_s=60, what="a Ready node")
         report.add("cold start to a Ready node", time.perf_counter() - cluster.began, "s")
         time.sleep(5)  # let start-up work end: idle is measured, not waited for
         pids = cluster.children()
@@ -113,9 +116,7 @@ def cold_start(report: Report) -> None:
                 total += memory
             report.add(f"RSS of {name}", memory, "MB")
         report.add("RSS of one master's processes", total, "MB", "< 250")
-        before = {name: cpu_s(pid) for name, pid in pids.items()}
-        time.sleep(IDLE_S)
-        idle = {name: (cpu_s(pid) - before[name]) / IDLE_S * 100 for name, pid in pids.items()}
+        idle = idle_percent(pids)
         for name, percent in sorted(idle.items()):
             report.add(f"idle CPU of {name}", percent, "%")
         report.add("idle CPU of the host", sum(idle.values()), "%", "< 5")
@@ -123,60 +124,72 @@ def cold_start(report: Report) -> None:
         cluster.stop()
 
 
-def many(report: Report) -> None:
-    cluster = Cluster(nodes=NODES)
+def idle_percent(pids: dict[str, int]) -> dict[str, float]:
+    """Return the share of a core that each process uses in the next `IDLE_S`."""
+    before = {name: cpu_s(pid) for name, pid in pids.items()}
+    time.sleep(IDLE_S)
+    return {name: (cpu_s(pid) - before[name]) / IDLE_S * 100 for name, pid in pids.items()}
+
+
+def many(report: Report, nodes: int) -> None:
+    """Register nodes, run ten pods on each, rest, and delete the pods."""
+    cluster, replicas = Cluster(nodes), nodes * PODS_A_NODE
+
+    def phase(what: str, done: Callable[[], bool], goal: str) -> None:
+        pids = cluster.children()
+        before = {name: cpu_s(pid) for name, pid in pids.items()}
+        took_s = wait_until(done, within_s=LONGEST_S, what=what, every_s=1.0)
+        report.add(f"{what} after", took_s, "s", goal)
+        for name, pid in sorted(cluster.children().items()):
+            report.add(f"{what}: CPU of {name}", cpu_s(pid) - before.get(name, 0.0), "s")
+
+    def available() -> int:
+        status = cluster.call("GET", f"{DEPLOYMENTS}/many").get("status", {})
+        return int(status.get("availableReplicas", 0))
+
     try:
         wait_until(cluster.ready, within_s=60, what="/readyz")
-        began = time.perf_counter()
-
-        def ready_nodes() -> int:
-            return sum(
-                c["type"] == "Ready" and c["status"] == "True"
-                for n in cluster.call("GET", "/api/v1/nodes")["items"]
-                for c in n["status"].get("conditions", [])
-            )
-
-        wait_until(lambda: ready_nodes() == NODES, within_s=120, what="nodes Ready")
-        report.add(f"{NODES} nodes Ready after", time.perf_counter() - began, "s")
-        deployment = {
-            "metadata": {"name": "many"},
-            "spec": {
-                "replicas": REPLICAS,
-                "selector": {"matchLabels": {"app": "many"}},
-                "template": {
-                    "metadata": {"labels": {"app": "many"}},
-                    "spec": {"containers": [{"name": "c", "image": "nginx"}]},
-                },
-            },
-        }
-        before = {name: cpu_s(pid) for name, pid in cluster.children().items()}
-        created = time.perf_counter()
-        cluster.call("POST", "/apis/apps/v1/namespaces/default/deployments", deployment)
-
-        def available() -> int:
-            path = "/apis/apps/v1/namespaces/default/deployments/many"
-            return int(cluster.call("GET", path).get("status", {}).get("availableReplicas", 0))
-
-        wait_until(lambda: available() == REPLICAS, within_s=180, what="pods Running")
-        report.add(f"{REPLICAS} pods Running after", time.perf_counter() - created, "s")
-        report.add("nodes and pods together", time.perf_counter() - began, "s", "<= 30")
-        for name, pid in sorted(cluster.children().items()):
-            used = (cpu_s(pid) - before[name]) / REPLICAS * 1000
-            report.add(f"CPU per pod in {name}", used, "ms")
-            report.add(f"RSS of {name} with {REPLICAS} pods", rss_mb(pid), "MB")
+        phase(f"{nodes:,} nodes Ready", lambda: cluster.ready_nodes() == nodes, "<= 60")
+        cluster.call("POST", DEPLOYMENTS, deployment(replicas))
+        phase(f"{replicas:,} pods Running", lambda: available() == replicas, "<= 60")
+        time.sleep(IDLE_S)  # events are still being written
+        pids = {**cluster.children(), "up": cluster.process.pid}
+        idle = idle_percent(pids)
+        for name, pid in sorted(pids.items()):
+            report.add(f"with these pods: idle CPU of {name}", idle[name], "%")
+            report.add(f"with these pods: RSS of {name}", rss_mb(pid), "MB")
+        report.add("with these pods: idle CPU", sum(idle.values()), "%", "< 30")
+        report.add("with these pods: RSS", sum(map(rss_mb, pids.values())), "MB", "< 1500")
+        cluster.call("DELETE", f"{DEPLOYMENTS}/many")
+        phase(
+            f"{replicas:,} pods deleted",
+            lambda: not cluster.call("GET", "/api/v1/pods?limit=1")["items"],
+            "<= 90",
+        )
     finally:
         cluster.stop()
+
+
+def deployment(replicas: int) -> dict[str, Any]:
+    labels = {"app": "many"}
+    spec = {"containers": [{"name": "c", "image": "nginx"}]}
+    template = {"metadata": {"labels": labels}, "spec": spec}
+    return {
+        "metadata": {"name": "many"},
+        "spec": {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template},
+    }
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--json", type=Path)
+    parser.add_argument("--nodes", type=int, default=1000, help="the goals are for 1,000")
     options = parser.parse_args()
     cores = sorted(os.sched_getaffinity(0))[:2]
     os.sched_setaffinity(0, cores)  # the figures are for two cores
     report = Report("up")
     cold_start(report)
-    many(report)
+    many(report, options.nodes)
     return report.finish(options.json)
 
 

@@ -3,22 +3,18 @@
 All pods exist when the scheduler starts. The clock runs from its first binding to its last.
 """
 
-import argparse
 import asyncio
 import os
 import re
-import sys
 import time
 import urllib.request
-from pathlib import Path
 from typing import Any
 
 from _api_load import PODS, ask, pod
 from _api_server import LOCALHOST, Servers
-from _report import Report
+from _report import rss_mb
 from ports import claim
 
-SIZES = ((100, 1000, ">= 1000"), (1000, 5000, ">= 800"), (5000, 5000, ">= 500"))
 NODES = "/api/v1/nodes"
 CLIENTS = 16
 LONGEST_S = 300.0
@@ -64,36 +60,22 @@ def scheduled(port: int) -> int:
     return int(float(found[1])) if found else 0
 
 
-def rate(nodes: int, pods: int) -> float:
-    """Return how many pods a second are bound."""
+def place(nodes: int, pods: int) -> tuple[float, float]:
+    """Return how many pods a second are bound, and the scheduler's memory in MB."""
     servers = Servers(set(sorted(os.sched_getaffinity(0))[:2]))
     try:
         servers.start()
         asyncio.run(create(servers, nodes, pods))
         (port,) = claim(1)
-        servers.schedule(port)
+        pid = servers.lead("scheduler", "--health-port", str(port))
         began_s, first = 0.0, 0
         while not first or time.perf_counter() - began_s < LONGEST_S:
-            time.sleep(0.05)
+            time.sleep(0.1)
             done, now_s = scheduled(port), time.perf_counter()
             if done and not first:
                 began_s, first = now_s, done
             if done >= pods:
-                return (done - first) / (now_s - began_s)
+                return (done - first) / (now_s - began_s), rss_mb(pid)
         raise SystemExit(f"not within {LONGEST_S:.0f} s: {pods} pods bound")
     finally:
         servers.stop()
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--json", type=Path)
-    options = parser.parse_args()
-    report = Report("backlog")
-    for nodes, pods, goal in SIZES:
-        report.add(f"{pods:,} pods onto {nodes:,} nodes", rate(nodes, pods), "pods/s", goal)
-    return report.finish(options.json)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
