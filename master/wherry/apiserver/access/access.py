@@ -1,30 +1,60 @@
 """`Gate`: authenticates and authorizes the requests of REST and gRPC."""
 
+import asyncio
 import logging
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, Final
 
 import orjson
 
 from wherry.api import kinds
 from wherry.api.errors import UnauthorizedError
 from wherry.apiserver.access.authn import Authenticator
-from wherry.apiserver.access.authz import Authorizer, NodeOfPod, RequesterOf
+from wherry.apiserver.access.authz import Authorizer
 from wherry.apiserver.access.certified import Certified
+from wherry.apiserver.access.fixed import NodeOfPod, RequesterOf
 from wherry.apiserver.access.gate import Decision
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.verbs import Attributes, User
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.pki.node import MASTERS
 
 log = logging.getLogger(__name__)
+_PENDING: Final = Decision(allowed=False, reason="the roles are not loaded yet", pending=True)
 
 
 class Access:
-    """Implements `wherry.apiserver.access.gate.Gate`."""
+    """Implements `wherry.apiserver.access.gate.Gate`.
 
-    def __init__(self, authenticator: Authenticator, authorizer: Authorizer) -> None:
+    Args:
+        authenticator: Finds the user.
+        authorizer: Decides.
+        ready: Tells whether the caches hold the roles. Until then only administrators are served.
+        tasks: What `run()` runs.
+    """
+
+    def __init__(
+        self,
+        authenticator: Authenticator,
+        authorizer: Authorizer,
+        *,
+        ready: Callable[[], bool] = lambda: True,
+        tasks: Sequence[Callable[[], Coroutine[Any, Any, None]]] = (),
+    ) -> None:
         self._authenticator = authenticator
         self._authorizer = authorizer
+        self._ready = ready
+        self._tasks = tasks
+
+    async def run(self) -> None:
+        """Run the background tasks until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            for task in self._tasks:
+                group.create_task(task())
+
+    def checks(self) -> dict[str, str]:
+        """Return the readiness check: what is wrong, "" if nothing is."""
+        return {"poststarthook/rbac/bootstrap-roles": "" if self._ready() else "not finished"}
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
         """See `Gate.authenticate`. The reason of a refusal is in the log and not in the answer."""
@@ -46,6 +76,8 @@ class Access:
 
     def decide(self, user: User, attributes: Attributes) -> Decision:
         """See `Gate.decide`."""
+        if not self._ready() and MASTERS not in user.groups:
+            return _PENDING
         return self._authorizer.decide(user, attributes)
 
     def rules(self, user: User, namespace: str) -> tuple[Sequence[Any], Sequence[Any]]:

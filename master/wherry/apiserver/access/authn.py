@@ -6,8 +6,8 @@ also has a token, and refused if it has none.
 
 Tokens are tried in this order: the static token file, ServiceAccount tokens (signature and times,
 and whether the ServiceAccount and the pod that they are bound to still exist), bootstrap tokens
-(`id.secret`, Secrets of kube-system). Verifying a signature is expensive, and its result never
-changes: it is cached by the token's digest.
+(`id.secret`, Secrets of kube-system), ID tokens (`oidc`). Verifying a ServiceAccount token's
+signature is expensive, and its result never changes: it is cached by the token's digest.
 """
 
 import base64
@@ -27,9 +27,17 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, UnauthorizedError
 from wherry.api.times import parse_time
 from wherry.apiserver.access.certified import AUTHENTICATED, CREDENTIAL, Certificates, Certified
+from wherry.apiserver.access.oidc import Oidc
 from wherry.apiserver.access.recent import Recent
-from wherry.apiserver.access.tokens import Identity, InvalidTokenError, TokenConfig, TokenIssuer
+from wherry.apiserver.access.tokens import (
+    Identity,
+    InvalidTokenError,
+    TokenConfig,
+    TokenIssuer,
+    issuer_of,
+)
 from wherry.apiserver.admission.chain import Lookup
+from wherry.apiserver.cache.storage import Entry
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.pki.trust import Authorities
@@ -37,11 +45,15 @@ from wherry.pki.trust import Authorities
 BOOTSTRAPPERS = "system:bootstrappers"
 BOOTSTRAP_TYPE = "bootstrap.kubernetes.io/token"
 _BOOTSTRAP_TOKEN = re.compile(r"([a-z0-9]{6})\.([a-z0-9]{16})")
+_BOOTSTRAP_GROUP = re.compile(rf"{BOOTSTRAPPERS}:[a-z0-9:-]{{0,255}}[a-z0-9]")
+_DELETED_S = 60.0
+"""A token ends this long after the deletionTimestamp of its account or pod, whatever finalizers do."""
+_INVALIDATED = "service account token has been invalidated"
 _BOUND = {"Pod": kinds.POD, "Secret": kinds.SECRET, "Node": kinds.NODE}
 
 _INVALID = "invalid bearer token"
 _DELIMITER = re.compile(r"^[^#\s,;][^,;\t\n]*([,;\t])", re.MULTILINE)
-_JWT = re.compile(r"[\w-]+\.[\w-]+\.[\w-]*")
+_JWT = re.compile(r"[\w-]+\.[\w-]+\.[\w-]*", re.ASCII)
 _EXTRA = "authentication.kubernetes.io/"
 
 
@@ -92,6 +104,7 @@ class Authenticator:
         tokens: TokenConfig | None = None,
         static: Mapping[bytes, User] | None = None,
         authorities: Authorities | None = None,
+        oidc: Oidc | None = None,
     ) -> None:
         """Build one.
 
@@ -101,11 +114,13 @@ class Authenticator:
             tokens: The key of ServiceAccount tokens; without one they are not accepted.
             static: Users by digest, from `read_token_file`.
             authorities: Of client certificates; None: TLS looks after that.
+            oidc: Verifies ID tokens; without it they are not accepted.
         """
         self._lookup = lookup
         self._clock = clock
         self._audiences = tokens.audiences if tokens else ()
         self._issuer = TokenIssuer(tokens) if tokens and tokens.signing_key else None
+        self._oidc = oidc
         self._static = dict(static or {})
         self._certificates = Certificates(clock, authorities)
         self._accounts: Recent[tuple[Identity, User]] = Recent()
@@ -146,9 +161,13 @@ class Authenticator:
             UnauthorizedError: it is not valid, or for others.
         """
         wanted = tuple(audiences or self._audiences)
-        if _JWT.fullmatch(token) and _digest(token) not in self._static:
+        if (
+            _JWT.fullmatch(token)
+            and _digest(token) not in self._static
+            and not self._provider(token)
+        ):
             who = self._verify(token, self._clock.now(), wanted)
-            await self._still_there(who)
+            await self._still_there(who, token)
             return _user_of(who), tuple(a for a in wanted if a in who.audiences)
         # Other tokens are valid for the API servers only.
         ours = tuple(a for a in wanted if a in self._audiences)
@@ -163,7 +182,17 @@ class Authenticator:
             return user
         if found := _BOOTSTRAP_TOKEN.fullmatch(token):
             return await self._by_bootstrap_token(found[1], found[2])
-        return await self._by_account(token, digest)
+        if (provider := self._provider(token)) is None:
+            return await self._by_account(token, digest)
+        try:
+            return await provider.authenticate(token)
+        except InvalidTokenError as error:
+            raise _refused(str(error)) from error
+
+    def _provider(self, token: str) -> Oidc | None:
+        """Return the OpenID Connect provider if the token claims to be from there."""
+        oidc = self._oidc
+        return oidc if oidc is not None and issuer_of(token) == oidc.config.issuer else None
 
     # -- ServiceAccounts --------------------------------------------------------------------
 
@@ -175,7 +204,7 @@ class Authenticator:
             who = self._verify(token, now, ())
             known = who, _user_of(who)
             self._accounts.put(digest, known)
-        await self._still_there(known[0])
+        await self._still_there(known[0], token)
         return known[1]
 
     def _verify(self, token: str, now: float, audiences: Sequence[str]) -> Identity:
@@ -186,7 +215,7 @@ class Authenticator:
         except InvalidTokenError as error:
             raise _refused(str(error)) from error
 
-    async def _still_there(self, who: Identity) -> None:
+    async def _still_there(self, who: Identity, token: str) -> None:
         """Refuse a token whose account was deleted, or what it is bound to."""
         row = BUILT_IN[kinds.SERVICE_ACCOUNT]
         account = await self._lookup.find(row, who.namespace, who.name)
@@ -194,16 +223,34 @@ class Authenticator:
             raise _refused(f'serviceaccounts "{who.name}" not found')
         if (uid := account.index.metadata.uid) != who.uid:
             raise _refused(f"service account UID ({uid}) does not match claim ({who.uid})")
+        if self._long_deleted(account) or (who.secret and not await self._in_secret(who, token)):
+            raise _refused(_INVALIDATED)
         if who.bound is None:
             return
         kind = _BOUND[who.bound.kind]
         namespace = who.namespace if kind.namespaced else ""
         bound = await self._lookup.find(BUILT_IN[kind], namespace, who.bound.name)
-        if bound is None:
-            raise _refused("service account token has been invalidated")
+        if bound is None or self._long_deleted(bound):
+            raise _refused(_INVALIDATED)
         if (uid := bound.index.metadata.uid) != who.bound.uid:
             what = f"{kind.kind.lower()} UID ({uid}) does not match service account"
             raise _refused(f"{what} {kind.kind.lower()} ref claim ({who.bound.uid})")
+
+    def _long_deleted(self, entry: Entry) -> bool:
+        deleted = entry.index.metadata.deletion_timestamp
+        return deleted is not None and self._clock.now() > parse_time(deleted) + _DELETED_S
+
+    async def _in_secret(self, who: Identity, token: str) -> bool:
+        encoded = base64.b64encode(token.encode()).decode()
+        for fresh in (False, True):  # the cache may still have the Secret without its token
+            row = BUILT_IN[kinds.SECRET]
+            found = await self._lookup.find(row, who.namespace, who.secret, fresh=fresh)
+            if found is None or found.index.metadata.deletion_timestamp:
+                return False
+            held = orjson.loads(found.object).get("data", {}).get("token", "")
+            if hmac.compare_digest(held, encoded):
+                return True
+        return False
 
     # -- bootstrap --------------------------------------------------------------------------
 
@@ -219,9 +266,11 @@ class Authenticator:
             raise UnauthorizedError(_INVALID)
         if data.get("usage-bootstrap-authentication") != "true":
             raise UnauthorizedError("this bootstrap token may not be used to authenticate")
-        if data.get("expiration") and self._clock.now() >= parse_time(data["expiration"]):
+        if data.get("expiration") and self._clock.now() >= _expiry(data["expiration"]):
             raise UnauthorizedError("the bootstrap token has expired")
         extra = [g for g in data.get("auth-extra-groups", "").split(",") if g]
+        if not all(map(_BOOTSTRAP_GROUP.fullmatch, extra)):
+            raise UnauthorizedError(f"a bootstrap token's groups must begin with {BOOTSTRAPPERS}:")
         groups = (BOOTSTRAPPERS, *extra, AUTHENTICATED)
         return User(f"system:bootstrap:{token_id}", groups)
 
@@ -243,7 +292,7 @@ def _user_of(who: Identity) -> User:
 
 
 def _refused(why: str) -> UnauthorizedError:
-    """Say what is wrong with a ServiceAccount's token, as upstream's chain of authenticators does."""
+    """Say what is wrong with a signed token, as upstream's chain of authenticators does."""
     return UnauthorizedError(f"[{_INVALID}, {why}]")
 
 
@@ -256,6 +305,14 @@ def _bootstrap_data(secret: dict[str, Any]) -> dict[str, str]:
         return {k: base64.b64decode(v).decode("ascii") for k, v in data.items()}
     except (binascii.Error, UnicodeDecodeError):
         return {}
+
+
+def _expiry(text: str) -> float:
+    """Return a bootstrap token's expiration; one that cannot be read has passed."""
+    try:
+        return parse_time(text)
+    except ValueError:
+        return 0.0
 
 
 def _digest(token: str) -> bytes:

@@ -16,6 +16,7 @@ that asks for fewer rights would act with all of its own.
 from base64 import urlsafe_b64decode
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, Final, Protocol
 from urllib.parse import unquote
 
@@ -46,6 +47,10 @@ class Decision(msgspec.Struct, frozen=True):
     allowed: bool
     reason: str = ""
     pending: bool = False
+
+
+ALLOWED: Final = Decision(allowed=True)
+NO_OPINION: Final = Decision(allowed=False)
 
 
 class Gate(Protocol):
@@ -208,8 +213,11 @@ def impersonation(headers: Iterable[tuple[str, str]]) -> Impersonation | None:
         BadRequestError: they ask for groups, a uid or extra fields of nobody.
     """
     asked = [(name, value) for name, value in headers if name.startswith(PREFIX)]
-    if not asked:
-        return None
+    return _impersonation(tuple(asked)) if asked else None
+
+
+@lru_cache(maxsize=64)  # each controller sends the same header with every write
+def _impersonation(asked: tuple[tuple[str, str], ...]) -> Impersonation:
     name, uid = _last(asked, "user"), _last(asked, "uid")
     groups = [value for key, value in asked if key == f"{PREFIX}group"]
     extra: dict[str, list[str]] = {}

@@ -5,14 +5,16 @@ something, and SelfSubjectRulesReview what they may do. `kubectl auth can-i`, `a
 authentication of other servers (metrics, dashboards) use them.
 """
 
+import re
 from collections.abc import Sequence
 from typing import Any
 
 from wherry.api.clock import Clock
-from wherry.api.errors import BadRequestError, Cause, UnauthorizedError
+from wherry.api.errors import BadRequestError, Cause, ServiceUnavailableError, UnauthorizedError
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
 from wherry.apiserver.access.gate import Gate
+from wherry.apiserver.access.node import node_of
 from wherry.apiserver.verbs import Attributes, User
 from wherry.kinds.rules import fields
 
@@ -52,12 +54,7 @@ class Reviews:
                 causes = [*_check_subject(spec), *_check_local(spec, namespace)]
                 status = self._access(kind, spec, _subject(spec), causes)
             case "SelfSubjectRulesReview":
-                resources, others = self._gate.rules(user, spec.get("namespace", ""))
-                status = {
-                    "resourceRules": list(resources),
-                    "nonResourceRules": list(others),
-                    "incomplete": False,
-                }
+                status = self._rules(user, spec.get("namespace", ""))
             case "SelfSubjectReview":
                 made = {"creationTimestamp": format_time(self._clock.now())}
                 return {**obj, "metadata": made, "status": {"userInfo": _user_info(user)}}
@@ -67,12 +64,22 @@ class Reviews:
                 raise BadRequestError(f"{kind} is not a review")
         return {"metadata": {}, **obj, "spec": spec, "status": status}
 
+    def _rules(self, user: User, namespace: str) -> dict[str, Any]:
+        resources, others = self._gate.rules(user, namespace)
+        status = {"resourceRules": list(resources), "nonResourceRules": list(others)}
+        if node_of(user):
+            why = "node authorizer does not support user rule resolution"
+            return {**status, "incomplete": True, "evaluationError": why}
+        return {**status, "incomplete": False}
+
     def _access(
         self, kind: str, spec: dict[str, Any], user: User, causes: Sequence[Cause]
     ) -> dict[str, Any]:
         if causes:
             raise refusal.invalid_kind(kind, AUTHORIZATION, "", causes)
         decision = self._gate.decide(user, _attributes(spec))
+        if decision.pending:
+            raise ServiceUnavailableError(decision.reason, retry_after_s=1)
         status: dict[str, Any] = {"allowed": decision.allowed}
         if decision.reason:
             status["reason"] = decision.reason
@@ -99,7 +106,18 @@ def _attributes(spec: dict[str, Any]) -> Attributes:
     if about is None:
         return Attributes(path.get("verb", ""), path=path.get("path", ""))
     fields_of = ("verb", "group", "version", "resource", "subresource", "namespace", "name")
-    return Attributes(**{name: about.get(name, "") for name in fields_of})
+    selector = _field_selector(about.get("fieldSelector", {}))
+    return Attributes(**{name: about.get(name, "") for name in fields_of}, fields=selector)
+
+
+def _field_selector(selector: dict[str, Any]) -> str:
+    """Return a review's selector as text; only required values can matter to an authorizer."""
+    terms = [
+        "=".join(re.sub(r"[\\,=]", r"\\\g<0>", text) for text in (each.get("key", ""), *values))
+        for each in selector.get("requirements", ())
+        if each.get("operator") == "In" and len(values := each.get("values", ())) == 1
+    ]
+    return selector.get("rawSelector") or ",".join(terms)
 
 
 def _check_attributes(spec: dict[str, Any]) -> list[Cause]:

@@ -7,11 +7,15 @@ pod{name, uid} and its node{name, uid}. ES256 is half the size of RS256 and sign
 
 import hashlib
 import json
+import math
+from base64 import urlsafe_b64decode
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 import jwt
+import msgspec
+import orjson
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import (
@@ -21,6 +25,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from jwt.algorithms import ECAlgorithm
 
+from wherry.api import secret_token
 from wherry.api.errors import ConfigError
 
 ALGORITHM = "ES256"
@@ -62,6 +67,8 @@ class Identity:
     bound: BoundObject | None = None
     node: BoundObject | None = None
     """The node of the pod that it is bound to; without a uid if that was unknown."""
+    secret: str = ""
+    """The Secret that must hold this very token (`wherry.api.secret_token`)."""
 
 
 class InvalidTokenError(Exception):
@@ -164,36 +171,62 @@ class TokenIssuer:
             InvalidTokenError: one of them is not right.
         """
         try:
-            claims = jwt.decode(
-                token,
-                self._public,
-                algorithms=[ALGORITHM],
-                issuer=self._config.issuer,
-                # Times are checked below against the clock that we were given.
-                options={
-                    "verify_exp": False,
-                    "verify_nbf": False,
-                    "verify_iat": False,
-                    "verify_aud": False,
-                    "require": ["exp", "iss", "sub", "aud"],
-                },
-            )
-        except jwt.InvalidTokenError as error:
+            in_secret = issuer_of(token) == secret_token.ISSUER != self._config.issuer
+            who = self._of_secret(token) if in_secret else self._requested(token, now)
+        except (jwt.InvalidTokenError, msgspec.DecodeError) as error:
             raise InvalidTokenError(str(error)) from error
-        if now >= claims["exp"]:
-            raise InvalidTokenError("service account token has expired")
-        if now + _LEEWAY_S < claims.get("nbf", 0):
-            raise InvalidTokenError("service account token is not valid yet")
-        who = _identity(claims)
         wanted = audiences or self._config.audiences
         if not set(wanted) & set(who.audiences):
-            made, asked = _quoted(who.audiences), _quoted(wanted)
+            made, asked = quoted(who.audiences), quoted(wanted)
             why = f"token audiences {made} is invalid for the target audiences {asked}"
             raise InvalidTokenError(why)
         return who
 
+    def _of_secret(self, token: str) -> Identity:
+        payload = jwt.api_jws.decode(token, self._public, [ALGORITHM])
+        claims = msgspec.json.decode(payload, type=secret_token.SecretClaims)
+        return Identity(
+            claims.namespace,
+            claims.account,
+            claims.account_uid,
+            token_id="",
+            audiences=self._config.audiences,
+            expires_s=math.inf,
+            secret=claims.secret,
+        )
 
-def _quoted(texts: Sequence[str]) -> str:
+    def _requested(self, token: str, now: float) -> Identity:
+        claims = jwt.decode(
+            token,
+            self._public,
+            algorithms=[ALGORITHM],
+            issuer=self._config.issuer,
+            # Times are checked below against the clock that we were given.
+            options={
+                "verify_exp": False,
+                "verify_nbf": False,
+                "verify_iat": False,
+                "verify_aud": False,
+                "require": ["exp", "iss", "sub", "aud"],
+            },
+        )
+        if now >= claims["exp"]:
+            raise InvalidTokenError("service account token has expired")
+        if now + _LEEWAY_S < claims.get("nbf", 0):
+            raise InvalidTokenError("service account token is not valid yet")
+        return _identity(claims)
+
+
+def issuer_of(token: str) -> str:
+    """Return who a JSON web token says has issued it, unverified; "" if it cannot be read."""
+    try:
+        issuer = orjson.loads(urlsafe_b64decode(token.split(".")[1] + "=="))["iss"]
+    except (ValueError, LookupError, TypeError):
+        return ""
+    return issuer if isinstance(issuer, str) else ""
+
+
+def quoted(texts: Sequence[str]) -> str:
     """Write as Go's `%q` does."""
     return f"[{' '.join(json.dumps(text) for text in texts)}]"
 

@@ -1,0 +1,124 @@
+"""Reconciles the default roles and bindings when an API server starts.
+
+Missing objects, rules and subjects are added; what an administrator added stays. An object with
+the annotation `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone.
+
+The objects are written to the store directly, each by a compare-and-swap. Through admission, a
+webhook that is down could refuse them, and without them no controller could start its pods.
+"""
+
+import asyncio
+import logging
+from random import Random
+from typing import Any, Final
+
+from wherry.api import kinds
+from wherry.api.clock import Clock
+from wherry.api.errors import WherryError
+from wherry.api.times import format_time
+from wherry.apiserver.access.authz import RBAC_KINDS
+from wherry.apiserver.access.default_roles import (
+    AUTOUPDATE,
+    OVERLAY_ROLE,
+    default_objects,
+    upgrade_binding,
+)
+from wherry.apiserver.access.rule import rules_of, uncovered
+from wherry.apiserver.cache.storage import Entry, decode, encode
+from wherry.apiserver.registry.registry import Registry
+from wherry.client.backoff import Backoff
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.process.name import new_uid
+from wherry.store.kv import Compare, Put, Store, Target
+
+log = logging.getLogger(__name__)
+Object = dict[str, Any]
+_KINDS: Final = {kind.kind: kind for kind in RBAC_KINDS}
+
+
+def reconcile(desired: Object, actual: Object) -> Object:
+    """Return a stored role or binding with all that the default one has."""
+    meta = dict(actual["metadata"])
+    if meta.get("annotations", {}).get(AUTOUPDATE) == "false":
+        return actual
+    for field in ("labels", "annotations"):
+        meta[field] = desired["metadata"][field] | meta.get(field, {})
+    if desired.get("roleRef") != actual.get("roleRef"):  # its subjects were meant for another role
+        return desired | {"metadata": meta}
+    new = actual | {"metadata": meta}
+    aggregation = new.pop("aggregationRule", {})
+    if "aggregationRule" in desired:
+        new["aggregationRule"] = _union(
+            aggregation, desired["aggregationRule"], "clusterRoleSelectors"
+        )
+    held = rules_of(actual)
+    missing = uncovered([rule for rule in rules_of(desired) if rule not in held], held)
+    new = _union(new, {"rules": [rule.to_dict() for rule in missing]}, "rules")
+    return _union(new, desired, "subjects")
+
+
+def _union(actual: Object, desired: Object, field: str) -> Object:
+    have = actual.get(field) or []
+    missing = [each for each in desired.get(field, ()) if each not in have]
+    return actual | {field: have + missing} if missing else actual
+
+
+class BootstrapRoles:
+    """See the module. `done` is set once the watch caches hold all default objects."""
+
+    def __init__(self, registry: Registry, store: Store, *, clock: Clock, rng: Random) -> None:
+        self._registry = registry
+        self._store = store
+        self._clock = clock
+        self._rng = rng
+        self.done = asyncio.Event()
+
+    async def run(self) -> None:
+        """Reconcile and return; retries while the store is away."""
+        await self._registry.synced.wait()
+        upgrade = upgrade_binding()
+        if self._predates_rbac():  # first, because the other writes make this false for good
+            await self._ensure(upgrade)
+        async with asyncio.TaskGroup() as tasks:  # together they share the store's fsync
+            for desired in default_objects():
+                tasks.create_task(self._ensure(desired))
+        self.done.set()
+        name = upgrade["metadata"]["name"]
+        if self._cached(kinds.CLUSTER_ROLE_BINDING, "", name) is not None:
+            log.info("once all masters are upgraded: kubectl delete clusterrolebinding %s", name)
+
+    def _predates_rbac(self) -> bool:
+        """Tell whether a controller manager has run in a cluster without default roles."""
+        lease = self._cached(kinds.LEASE, "kube-system", "kube-controller-manager")
+        return lease is not None and self._cached(kinds.CLUSTER_ROLE, "", OVERLAY_ROLE) is None
+
+    def _cached(self, kind: kinds.Kind, namespace: str, name: str) -> Entry | None:
+        row = BUILT_IN[kind]
+        return self._registry.caches[row].get(row.key(namespace, name))
+
+    async def _ensure(self, desired: Object) -> None:
+        backoff = Backoff(self._rng, first_s=0.05, most_s=2.0)
+        while (write := self._plan(desired)) is not None:
+            try:
+                result = await self._store.txn([write[0]], [write[1]])
+            except WherryError as error:
+                log.warning("%s %s: %s", desired["kind"], desired["metadata"]["name"], error)
+            else:
+                await self._registry.feed.wait_for(result.revision, None)
+                if result.succeeded:
+                    return
+            await asyncio.sleep(backoff.next_s())
+
+    def _plan(self, desired: Object) -> tuple[Compare, Put] | None:
+        """Return the write that the object needs, None if it needs none."""
+        kind, meta = _KINDS[desired["kind"]], desired["metadata"]
+        where = meta.get("namespace", ""), meta["name"]
+        entry = self._cached(kind, *where)
+        if entry is None:
+            made = {"uid": new_uid(self._rng), "creationTimestamp": format_time(self._clock.now())}
+            new = desired | {"metadata": meta | made}
+        elif (new := reconcile(desired, actual := decode(entry.value))) == actual:
+            return None
+        key = BUILT_IN[kind].key(*where)
+        revision = 0 if entry is None else entry.revision
+        return Compare(key, Target.MOD, "=", revision), Put(key, encode(new))

@@ -1,0 +1,176 @@
+"""The roles and bindings that every cluster has.
+
+`roles/cluster.json` holds the default roles of Kubernetes 1.36, and `roles/controllers.json` its
+roles for the controllers that Wherry runs. This file binds them, and lists each right that a
+component of Wherry needs beyond the role of its counterpart.
+Source: kubernetes `plugin/pkg/auth/authorizer/rbac/bootstrappolicy`.
+"""
+
+from collections.abc import Iterator
+from importlib.resources import files
+from typing import Any, Final
+
+import orjson
+
+from wherry.apiserver.access.rule import Rule
+from wherry.pki.node import BOOTSTRAPPERS, HELPERS, MASTERS, NODES, SIGNER
+
+Object = dict[str, Any]
+GROUP: Final = "rbac.authorization.k8s.io"
+AUTOUPDATE: Final = "rbac.authorization.kubernetes.io/autoupdate"
+OVERLAY_ROLE: Final = "wherry:overlay"
+_SYSTEM: Final = "kube-system"
+_CONTROLLER: Final = "system:controller:"
+
+
+def _user(name: str) -> Object:
+    return {"kind": "User", "apiGroup": GROUP, "name": name}
+
+
+def _group(name: str) -> Object:
+    return {"kind": "Group", "apiGroup": GROUP, "name": name}
+
+
+def _account(name: str) -> Object:
+    return {"kind": "ServiceAccount", "name": name, "namespace": _SYSTEM}
+
+
+def _rule(verbs: str, resource: str, *names: str) -> Object:
+    """Return a rule; the resource is written as for kubectl, `leases.coordination.k8s.io`."""
+    plural, _, group = resource.partition(".")
+    return Rule(tuple(verbs.split()), (group,), (plural,), names).to_dict()
+
+
+_MANAGER: Final = _user("system:kube-controller-manager")
+_SCHEDULER: Final = _user("system:kube-scheduler")
+_AUTHENTICATED: Final = _group("system:authenticated")
+_EVERYBODY: Final = [_AUTHENTICATED, _group("system:unauthenticated")]
+
+_SUBJECTS: Final[dict[str, list[Object]]] = {
+    "cluster-admin": [_group(MASTERS)],
+    "system:basic-user": [_AUTHENTICATED],
+    "system:discovery": [_AUTHENTICATED],
+    "system:kube-controller-manager": [_MANAGER],
+    "system:kube-dns": [_account("kube-dns")],
+    "system:kube-scheduler": [_SCHEDULER],
+    "system:monitoring": [_group("system:monitoring")],
+    "system:node": [],
+    "system:node-proxier": [_user(HELPERS["proxy"].user)],
+    "system:public-info-viewer": _EVERYBODY,
+    "system:service-account-issuer-discovery": [_group("system:serviceaccounts")],
+    "system:volume-scheduler": [_SCHEDULER],
+    "system::leader-locking-kube-controller-manager": [
+        _MANAGER,
+        _account("kube-controller-manager"),
+    ],
+    "system::leader-locking-kube-scheduler": [_SCHEDULER, _account("kube-scheduler")],
+}
+"""By the name of a role, whose binding has the same name."""
+
+_OTHER_BINDINGS: Final = (
+    (
+        "kube-system/system::extension-apiserver-authentication-reader",
+        "extension-apiserver-authentication-reader",
+        [_MANAGER, _SCHEDULER],
+    ),
+    ("wherry:node-bootstrapper", "system:node-bootstrapper", [_group(BOOTSTRAPPERS)]),
+    # The directory `manifests` is the administrator's, and may hold any object.
+    ("wherry:deploy-controller", "cluster-admin", [_account("deploy-controller")]),
+)
+
+_CONTROLLERS_ALSO: Final = {
+    "certificate-controller": [_rule("approve sign", "signers.certificates.k8s.io", SIGNER)],
+    # Reads a node's Lease past the cache before it declares the node lost.
+    "node-controller": [_rule("get", "leases.coordination.k8s.io")],
+    # After a create without an answer, a controller lists to see whether it happened.
+    "root-ca-cert-publisher": [_rule("list", "configmaps")],
+    "service-account-controller": [_rule("list", "serviceaccounts")],
+}
+
+_OWN_ROLES: Final = {
+    OVERLAY_ROLE: (
+        [_user(HELPERS["overlay"].user)],
+        [
+            _rule("get list watch patch", "nodes"),  # NodeRestriction leaves it spec.podCIDR
+            _rule("get list watch", "networkconfigs.wherry.io"),
+            _rule("get list watch create update patch delete", "subnetleases.wherry.io"),
+        ],
+    ),
+    "wherry:dns": (
+        [_user(HELPERS["dns"].user)],
+        [_rule("list watch", "services"), _rule("list watch", "endpointslices.discovery.k8s.io")],
+    ),
+    # The token controller runs as the manager itself, and patches where upstream's updates.
+    "wherry:token-controller": ([_MANAGER], [_rule("patch", "secrets")]),
+    "kube-system/wherry:impersonate-controllers": (
+        [_MANAGER],
+        [_rule("impersonate", "serviceaccounts")],
+    ),
+    # A node follows the addresses of the masters.
+    "default/wherry:apiserver-endpoints": (
+        [_group(NODES)],
+        [_rule("list watch", "endpoints", "kubernetes")],
+    ),
+    # As with kubeadm, a joining machine reads the authority, and checks that its name is free.
+    "kube-public/wherry:cluster-info": (_EVERYBODY, [_rule("get", "configmaps", "cluster-info")]),
+    "wherry:get-nodes": ([_group(BOOTSTRAPPERS)], [_rule("get", "nodes")]),
+}
+"""Subjects and rules, by `name` or `namespace/name`."""
+
+
+def default_objects() -> Iterator[Object]:
+    """Yield all default roles and bindings."""
+    for role in _load("cluster.json"):
+        yield from _bound(role, _SUBJECTS.get(role["metadata"]["name"]))
+    for role in _load("controllers.json"):
+        account = role["metadata"]["name"].removeprefix(_CONTROLLER)
+        for rule in role["rules"]:
+            if "update" in rule["verbs"]:  # Wherry's controllers write by merge patches
+                rule["verbs"] = sorted({*rule["verbs"], "patch"})
+        role["rules"] += _CONTROLLERS_ALSO.get(account, ())
+        yield from _bound(role, [_account(account)])
+    for key, (subjects, rules) in _OWN_ROLES.items():
+        yield from _bound({"metadata": _metadata(key), "rules": rules}, subjects)
+    for key, name, subjects in _OTHER_BINDINGS:
+        yield _binding(_metadata(key), name, subjects)
+
+
+def upgrade_binding() -> Object:
+    """Return the binding for controller managers from before RBAC, which do everything as one user."""
+    return _binding({"name": "wherry:upgrade"}, "cluster-admin", [_MANAGER])
+
+
+def _load(name: str) -> list[Object]:
+    roles: list[Object] = orjson.loads((files(__package__) / "roles" / name).read_bytes())
+    return roles
+
+
+def _metadata(key: str) -> Object:
+    namespace, _, name = key.rpartition("/")
+    return {"name": name, "namespace": namespace} if namespace else {"name": name}
+
+
+def _bound(role: Object, subjects: list[Object] | None) -> Iterator[Object]:
+    yield _completed(role, "Role")
+    if subjects is not None:
+        yield _binding(role["metadata"], role["metadata"]["name"], subjects)
+
+
+def _binding(meta: Object, role: str, subjects: list[Object]) -> Object:
+    ref = {"apiGroup": GROUP, "kind": _scoped(meta, "Role"), "name": role}
+    binding = {"metadata": meta, **({"subjects": subjects} if subjects else {}), "roleRef": ref}
+    return _completed(binding, "RoleBinding")
+
+
+def _completed(obj: Object, kind: str) -> Object:
+    meta = obj["metadata"]
+    labels = {"kubernetes.io/bootstrapping": "rbac-defaults", **meta.get("labels", {})}
+    return obj | {
+        "metadata": {**meta, "labels": labels, "annotations": {AUTOUPDATE: "true"}},
+        "apiVersion": f"{GROUP}/v1",
+        "kind": _scoped(meta, kind),
+    }
+
+
+def _scoped(meta: Object, kind: str) -> str:
+    return kind if "namespace" in meta else f"Cluster{kind}"

@@ -1,0 +1,101 @@
+"""The Node authorizer: an agent reads only what the pods on its node refer to. Pure.
+
+An authorizer does not see objects. It therefore allows writes such as `patch pods/status` in
+general, and the admission plugin NodeRestriction narrows them to the node's own objects. What this
+authorizer does not allow, RBAC still may.
+
+Agents have no static pods, CSI drivers or DRA drivers, so they lack the kubelet's rights to write
+mirror pods, CSINodes, ResourceSlices and the status of claims.
+Source: kubernetes `plugin/pkg/auth/authorizer/node`.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from wherry.apiserver.access.gate import ALLOWED, NO_OPINION, Decision, required_value
+from wherry.apiserver.access.references import Reference
+from wherry.apiserver.verbs import Attributes, User
+from wherry.pki.node import NODE_PREFIX, NODES
+
+Related = Callable[[str, Reference], bool]
+"""Tells whether an object belongs to the node of that name."""
+OWN_LEASE: Final = "can only access node lease with the same name as the requesting node"
+_LEASES: Final = "kube-node-lease"
+_READ: Final = ("get", "list", "watch")
+_CHANGE: Final = ("update", "patch")
+
+_Verbs = dict[tuple[str, str, str], tuple[str, ...]]
+"""By group, resource and subresource."""
+_ON_ANY: Final[_Verbs] = {
+    ("", "endpoints", ""): ("get",),
+    ("", "events", ""): ("create", *_CHANGE),
+    ("", "nodes", ""): ("create", *_CHANGE),
+    ("", "nodes", "status"): _CHANGE,
+    ("", "pods", ""): ("delete",),
+    ("", "pods", "eviction"): ("create",),
+    ("", "pods", "status"): _CHANGE,
+    ("", "services", ""): _READ,
+    ("authentication.k8s.io", "tokenreviews", ""): ("create",),
+    ("authorization.k8s.io", "localsubjectaccessreviews", ""): ("create",),
+    ("authorization.k8s.io", "subjectaccessreviews", ""): ("create",),
+    ("certificates.k8s.io", "certificatesigningrequests", ""): ("create", *_READ),
+    ("events.k8s.io", "events", ""): ("create", *_CHANGE),
+    ("node.k8s.io", "runtimeclasses", ""): _READ,
+    ("storage.k8s.io", "csidrivers", ""): _READ,
+}
+_ON_RELATED: Final[_Verbs] = {
+    ("", "configmaps", ""): _READ,
+    ("", "persistentvolumeclaims", ""): ("get",),
+    ("", "persistentvolumes", ""): ("get",),
+    ("", "pods", ""): _READ,
+    ("", "secrets", ""): _READ,
+    ("", "serviceaccounts", ""): ("get",),
+    ("", "serviceaccounts", "token"): ("create",),
+    ("resource.k8s.io", "resourceclaims", ""): ("get",),
+    ("storage.k8s.io", "volumeattachments", ""): ("get",),
+}
+
+
+def node_of(user: User) -> str:
+    """Return the name of the node whose agent the user is, "" for all other users."""
+    is_node = NODES in user.groups and user.name.startswith(NODE_PREFIX)
+    return user.name.removeprefix(NODE_PREFIX) if is_node else ""
+
+
+def decide(node: str, asked: Attributes, related: Related) -> Decision:
+    """Tell whether the agent of `node` may."""
+    what = (asked.group, asked.resource, asked.subresource)
+    if asked.verb in _ON_ANY.get(what, ()):
+        return ALLOWED
+    if asked.verb in _ON_RELATED.get(what, ()):
+        why = _why_unrelated(node, asked, related)
+    elif what == ("coordination.k8s.io", "leases", ""):
+        why = _why_not_lease(node, asked)
+    elif what == ("", "nodes", "") and asked.verb in _READ:
+        which = f"'{asked.name}'" if asked.name else "all nodes"
+        other = f"node '{node}' cannot read {which}, only its own Node object"
+        why = "" if asked.name == node else other
+    else:
+        return NO_OPINION
+    return Decision(allowed=not why, reason=why)
+
+
+def _why_unrelated(node: str, asked: Attributes, related: Related) -> str:
+    if asked.resource == "pods" and required_value(asked.fields, "spec.nodeName") == node:
+        return ""
+    if asked.resource in ("configmaps", "secrets") and not asked.namespace:
+        return "can only read namespaced object of this type"
+    if not asked.name:
+        by_node = "can only list/watch pods with spec.nodeName field selector"
+        return by_node if asked.resource == "pods" else "No Object name found"
+    if related(node, (asked.resource, asked.namespace, asked.name)):
+        return ""
+    return f"no relationship found between node '{node}' and this object"
+
+
+def _why_not_lease(node: str, asked: Attributes) -> str:
+    if asked.verb not in ("get", "create", "delete", *_CHANGE):
+        return "can only get, create, update, patch, or delete a node lease"
+    if asked.namespace != _LEASES:
+        return f'can only access leases in the "{_LEASES}" system namespace'
+    return "" if asked.verb == "create" or asked.name == node else OWN_LEASE

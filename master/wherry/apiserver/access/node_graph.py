@@ -1,0 +1,73 @@
+"""Which objects belong to a node, according to the watch caches.
+
+    node <- pod -> Secret, ConfigMap, ServiceAccount, ResourceClaim
+                -> PersistentVolumeClaim <-> PersistentVolume -> Secret
+    node <- VolumeAttachment
+
+Only the pods of each node are indexed. A pod is decoded when its node asks for something.
+"""
+
+from collections.abc import Mapping
+from functools import cached_property
+from typing import Any
+
+import orjson
+
+from wherry.api import kinds
+from wherry.apiserver.access.references import CLAIMS, Reference, of_pod, of_volume
+from wherry.apiserver.cache.cache import WatchCache
+from wherry.apiserver.cache.cursor import Cursor
+from wherry.apiserver.cache.storage import Entry
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.resource import Resource
+
+
+class _Pod:
+    def __init__(self, entry: Entry) -> None:
+        self._entry = entry
+
+    @cached_property
+    def references(self) -> set[Reference]:
+        return of_pod(orjson.loads(self._entry.object))
+
+
+class NodeGraph:
+    """See the module."""
+
+    def __init__(self, caches: Mapping[Resource, WatchCache]) -> None:
+        self._caches = caches
+        pods = caches[BUILT_IN[kinds.POD]]
+        self._node_of = pods.codec.field("spec.nodeName")
+        self._pods: dict[str, dict[bytes, _Pod]] = {}
+        self._cursor = Cursor(pods, self._apply, self._pods.clear)
+
+    def related(self, node: str, wanted: Reference) -> bool:
+        """Tell whether a path leads from the node to an object, which need not exist."""
+        if wanted[0] == kinds.VOLUME_ATTACHMENT.plural:
+            attachment = self._get(kinds.VOLUME_ATTACHMENT, "", wanted[2])
+            return attachment is not None and attachment["spec"].get("nodeName") == node
+        self._cursor.advance()
+        pods = self._pods.get(node, {}).values()
+        if any(wanted in pod.references for pod in reversed(pods)):  # mostly it is a new pod's
+            return True
+        claims = {each for pod in pods for each in pod.references if each[0] == CLAIMS}
+        return any(wanted in self._behind(claim) for claim in claims)
+
+    def _behind(self, claim: Reference) -> set[Reference]:
+        found = self._get(kinds.PERSISTENT_VOLUME_CLAIM, claim[1], claim[2])
+        name = "" if found is None else found["spec"].get("volumeName", "")
+        volume = self._get(kinds.PERSISTENT_VOLUME, "", name)
+        return set() if volume is None else of_volume(volume, claim)
+
+    def _get(self, kind: kinds.Kind, namespace: str, name: str) -> dict[str, Any] | None:
+        row = BUILT_IN[kind]
+        entry = self._caches[row].get(row.key(namespace, name))
+        return None if entry is None else orjson.loads(entry.object)
+
+    def _apply(self, old: Entry | None, new: Entry | None) -> None:
+        if old is not None and (node := self._node_of(old.index)):
+            del self._pods[node][old.key]
+            if not self._pods[node]:
+                del self._pods[node]
+        if new is not None and (node := self._node_of(new.index)):
+            self._pods.setdefault(node, {})[new.key] = _Pod(new)

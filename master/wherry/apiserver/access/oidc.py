@@ -1,0 +1,190 @@
+"""Authenticates the ID tokens of an OpenID Connect provider (`--oidc-issuer-url`).
+
+The provider's keys are fetched with the first token, so the API server starts while the provider is
+down. They are fetched again for a token that none of them verifies, and after an hour, so that a
+withdrawn key stops counting. While the provider does not answer, the last keys stay in use.
+Source: apiserver `plugin/pkg/authenticator/token/oidc`.
+"""
+
+import asyncio
+import logging
+import math
+import ssl
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, field
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+import jwt
+import msgspec
+
+from wherry.api.clock import Clock
+from wherry.api.errors import UnavailableError, WherryError
+from wherry.apiserver.access.certified import AUTHENTICATED, CREDENTIAL
+from wherry.apiserver.access.tokens import InvalidTokenError
+from wherry.apiserver.verbs import User
+from wherry.http.client import Connection, exchange
+
+log = logging.getLogger(__name__)
+ALGORITHMS: Final = tuple(f"{a}{bits}" for a in ("RS", "ES", "PS") for bits in (256, 384, 512))
+Fetch = Callable[[str], Awaitable[bytes]]
+"""Returns the document at a URL; raises WherryError, OSError or ValueError."""
+_FETCH_S: Final = 5.0
+_PAUSE_S: Final = 10.0
+"""Between two fetches: anybody can send tokens that no key verifies."""
+_KEYS_S: Final = 3600.0
+_LEEWAY_S: Final = 300.0
+"""How far the provider's clock may be ahead."""
+_MOST_BYTES: Final = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class OidcConfig:
+    """The flags `--oidc-*`; `username_prefix` is the one to use, "" for none."""
+
+    issuer: str
+    client_id: str
+    username_claim: str = "sub"
+    username_prefix: str = ""
+    groups_claim: str = ""
+    groups_prefix: str = ""
+    required_claims: Mapping[str, str] = field(default_factory=dict)
+    algorithms: tuple[str, ...] = ("RS256",)
+
+
+class _Provider(msgspec.Struct):
+    issuer: str
+    jwks_uri: str
+
+
+class _KeySet(msgspec.Struct):
+    keys: list[dict[str, Any]]
+
+
+class _Registered(msgspec.Struct):
+    iss: str
+    aud: str | list[str]
+    exp: float
+    nbf: float = 0.0
+    jti: str = ""
+
+
+def user_of(claims: dict[str, Any], config: OidcConfig, now: float) -> User:
+    """Return the user of claims whose signature is verified.
+
+    Raises:
+        InvalidTokenError: they are for another client or time, or name nobody.
+    """
+    try:
+        token = msgspec.convert(claims, _Registered)
+        listed = claims.get(config.groups_claim) if config.groups_claim else None
+        groups = msgspec.convert(_list(listed or []), list[str])
+    except msgspec.ValidationError as error:
+        raise InvalidTokenError(f"oidc: parse claims: {error}") from error
+    if token.iss != config.issuer or config.client_id not in _list(token.aud):
+        raise InvalidTokenError(f'oidc: expected audience "{config.client_id}" of {config.issuer}')
+    if not token.nbf - _LEEWAY_S <= now < token.exp:
+        raise InvalidTokenError("oidc: token is expired or not valid yet")
+    name = claims.get(config.username_claim)
+    if not isinstance(name, str) or not name:
+        raise InvalidTokenError(f'oidc: parse username claims "{config.username_claim}"')
+    if config.username_claim == "email" and claims.get("email_verified", True) is not True:
+        raise InvalidTokenError("oidc: email not verified")
+    for claim, value in config.required_claims.items():
+        if claims.get(claim) != value:
+            raise InvalidTokenError(f"oidc: required claim {claim} value does not match")
+    return User(
+        config.username_prefix + name,
+        (*(config.groups_prefix + group for group in groups), AUTHENTICATED),
+        extra={CREDENTIAL: [f"JTI={token.jti}"]} if token.jti else {},
+    )
+
+
+def _list(value: Any) -> Any:
+    return [value] if isinstance(value, str) else value
+
+
+class Oidc:
+    """See the module."""
+
+    def __init__(self, config: OidcConfig, fetch: Fetch, clock: Clock) -> None:
+        self.config = config
+        self._fetch = fetch
+        self._clock = clock
+        self._keys: list[jwt.PyJWK] = []
+        self._asked_s = -math.inf
+        self._fetching = asyncio.Lock()
+
+    async def authenticate(self, token: str) -> User:
+        """Return the user of an ID token.
+
+        Raises:
+            InvalidTokenError: it is not valid, or the provider's keys are not known.
+        """
+        claims = self._verified(token) if self._age_s() < _KEYS_S else None
+        if claims is None:
+            await self._refresh()
+            claims = self._verified(token)
+        if claims is None:
+            why = "failed to verify signature" if self._keys else "authenticator not initialized"
+            raise InvalidTokenError(f"oidc: {why}")
+        return user_of(claims, self.config, self._clock.now())
+
+    def _age_s(self) -> float:
+        return self._clock.monotonic() - self._asked_s
+
+    def _verified(self, token: str) -> dict[str, Any] | None:
+        for key in self._keys:
+            # TypeError: the key is of another type than the token's algorithm needs.
+            with suppress(jwt.PyJWTError, TypeError, msgspec.DecodeError):
+                if jwt.get_unverified_header(token).get("kid") in (None, key.key_id):
+                    payload = jwt.api_jws.decode(token, key.key, list(self.config.algorithms))
+                    return msgspec.json.decode(payload, type=dict[str, Any])
+        return None
+
+    async def _refresh(self) -> None:
+        async with self._fetching:
+            if self._age_s() < _PAUSE_S:
+                return
+            try:
+                async with asyncio.timeout(_FETCH_S):
+                    self._keys = await self._fetch_keys()
+            except (
+                WherryError,
+                OSError,
+                ValueError,
+                TypeError,
+                msgspec.DecodeError,
+                jwt.PyJWTError,
+            ) as error:
+                log.warning("oidc: cannot fetch the keys of %s: %r", self.config.issuer, error)
+            self._asked_s = self._clock.monotonic()
+
+    async def _fetch_keys(self) -> list[jwt.PyJWK]:
+        url = f"{self.config.issuer.rstrip('/')}/.well-known/openid-configuration"
+        provider = msgspec.json.decode(await self._fetch(url), type=_Provider)
+        if provider.issuer != self.config.issuer:
+            raise ValueError(f"the provider calls itself {provider.issuer!r}")
+        found = msgspec.json.decode(await self._fetch(provider.jwks_uri), type=_KeySet)
+        return jwt.PyJWKSet([key for key in found.keys if key.get("use", "sig") == "sig"]).keys
+
+
+async def fetch(context: ssl.SSLContext, url: str) -> bytes:
+    """Get a document by HTTPS, without following redirects; with a context it is a `Fetch`."""
+    parts = urlsplit(url)
+    if parts.scheme != "https" or not parts.hostname:
+        raise ValueError(f"{url!r} is no https URL")
+    streams = await asyncio.open_connection(parts.hostname, parts.port or 443, ssl=context)
+    target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+    headers = [("Host", parts.netloc), ("User-Agent", "wherry-apiserver"), ("Connection", "close")]
+    answer = await exchange(Connection(*streams), "GET", target, headers)
+    body = b""
+    async with aclosing(answer.body()) as pieces:
+        async for piece in pieces:
+            body += piece
+            if len(body) > _MOST_BYTES:
+                raise UnavailableError(f"{url}: more than {_MOST_BYTES} bytes")
+    if answer.status != 200:
+        raise UnavailableError(f"{url}: status {answer.status}")
+    return body

@@ -1,0 +1,141 @@
+"""The RBAC authorizer: an index of roles and bindings, and the decisions made from it. Pure.
+
+A request is allowed if a rule matches it in any role that is bound to the user, or to one of the
+user's groups, cluster-wide or in the request's namespace. No rule denies.
+
+Bindings are indexed by subject, so the roles of other users cost nothing. What the user's own roles
+say about a verb on a resource is cached until a role or binding changes, for all names at once.
+Source: kubernetes `plugin/pkg/auth/authorizer/rbac`.
+"""
+
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+from wherry.apiserver.access.gate import Decision
+from wherry.apiserver.access.rule import Rule, rules_of
+from wherry.apiserver.verbs import Attributes, User
+
+Object = dict[str, Any]
+_Key = tuple[str, str]
+"""Namespace and name; a ClusterRole and a ClusterRoleBinding have the namespace ""."""
+_Subject = tuple[str, str, str]
+"""The binding's namespace, User or Group, and a name."""
+_MOST_ANSWERS: Final = 4096
+_LONGEST_QUESTION: Final = 4096
+
+
+class _Grant(NamedTuple):
+    role: _Key
+    decision: Decision
+
+
+class _Answer(NamedTuple):
+    by_name: dict[str, Decision]
+    otherwise: Decision
+
+
+class Rbac:
+    """See the module."""
+
+    def __init__(self) -> None:
+        self._roles: dict[_Key, tuple[Rule, ...]] = {}
+        self._grants: dict[_Subject, dict[str, _Grant]] = {}
+        """By subject, then by the name of the binding."""
+        self._answers: dict[tuple[Any, ...], _Answer] = {}
+
+    def add(self, obj: Object) -> None:
+        """Index a role or binding; its former version must have been removed."""
+        self._answers.clear()
+        if "roleRef" not in obj:
+            self._roles[_key(obj)] = rules_of(obj)
+            return
+        for subject, grant in _grants_of(obj).items():
+            self._grants.setdefault(subject, {})[obj["metadata"]["name"]] = grant
+
+    def remove(self, obj: Object) -> None:
+        """Forget a role or binding that was added."""
+        self._answers.clear()
+        if "roleRef" not in obj:
+            del self._roles[_key(obj)]
+            return
+        for subject in _grants_of(obj):
+            del self._grants[subject][obj["metadata"]["name"]]
+            if not self._grants[subject]:
+                del self._grants[subject]
+
+    def decide(self, user: User, asked: Attributes) -> Decision:
+        """Tell whether `user` may; the reason names the binding, or roles that are missing."""
+        question = (
+            user.name,
+            user.groups,
+            asked.namespace,
+            asked.verb,
+            asked.group,
+            asked.resource,
+            asked.subresource,
+            asked.path,
+        )
+        answer = self._answers.get(question)
+        if answer is None:
+            answer = self._answer(user, asked)
+            if len(self._answers) >= _MOST_ANSWERS:
+                self._answers.clear()
+            if len(repr(question)) <= _LONGEST_QUESTION:  # an access review may hold megabytes
+                self._answers[question] = answer
+        return answer.by_name.get(asked.name, answer.otherwise)
+
+    def rules(self, user: User, namespace: str) -> list[Rule]:
+        """Return the rules that the user holds in a namespace, or with "" cluster-wide."""
+        roles = (self._roles.get(grant.role, ()) for grant in self._granted(user, namespace))
+        return list(dict.fromkeys(rule for rules in roles for rule in rules))
+
+    def _answer(self, user: User, asked: Attributes) -> _Answer:
+        by_name: dict[str, Decision] = {}
+        missing: set[_Key] = set()
+        for role, decision in self._granted(user, asked.namespace):
+            if role not in self._roles:
+                missing.add(role)
+            for rule in self._roles.get(role, ()):
+                if not rule.applies(asked):
+                    continue
+                if asked.path or not rule.resource_names:
+                    return _Answer({}, decision)
+                by_name |= dict.fromkeys(rule.resource_names, decision)
+        return _Answer(by_name, Decision(allowed=False, reason=_not_found(missing)))
+
+    def _granted(self, user: User, namespace: str) -> Iterator[_Grant]:
+        subjects = [("User", user.name), *(("Group", group) for group in user.groups)]
+        for scope in ("", namespace) if namespace else ("",):
+            for kind, name in subjects:
+                yield from self._grants.get((scope, kind, name), {}).values()
+
+
+def _key(obj: Object) -> _Key:
+    return obj["metadata"].get("namespace", ""), obj["metadata"]["name"]
+
+
+def _grants_of(binding: Object) -> dict[_Subject, _Grant]:
+    namespace, name = _key(binding)
+    ref = binding["roleRef"]
+    role = (namespace if ref["kind"] == "Role" else "", ref["name"])
+    by = f'RoleBinding "{name}/{namespace}"' if namespace else f'ClusterRoleBinding "{name}"'
+    reason = f'RBAC: allowed by {by} of {ref["kind"]} "{ref["name"]}"'
+    grants = {}
+    for subject in binding.get("subjects") or ():
+        kind, who, shown = subject["kind"], subject["name"], subject["name"]
+        if kind == "ServiceAccount":
+            home = subject.get("namespace") or namespace
+            kind, who, shown = "User", f"system:serviceaccount:{home}:{who}", f"{who}/{home}"
+        decision = Decision(allowed=True, reason=f'{reason} to {subject["kind"]} "{shown}"')
+        grants[namespace, kind, who] = _Grant(role, decision)
+    return grants
+
+
+def _not_found(roles: set[_Key]) -> str:
+    each = [
+        f'{"role" if namespace else "clusterrole"}.rbac.authorization.k8s.io "{name}" not found'
+        for namespace, name in sorted(roles)
+    ]
+    if not each:
+        return ""
+    return f"RBAC: {each[0]}" if len(each) == 1 else f"RBAC: [{', '.join(each)}]"

@@ -1,0 +1,90 @@
+"""The objects that a pod or a PersistentVolume refers to, which its node has to read. Pure.
+
+Source: kubernetes `VisitPodSecretNames`, `VisitPodConfigmapNames`, `VisitPVSecretNames`.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from wherry.kinds.pod import MIRROR
+
+Object = dict[str, Any]
+Reference = tuple[str, str, str]
+"""Resource, namespace and name."""
+CLAIMS: Final = "persistentvolumeclaims"
+
+_CONTAINERS: Final = ("containers", "initContainers", "ephemeralContainers")
+_NAMED_AT: Final = {
+    "secrets": (
+        "spec.imagePullSecrets.name",
+        "spec.volumes.*.secretName",
+        "spec.volumes.*.secretRef.name",
+        "spec.volumes.csi.nodePublishSecretRef.name",
+        "spec.volumes.projected.sources.secret.name",
+        *(f"spec.{each}.envFrom.secretRef.name" for each in _CONTAINERS),
+        *(f"spec.{each}.env.valueFrom.secretKeyRef.name" for each in _CONTAINERS),
+    ),
+    "configmaps": (
+        "spec.volumes.configMap.name",
+        "spec.volumes.projected.sources.configMap.name",
+        *(f"spec.{each}.envFrom.configMapRef.name" for each in _CONTAINERS),
+        *(f"spec.{each}.env.valueFrom.configMapKeyRef.name" for each in _CONTAINERS),
+    ),
+    "serviceaccounts": ("spec.serviceAccountName",),
+    CLAIMS: ("spec.volumes.persistentVolumeClaim.claimName",),
+    "resourceclaims": (
+        "spec.resourceClaims.resourceClaimName",
+        "status.resourceClaimStatuses.resourceClaimName",
+    ),
+}
+_VOLUME_SECRETS: Final = (
+    "spec.*.secretRef",
+    "spec.csi.nodePublishSecretRef",
+    "spec.csi.nodeStageSecretRef",
+    "spec.csi.nodeExpandSecretRef",
+)
+
+
+def of_pod(pod: Object) -> set[Reference]:
+    """Return the pod itself and what it refers to; a mirror pod gives its node nothing."""
+    meta = pod["metadata"]
+    found = {("pods", meta["name"])}
+    if MIRROR not in meta.get("annotations", {}):
+        for resource, paths in _NAMED_AT.items():
+            found |= {(resource, name) for path in paths for name in values_at(pod, path)}
+        ephemeral = (v["name"] for v in values_at(pod, "spec.volumes") if "ephemeral" in v)
+        found |= {(CLAIMS, f"{meta['name']}-{volume}") for volume in ephemeral}
+    return {(resource, meta["namespace"], name) for resource, name in found}
+
+
+def of_volume(volume: Object, claim: Reference) -> set[Reference]:
+    """Return a PersistentVolume and its Secrets, if it is bound to the claim.
+
+    Anybody can write a volume's name into a claim, so the volume has to name the claim too.
+    """
+    bound = volume["spec"].get("claimRef", {})
+    if (CLAIMS, bound.get("namespace"), bound.get("name")) != claim:
+        return set()
+    refs = (ref for path in _VOLUME_SECRETS for ref in values_at(volume, path))
+    secrets = {
+        ("secrets", ref.get("namespace") or claim[1], ref.get("name", ""))
+        for ref in refs
+        if isinstance(ref, dict)  # `*` also matches maps whose keys users choose
+    }
+    return {("persistentvolumes", "", volume["metadata"]["name"]), *secrets}
+
+
+def values_at(obj: Object, path: str) -> Iterator[Any]:
+    """Yield the values at a dotted path, through all items of lists; `*` is any field."""
+    return _descend(obj, path.split("."))
+
+
+def _descend(value: Any, fields: Sequence[str]) -> Iterator[Any]:
+    if isinstance(value, list):
+        for item in value:
+            yield from _descend(item, fields)
+    elif not fields:
+        yield value
+    elif isinstance(value, dict):
+        below = list(value.values()) if fields[0] == "*" else value.get(fields[0], [])
+        yield from _descend(below, fields[1:])

@@ -1,0 +1,106 @@
+"""RBAC's PolicyRule: which requests it allows, and whether some rules cover another. Pure.
+
+Source: kubernetes `pkg/apis/rbac/v1/evaluation_helpers.go`, component-helpers `rbac/validation`.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from wherry.apiserver.verbs import Attributes
+
+
+class Rule(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """Allows each verb on each resource of each group, or on each path. `*` is any of them."""
+
+    verbs: tuple[str, ...] = ()
+    api_groups: tuple[str, ...] = ()
+    resources: tuple[str, ...] = ()
+    resource_names: tuple[str, ...] = ()
+    paths: tuple[str, ...] = msgspec.field(default=(), name="nonResourceURLs")
+
+    def applies(self, asked: Attributes) -> bool:
+        """Tell whether the rule allows a request, leaving `resourceNames` aside."""
+        if not self.has_verb(asked.verb):
+            return False
+        if asked.path:
+            return self.has_path(asked.path)
+        resource = f"{asked.resource}/{asked.subresource}" if asked.subresource else asked.resource
+        return self.has_group(asked.group) and self.has_resource(resource)
+
+    def has_verb(self, verb: str) -> bool:
+        """Match a verb."""
+        return verb in self.verbs or "*" in self.verbs
+
+    def has_group(self, group: str) -> bool:
+        """Match an API group."""
+        return group in self.api_groups or "*" in self.api_groups
+
+    def has_resource(self, resource: str) -> bool:
+        """Match `pods` or `pods/log`. `*/log` matches the latter; `pods/*` is no pattern."""
+        if resource in self.resources or "*" in self.resources:
+            return True
+        _, slash, subresource = resource.partition("/")
+        return bool(slash) and f"*/{subresource}" in self.resources
+
+    def has_name(self, name: str | None) -> bool:
+        """Match an object's name; None stands for all objects. `*` is no pattern here."""
+        return not self.resource_names or name in self.resource_names
+
+    def has_path(self, path: str) -> bool:
+        """Match a path; a pattern may end with `*`."""
+        return any(
+            path.startswith(each.rstrip("*")) if each.endswith("*") else path == each
+            for each in self.paths
+        )
+
+    def to_dict(self) -> dict[str, list[str]]:
+        """Return the rule as the API shows it."""
+        return {field: list(values) for field, values in msgspec.to_builtins(self).items()}
+
+
+EVERYTHING: Final = (Rule(("*",), ("*",), ("*",)), Rule(("*",), paths=("*",)))
+_Field = tuple[Callable[[Rule, Any], bool], Sequence[Any]]
+
+
+def rules_of(role: dict[str, Any]) -> tuple[Rule, ...]:
+    """Return the rules of a Role or ClusterRole."""
+    return msgspec.convert(role.get("rules") or (), tuple[Rule, ...])
+
+
+def uncovered(wanted: Sequence[Rule], held: Sequence[Rule]) -> Iterator[Rule]:
+    """Yield rules for exactly what `wanted` allows and `held` does not.
+
+    Several rules may cover one together: "get pods" and "list pods" cover "get, list pods".
+    """
+    for rule in wanted:
+        verb: _Field = (Rule.has_verb, rule.verbs)
+        of_resources: list[_Field] = [
+            (Rule.has_group, rule.api_groups),
+            (Rule.has_resource, rule.resources),
+            (Rule.has_name, rule.resource_names or (None,)),
+        ]
+        for groups, resources, names, verbs in _gaps([*of_resources, verb], held):
+            yield Rule(verbs, groups, resources, names if rule.resource_names else ())
+        for paths, verbs in _gaps([(Rule.has_path, rule.paths), verb], held):
+            yield Rule(verbs, paths=paths)
+
+
+def _gaps(fields: Sequence[_Field], held: Sequence[Rule]) -> Iterator[list[tuple[Any, ...]]]:
+    """Yield values for each field such that no held rule matches any combination of them.
+
+    A rule with 1,000 groups, resources and verbs fits into a request and has a billion
+    combinations. So values that the same held rules match are examined together.
+    """
+    if not fields:
+        if not held:
+            yield []
+        return
+    (matches, values), *rest = fields
+    alike: dict[tuple[Rule, ...], list[Any]] = {}
+    for value in dict.fromkeys(values):
+        alike.setdefault(tuple(rule for rule in held if matches(rule, value)), []).append(value)
+    for matching, some in alike.items():
+        for gap in _gaps(rest, matching):
+            yield [tuple(some), *gap]

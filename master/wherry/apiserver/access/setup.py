@@ -1,0 +1,139 @@
+"""The API server's flags for authentication, and the `Access` that is made from them."""
+
+import ssl
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Annotated
+from urllib.parse import urlsplit
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError
+from wherry.apiserver.access.access import Access
+from wherry.apiserver.access.authn import Authenticator, read_token_file
+from wherry.apiserver.access.bootstrap_roles import BootstrapRoles
+from wherry.apiserver.access.oidc import ALGORITHMS, Oidc, OidcConfig, fetch
+from wherry.apiserver.registry.registry import Registry
+from wherry.pki.trust import Authorities
+from wherry.process.flags import FILE, Flag
+from wherry.process.reload import Reload
+from wherry.process.text import read_text
+from wherry.store.kv import Store
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AccessFlags:
+    """Named as kube-apiserver's."""
+
+    token_auth_file: Annotated[Path | None, FILE, 'CSV: token,user,uid,"group1,group2".'] = None
+    oidc_issuer_url: Annotated[
+        str, "Accept the ID tokens of this OpenID Connect provider.", Flag(metavar="URL")
+    ] = ""
+    oidc_client_id: Annotated[str, "The audience that ID tokens must have."] = ""
+    oidc_ca_file: Annotated[
+        Path | None, FILE, "Authority of the provider.  [default: the system's]"
+    ] = None
+    oidc_username_claim: Annotated[str, "The claim that names the user."] = "sub"
+    oidc_username_prefix: Annotated[
+        str, "Put before user names; '-' for none.  [default: 'ISSUER#', none for email]"
+    ] = ""
+    oidc_groups_claim: Annotated[str, "The claim that lists the user's groups."] = ""
+    oidc_groups_prefix: Annotated[str, "Put before group names."] = ""
+    oidc_required_claim: Annotated[
+        tuple[str, ...],
+        "A claim that ID tokens must have; repeat for each.",
+        Flag(metavar="KEY=VALUE"),
+    ] = ()
+    oidc_signing_algs: Annotated[
+        str, "Accepted signing algorithms.", Flag(metavar="ALG[,ALG...]")
+    ] = "RS256"
+
+
+def set_up(
+    flags: AccessFlags,
+    registry: Registry,
+    store: Store,
+    *,
+    ca_file: Path,
+    clock: Clock,
+    rng: Random,
+) -> Access:
+    """Return the gate of an API server; its `run()` must run beside the registry.
+
+    Raises:
+        ConfigError: a flag or a file cannot work.
+    """
+    tokens = registry.config.tokens
+    oidc = oidc_config(flags)
+    if oidc is not None and oidc.issuer == tokens.issuer:
+        raise ConfigError("--oidc-issuer-url must differ from --service-account-issuer")
+    trusting = Reload([ca_file], lambda: who.trust(Authorities(ca_file.read_bytes())))
+    try:
+        authorities = Authorities(ca_file.read_bytes())
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"cannot use --client-ca-file {ca_file}: {error}") from error
+    who = Authenticator(
+        registry,
+        clock=clock,
+        tokens=tokens,
+        static=read_token_file(read_text(flags.token_auth_file)) if flags.token_auth_file else {},
+        authorities=authorities,
+        oidc=None if oidc is None else Oidc(oidc, partial(fetch, _tls(flags.oidc_ca_file)), clock),
+    )
+    roles = BootstrapRoles(registry, store, clock=clock, rng=rng)
+    return Access(
+        who, registry.authorizer, ready=roles.done.is_set, tasks=(roles.run, trusting.run)
+    )
+
+
+def oidc_config(flags: AccessFlags) -> OidcConfig | None:
+    """Return what the flags `--oidc-*` say, None if there are none.
+
+    Raises:
+        ConfigError: they are incomplete or wrong.
+    """
+    if flags == AccessFlags(token_auth_file=flags.token_auth_file):
+        return None
+    issuer, claim = flags.oidc_issuer_url, flags.oidc_username_claim
+    if not (issuer and flags.oidc_client_id):
+        raise ConfigError("the flags --oidc-* need both --oidc-issuer-url and --oidc-client-id")
+    if not _is_issuer(issuer):
+        raise ConfigError(f"--oidc-issuer-url {issuer!r}: expected https://HOST[:PORT][/PATH]")
+    algorithms = tuple(each.strip() for each in flags.oidc_signing_algs.split(","))
+    if not set(algorithms) <= set(ALGORITHMS):
+        raise ConfigError(f"--oidc-signing-algs: expected some of {','.join(ALGORITHMS)}")
+    required = [each.partition("=") for each in flags.oidc_required_claim]
+    if not all(key and equals for key, equals, _ in required):
+        raise ConfigError("--oidc-required-claim: expected KEY=VALUE")
+    prefix = flags.oidc_username_prefix or ("-" if claim == "email" else f"{issuer}#")
+    return OidcConfig(
+        issuer,
+        flags.oidc_client_id,
+        username_claim=claim,
+        username_prefix="" if prefix == "-" else prefix,
+        groups_claim=flags.oidc_groups_claim,
+        groups_prefix=flags.oidc_groups_prefix,
+        required_claims={key.strip(): value.strip() for key, _, value in required},
+        algorithms=algorithms,
+    )
+
+
+def _is_issuer(url: str) -> bool:
+    try:
+        parts = urlsplit(url)
+        plain = parts.port != 0 and not (parts.username or parts.query or parts.fragment)
+    except ValueError:
+        return False
+    return plain and parts.scheme == "https" and bool(parts.hostname)
+
+
+def _tls(ca_file: Path | None) -> ssl.SSLContext:
+    if ca_file is None:
+        return ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    try:
+        context.load_verify_locations(cadata=read_text(ca_file).encode("ascii", "ignore").decode())
+    except (ssl.SSLError, ValueError) as error:
+        raise ConfigError(f"cannot use --oidc-ca-file {ca_file}: {error}") from error
+    return context
