@@ -247,11 +247,11 @@ def test_pods_are_patched_in_parallel_and_a_conflict_stops_no_other() -> None:
         ]  # fmt: skip
 
     async def story(api: Refusing, _controller: Scripted) -> None:
-        for n in range(20):
+        for n in range(70):
             await api.create(POD, orjson.dumps({"metadata": {"name": f"p{n}"}}), "default")
         await put(api)
         await asyncio.sleep(2.5)
-        assert most == 16
+        assert most == 64
         assert sum("labels" not in pod["metadata"] for pod in api.objects(POD)) == 1
 
     play(decide, story, api=Slow)
