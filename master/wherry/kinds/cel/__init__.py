@@ -1,0 +1,14 @@
+"""CEL, the language of validation rules, admission policies and match conditions. Pure.
+
+    text --checker--> typed tree --rewrite--> tree with cost accounting --program--> value
+
+    engine        the adapter to cel-expr-python, which parses, checks and evaluates
+    types         the CEL type of an OpenAPI schema
+    values        JSON values as the engine takes them
+    library       the functions that Kubernetes adds to CEL
+    cost          what an operation costs; the estimate for a CustomResourceDefinition
+    validations   `x-kubernetes-validations` of a schema; `rule` is one of them
+    admission     the expressions of policies and webhooks
+
+ADR 81 says why the tree is rewritten.
+"""

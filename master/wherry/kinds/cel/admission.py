@@ -1,0 +1,111 @@
+"""Compiles the expressions of admission policies and the match conditions of webhooks. Pure.
+
+Source: kubernetes `apiserver/pkg/admission/plugin/cel/compile.go` and `composition.go`.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from wherry.kinds.cel.checker import Checked, check
+from wherry.kinds.cel.errors import CompileError
+from wherry.kinds.cel.program import Program
+from wherry.kinds.cel.types import DYN, Schema, Type, type_of
+
+
+@dataclass(frozen=True, slots=True)
+class Purpose:
+    """What an expression must give, and what it may use."""
+
+    gives: tuple[str, ...]
+    variables: bool = True
+    authorizer: bool = True
+    patches: bool = False
+
+
+CONDITION: Final = Purpose(("bool",), variables=False)
+VALIDATION: Final = Purpose(("bool",))
+MESSAGE: Final = Purpose(("string",), authorizer=False)
+ANNOTATION: Final = Purpose(("string", "null_type"))
+ANYTHING: Final = Purpose(())
+MUTATIONS: Final = {
+    "ApplyConfiguration": ("applyConfiguration", Purpose(("Object",), patches=True)),
+    "JSONPatch": ("jsonPatch", Purpose(("list(JSONPatch)",), patches=True)),
+}
+"""For each `patchType`, the field with the expression."""
+
+
+def _object(*texts: str, **others: Schema) -> Schema:
+    return {"type": "object", "properties": {name: {"type": "string"} for name in texts} | others}
+
+
+_TEXTS: Final = {"type": "array", "items": {"type": "string"}}
+_KIND: Final = _object("group", "version", "kind")
+_RESOURCE: Final = _object("group", "version", "resource")
+_REQUEST: Final = _object(
+    *("name", "namespace", "operation", "subResource", "requestSubResource"),
+    kind=_KIND,
+    requestKind=_KIND,
+    resource=_RESOURCE,
+    requestResource=_RESOURCE,
+    userInfo=_object(
+        "username", "uid", groups=_TEXTS, extra={"type": "object", "additionalProperties": _TEXTS}
+    ),
+    dryRun={"type": "boolean"},
+    options={},
+)
+_AUTHORIZER: Final = {
+    "authorizer": Type("Authorizer"),
+    "authorizer.requestResource": Type("ResourceCheck"),
+}
+
+
+class Compiler:
+    """Compiles the expressions of the policy with this spec; a webhook's is empty.
+
+    `object` and `params` have types only for `status.typeChecking`: a policy may match many kinds.
+    """
+
+    def __init__(self, spec: Mapping[str, Any], obj: Type = DYN, params: Type = DYN) -> None:
+        self._types = {
+            "object": obj,
+            "oldObject": obj,
+            "request": type_of(_REQUEST),
+            "namespaceObject": type_of({"$ref": "io.k8s.api.core.v1.Namespace"}),
+        } | ({"params": params} if "paramKind" in spec else {})
+        self._variables = {"variables": Type("object")}
+        self._definitions: dict[str, Checked] = {}
+        self.errors: dict[int, CompileError] = {}
+        """Of `spec.variables`, by index."""
+        for index, variable in enumerate(spec.get("variables", ())):
+            name = f"variables.{variable.get('name', '')}"
+            try:
+                self._define(name, variable.get("expression", ""))
+            except CompileError as error:
+                self.errors[index] = error
+                self._variables.setdefault(name, DYN)
+
+    def _define(self, name: str, text: str) -> None:
+        if name in self._variables:
+            raise CompileError(f"{name} is already defined")
+        self._definitions[name] = self.check(text, ANYTHING)
+        self._variables[name] = self._definitions[name].result
+
+    def check(self, text: str, purpose: Purpose) -> Checked:
+        """Check an expression.
+
+        Raises:
+            CompileError: its syntax or its types are wrong.
+        """
+        types = self._types | (self._variables if purpose.variables else {})
+        types |= _AUTHORIZER if purpose.authorizer else {}
+        checked = check(text, types, patches=purpose.patches)
+        gives = purpose.gives
+        if gives and str(checked.result) not in gives:
+            wanted = gives[0] if len(gives) == 1 else f"one of [{' '.join(gives)}]"
+            raise CompileError(f"must evaluate to {wanted} but got {checked.result}")
+        return checked
+
+    def compile(self, text: str, purpose: Purpose) -> Program:
+        """Check an expression and make it ready to run."""
+        return Program(self.check(text, purpose), self._definitions)

@@ -1,0 +1,156 @@
+"""The adapter to cel-expr-python (cel-cpp). Pure.
+
+The library takes 15 MB of memory, so it is imported with the first expression.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import cache
+from importlib import import_module
+from typing import Any, Final
+
+import orjson
+from google.protobuf import any_pb2, descriptor_pool
+from google.protobuf.message import DecodeError
+
+from wherry.kinds.cel.errors import CompileError, CostError, ExpressionError
+from wherry.wire.cel.syntax_pb2 import CheckedExpr, Expr, ParsedExpr
+
+Declaration = dict[str, Any]
+"""A variable, a function or a type, as in the YAML form of a CEL environment."""
+
+_EXTENSIONS: Final = ("bindings", "optional", "strings", "sets", "lists", "two-var-comprehensions")
+_STATUS: Final = re.compile(r"^[A-Z_]+: | \[[A-Z_]+\]$")
+_AS_IN_GO: Final = (
+    (re.compile(r'^Key not found in map : "?(.*?)"?$'), r"no such key: \1"),
+    (re.compile(r"^No matching overloads found.*"), "no such overload"),
+    (re.compile(r"^divide by zero"), "division by zero"),
+    (re.compile(r" not found in struct '[^']*'"), ""),
+)
+"""The messages that users know from Kubernetes are those of cel-go."""
+
+
+@cache
+def _library() -> Any:
+    return import_module("cel_expr_python.cel")
+
+
+def _config(*extensions: str, **declarations: Any) -> Any:
+    names = [{"name": name} for name in (*_EXTENSIONS, *extensions)]
+    text = orjson.dumps({"extensions": names, **declarations}).decode()
+    return _library().NewEnvConfigFromYaml(text)
+
+
+def _message(error: object) -> str:
+    text = _STATUS.sub("", str(error))
+    for pattern, replacement in _AS_IN_GO:
+        text = pattern.sub(replacement, text)
+    return text
+
+
+@contextmanager
+def compiling() -> Iterator[None]:
+    """Turn what the library and protobuf say of an expression into a `CompileError`."""
+    try:
+        yield
+    except (RuntimeError, UnicodeError) as error:
+        raise CompileError(f"compilation failed: {_message(error)}") from error
+    except DecodeError as error:
+        raise CompileError("compilation failed: the expression is nested too deeply") from error
+
+
+def check(
+    text: str,
+    pool: descriptor_pool.DescriptorPool,
+    variables: list[Declaration],
+    functions: list[Declaration],
+) -> CheckedExpr:
+    """Parse an expression and check its types."""
+    cel = _library()
+    # A configuration can have type parameters; only an extension can add to a built-in function.
+    config = _config(variables=variables, functions=[f for f in functions if not f["built_in"]])
+    more = cel.CelExtension("kubernetes", [_function(f) for f in functions if f["built_in"]])
+    with compiling():
+        packed = cel.NewEnv(pool, config, extensions=[more]).compile(text).serialize()
+        return CheckedExpr.FromString(any_pb2.Any.FromString(packed).value)
+
+
+def _function(declared: Declaration) -> Any:
+    cel = _library()
+
+    def type_of(typ: Declaration) -> Any:
+        name = "dyn" if "is_type_param" in typ else typ["type_name"]
+        return getattr(cel.Type, name.upper(), None) or cel.Type(name)
+
+    overloads = []
+    for each in declared["overloads"]:
+        receiver = [each["target"]] if "target" in each else []
+        takes = [type_of(typ) for typ in receiver + each["args"]]
+        overloads.append(cel.Overload(each["id"], type_of(each["return"]), takes, bool(receiver)))
+    return cel.FunctionDecl(declared["name"], overloads)
+
+
+def parse(text: str) -> Expr:
+    """Return the tree of an expression, unchecked."""
+    with compiling():
+        packed = _plain().compile(text, disable_check=True).serialize()
+        return ParsedExpr.FromString(any_pb2.Any.FromString(packed).value).expr
+
+
+@cache
+def _plain() -> Any:
+    return _library().NewEnv(config=_config("regex"))
+
+
+@cache
+def _compiled(text: str) -> Any:
+    return _plain().compile(text, disable_check=True)
+
+
+def calculate(text: str, /, **variables: Any) -> Any:
+    """Evaluate an expression of Wherry's own, to use the engine's RE2 and its parsers."""
+    return evaluate(_compiled(text), _plain().Activation(variables))
+
+
+class Runtime:
+    """Loads trees that may call Python functions, each of which takes a name and a list."""
+
+    def __init__(self, callbacks: Mapping[str, Callable[[str, Sequence[Any]], Any]]) -> None:
+        cel = _library()
+        takes = [cel.Type.STRING, cel.Type.LIST]
+        functions = [
+            cel.FunctionDecl(name, [cel.Overload(name, cel.Type.DYN, takes, impl=callback)])
+            for name, callback in callbacks.items()
+        ]
+        self._env = cel.NewEnv(config=_config(), functions=functions)
+
+    def load(self, tree: Expr) -> Any:
+        """Return the first argument of `evaluate`."""
+        packed = any_pb2.Any()
+        with compiling():
+            packed.Pack(ParsedExpr(expr=tree))
+            return self._env.deserialize(packed.SerializeToString())
+
+    def activation(self, variables: Mapping[str, Any]) -> Any:
+        """Return the second argument of `evaluate`. A variable is copied once, at its first use."""
+        return self._env.Activation(variables)
+
+
+def evaluate(loaded: Any, activation: Any) -> Any:
+    """Return the value of an expression.
+
+    Raises:
+        CostError: its loops made more than 10,000 iterations, which is the engine's own limit.
+        ExpressionError: it has no value.
+    """
+    try:
+        result = loaded.eval(activation)
+        value = result.plain_value()
+    except (RuntimeError, UnicodeError) as error:
+        if "Iteration budget exceeded" in str(error):
+            raise CostError from error
+        raise ExpressionError(_message(error)) from error
+    if isinstance(value, str) and result.type() == _library().Type.ERROR:
+        raise ExpressionError(_message(value))
+    return value

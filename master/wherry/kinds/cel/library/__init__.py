@@ -1,0 +1,64 @@
+"""The functions that Kubernetes adds to CEL. Pure.
+
+Source: kubernetes `apiserver/pkg/cel/library`. Strings, sets, optionals and two-variable
+comprehensions are extensions of the engine.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from itertools import permutations
+from typing import Any, Final
+
+from wherry.kinds.cel.library import authorizer, lists, network, quantity, semver, text, url
+from wherry.kinds.cel.library.function import Opaque, Overload, Table
+
+_TABLE: Final[Table] = {
+    signature: implementation
+    for module in (authorizer, lists, network, quantity, semver, text, url)
+    for signature, implementation in module.TABLE.items()
+}
+_COMPARISONS: Final = [
+    f"_{operator}_({left}, {right}) bool"
+    for operator in ("<", "<=", ">", ">=")
+    for left, right in permutations(("int", "uint", "double"), 2)
+]
+"""The engine evaluates `1 < 1.5`, but does not declare it."""
+
+
+def _by_name(signatures: Iterable[str]) -> dict[str, list[Overload]]:
+    found: dict[str, list[Overload]] = {}
+    for overload in map(Overload.parse, signatures):
+        found.setdefault(overload.name, []).append(overload)
+    return found
+
+
+FUNCTIONS: Final = _by_name(_TABLE)
+"""Those that are implemented in Python."""
+SHARED: Final = frozenset({"indexOf", "lastIndexOf", "string"})
+"""The engine has these for scalars."""
+IN_CEL: Final = {
+    # Python cannot receive optionals.
+    **dict.fromkeys(("optional.unwrap", "unwrapOpt"), "__0.map(x, x.hasValue(), x.value())"),
+    # Nor a string that is not UTF-8, which `%s` makes of bytes.
+    "format": "string(bytes(NATIVE))",
+}
+"""Those that are written in CEL, as templates for `rewrite.py`."""
+DECLARED: Final = {name: each for name, each in FUNCTIONS.items() if "@" not in name} | _by_name(
+    (*_COMPARISONS, "optional.unwrap([?T]) [T]", "<[?T]>.unwrapOpt() [T]")
+)
+
+
+def call(name: str, arguments: Sequence[Any], unwrap: Callable[[Any], Any]) -> Any:
+    """Call the overload that takes these arguments; `unwrap` turns a handle into its `Opaque`.
+
+    Raises:
+        ValueError: there is none, or it refuses their values.
+    """
+    values = [unwrap(each) for each in arguments]
+    for overload in FUNCTIONS[name]:
+        if overload.accepts(values):
+            plain = (
+                each.value if isinstance(each, Opaque) and typ.name != "T" else given
+                for each, given, typ in zip(values, arguments, overload.takes, strict=True)
+            )
+            return overload.typed(_TABLE[overload.signature](*plain))
+    raise ValueError("no such overload")

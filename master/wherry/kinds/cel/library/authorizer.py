@@ -1,0 +1,62 @@
+"""CEL functions that build an authorization check step by step, and make it. Pure."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from wherry.kinds.cel.library.function import Table
+from wherry.kinds.rules import names
+
+
+@dataclass(frozen=True, slots=True)
+class Check:
+    """A question to the authorizer. `decide` answers it: whether it is allowed, and why."""
+
+    decide: Callable[["Check", str], tuple[bool, str]]
+    account: tuple[str, str] | None = None
+    """Namespace and name of a ServiceAccount; None: the user of the request."""
+    path: str = ""
+    group: str = ""
+    resource: str = ""
+    subresource: str = ""
+    namespace: str = ""
+    name: str = ""
+    field_selector: str = ""
+    label_selector: str = ""
+
+
+def _sets(field: str, *, required: bool = False) -> Callable[[Check, str], Check]:
+    def step(check: Check, value: Any) -> Check:
+        if required and not value.strip():
+            raise ValueError(f"{field} must not be empty")
+        return replace(check, **{field: value})
+
+    return step
+
+
+def _service_account(check: Check, namespace: str, name: str) -> Check:
+    if names.dns1123_subdomain(name):
+        raise ValueError("Invalid service account name")
+    if names.dns1123_label(namespace):
+        raise ValueError("Invalid service account namespace")
+    return replace(check, account=(namespace, name))
+
+
+TABLE: Final[Table] = {
+    "<Authorizer>.serviceAccount(string, string) Authorizer": _service_account,
+    "<Authorizer>.path(string) PathCheck": _sets("path", required=True),
+    "<Authorizer>.group(string) GroupCheck": _sets("group"),
+    "<GroupCheck>.resource(string) ResourceCheck": _sets("resource", required=True),
+    "<ResourceCheck>.subresource(string) ResourceCheck": _sets("subresource"),
+    "<ResourceCheck>.namespace(string) ResourceCheck": _sets("namespace"),
+    "<ResourceCheck>.name(string) ResourceCheck": _sets("name"),
+    "<ResourceCheck>.fieldSelector(string) ResourceCheck": _sets("field_selector"),
+    "<ResourceCheck>.labelSelector(string) ResourceCheck": _sets("label_selector"),
+    "<PathCheck>.check(string) Decision": lambda check, verb: check.decide(check, verb),
+    "<ResourceCheck>.check(string) Decision": lambda check, verb: check.decide(check, verb),
+    "<Decision>.allowed() bool": lambda decision: decision[0],
+    "<Decision>.reason() string": lambda decision: decision[1],
+    # The authorizers decide from memory, and cannot fail.
+    "<Decision>.errored() bool": lambda _: False,
+    "<Decision>.error() string": lambda _: "",
+}

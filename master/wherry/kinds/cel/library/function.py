@@ -1,0 +1,106 @@
+"""A CEL function in Python: its signature and its implementation. Pure."""
+
+import re
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any, Final, NamedTuple
+
+from wherry.kinds.cel.types import STRING, Type
+
+Table = dict[str, Callable[..., Any]]
+"""Implementations by signature: `<Quantity>.add(int) Quantity`. They raise `ValueError`.
+
+`[T]` is a list, `{T}` a map with string keys, `?T` an optional (None: it is empty).
+"""
+_SIGNATURE: Final = re.compile(r"(?:<(.+)>\.)?(.+)\((.*)\) (.+)")
+_CLASSES: Final = {
+    "bool": bool,
+    "int": int,
+    "uint": int,
+    "double": float,
+    "string": str,
+    "bytes": bytearray,
+    "duration": timedelta,
+    "timestamp": datetime,
+    "list": list,
+    "map": dict,
+}
+
+
+class Opaque(NamedTuple):
+    """A value of a type that the engine does not have, such as `Quantity`."""
+
+    type: str
+    value: Hashable
+
+
+@dataclass(frozen=True, slots=True)
+class Overload:
+    """A signature, parsed. A method takes its receiver first."""
+
+    signature: str
+    name: str
+    method: bool
+    takes: tuple[Type, ...]
+    gives: Type
+
+    @classmethod
+    def parse(cls, signature: str) -> "Overload":
+        """Read a key of a `Table`."""
+        [(receiver, name, arguments, gives)] = _SIGNATURE.findall(signature)
+        takes = tuple(_type(text) for text in (receiver, *arguments.split(", ")) if text)
+        return cls(signature, name, bool(receiver), takes, _type(gives))
+
+    def accepts(self, arguments: Sequence[Any]) -> bool:
+        """Tell whether the arguments have the types of this overload."""
+        return len(arguments) == len(self.takes) and all(map(_is_a, arguments, self.takes))
+
+    def typed(self, result: Any) -> Any:
+        """Return an implementation's result, as `Opaque` where its type is."""
+        name = (self.gives.params[0] if self.gives.name == "optional_type" else self.gives).name
+        return result if result is None or name in _CLASSES else Opaque(name, result)
+
+
+def _type(text: str) -> Type:
+    match text[0]:
+        case "[":
+            return Type("list", (_type(text[1:-1]),))
+        case "{":
+            return Type("map", (STRING, _type(text[1:-1])))
+        case "?":
+            return Type("optional_type", (_type(text[1:]),))
+        case _:
+            return Type(text)
+
+
+def _is_a(value: Any, typ: Type) -> bool:
+    if typ.name == "T":
+        return True
+    if isinstance(value, Opaque):
+        return value.type == typ.name
+    if typ.name == "list" and isinstance(value, list):
+        return not value or _is_a(value[0], typ.element)
+    return type(value) is _CLASSES.get(typ.name)
+
+
+def succeeds(parse: Callable[..., Any]) -> Callable[..., bool]:
+    """Return the function that tells whether `parse` takes its arguments: `isIP` for `ip`."""
+
+    def test(*arguments: Any) -> bool:
+        try:
+            parse(*arguments)
+        except ValueError:
+            return False
+        return True
+
+    return test
+
+
+def comparisons(name: str) -> Table:
+    """Return the methods that compare the values of an ordered type."""
+    return {
+        f"<{name}>.isLessThan({name}) bool": lambda a, b: a < b,
+        f"<{name}>.isGreaterThan({name}) bool": lambda a, b: a > b,
+        f"<{name}>.compareTo({name}) int": lambda a, b: (a > b) - (a < b),
+    }

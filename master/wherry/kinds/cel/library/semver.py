@@ -1,0 +1,44 @@
+"""CEL functions for semantic versions (semver.org). Pure."""
+
+import re
+from typing import Final, NamedTuple
+
+from wherry.kinds.cel.library.function import Table, comparisons, succeeds
+
+_NUMBER: Final = "(0|[1-9][0-9]{0,18})"
+_WORDS: Final = r"[0-9A-Za-z-]+(?:\.[0-9A-Za-z-]+)*"
+_VERSION: Final = re.compile(rf"{_NUMBER}\.{_NUMBER}\.{_NUMBER}(?:-({_WORDS}))?(?:\+{_WORDS})?")
+
+
+class _Version(NamedTuple):
+    """Ordered by precedence: a release follows its pre-releases, in which words follow numbers."""
+
+    major: int
+    minor: int
+    patch: int
+    released: bool
+    pre_release: tuple[tuple[str, int], ...]
+
+
+def _parse(text: str, normalize: bool = False) -> _Version:  # noqa: FBT001, FBT002  # as in CEL
+    if normalize:
+        parts = [re.sub("^0+(?=[0-9])", "", part) for part in text.removeprefix("v").split(".", 2)]
+        text = ".".join([*parts, "0", "0"][:3])
+    found = _VERSION.fullmatch(text)
+    words = found[4].split(".") if found and found[4] else []
+    if found is None or any(re.fullmatch("0[0-9]+", word) for word in words):
+        raise ValueError(f'"{text}" is not a semantic version')
+    order = tuple(("", int(word)) if word.isdigit() else (word, 0) for word in words)
+    return _Version(int(found[1]), int(found[2]), int(found[3]), not words, order)
+
+
+TABLE: Final[Table] = {
+    "semver(string) Semver": _parse,
+    "semver(string, bool) Semver": _parse,
+    "isSemver(string) bool": succeeds(_parse),
+    "isSemver(string, bool) bool": succeeds(_parse),
+    "<Semver>.major() int": lambda version: version.major,
+    "<Semver>.minor() int": lambda version: version.minor,
+    "<Semver>.patch() int": lambda version: version.patch,
+    **comparisons("Semver"),
+}

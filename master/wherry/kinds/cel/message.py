@@ -1,0 +1,16 @@
+"""Messages of rules and policies: one line of text. Pure."""
+
+from typing import Final
+
+_MOST_BYTES: Final = 5 * 1024
+
+
+def has_line_break(text: str) -> bool:
+    """Tell whether a text has several lines, blank ones around it aside."""
+    return any(character in text.strip() for character in "\n\r")
+
+
+def as_message(value: object) -> str:
+    """Return the value of a `messageExpression`; "" if it cannot be a message."""
+    text = value.strip() if isinstance(value, str) else ""
+    return "" if has_line_break(text) or len(text.encode()) > _MOST_BYTES else text

@@ -1,0 +1,125 @@
+"""Evaluates checked expressions within a budget. Pure."""
+
+from collections.abc import Mapping, Sequence
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import cache
+from typing import Any, Final
+
+from wherry.kinds.cel import cost, engine, library, tree, unordered
+from wherry.kinds.cel.checker import Checked
+from wherry.kinds.cel.errors import BudgetError, CostError
+from wherry.kinds.cel.library.function import Opaque
+from wherry.kinds.cel.rewrite import Rewriter
+from wherry.kinds.cel.types import Type
+from wherry.kinds.cel.values import encode
+
+_CROSSING: Final = 50
+"""The cost of a call from Python into the engine or back, which takes some microseconds."""
+_HANDLE: Final = -(2**62)
+
+
+class Activation:
+    """The values of variables, for any number of evaluations. They have passed `values.encode`.
+
+    A quantity or an IP address stays in Python. The engine gets the map `{_HANDLE: number}`, which
+    no JSON can be. Equal values have the same number, so `==` and `in` work.
+    """
+
+    __slots__ = ("_numbers", "_values", "native")
+
+    def __init__(self, variables: Mapping[str, Any]) -> None:
+        self._numbers: dict[Opaque, int] = {}
+        self._values: list[Opaque] = []
+        self.native = _runtime().activation({k: self.wrap(v) for k, v in variables.items()})
+
+    def wrap(self, value: Any) -> Any:
+        """Return the handle of an opaque value, and any other value as it is."""
+        if not isinstance(value, Opaque):
+            return value
+        if value not in self._numbers:
+            self._numbers[value] = len(self._values)
+            self._values.append(value)
+        return {_HANDLE: self._numbers[value]}
+
+    def unwrap(self, value: Any) -> Any:
+        """Undo `wrap`."""
+        is_handle = isinstance(value, dict) and _HANDLE in value
+        return self._values[value[_HANDLE]] if is_handle else value
+
+
+@dataclass(slots=True)
+class _Evaluation:
+    activation: Activation
+    types: Sequence[Type]
+    spent: int
+
+    def pay(self, units: int) -> None:
+        self.spent += units
+        if self.spent > cost.PER_EVALUATION:
+            raise CostError
+
+
+_running: ContextVar[_Evaluation] = ContextVar("evaluation")
+
+
+class Program:
+    """An expression that is ready to run. `definitions` are variables that are expressions.
+
+    Raises:
+        CompileError: it is nested too deeply.
+    """
+
+    def __init__(self, checked: Checked, definitions: Mapping[str, Checked] | None = None) -> None:
+        rewriter = Rewriter(definitions or {})
+        with engine.compiling():
+            self._loaded = _runtime().load(rewriter.rewrite(checked))
+        self._types = rewriter.types
+        self._least = _CROSSING + len(list(tree.walk(checked.root)))
+
+    def evaluate(self, activation: Activation, budget: cost.Budget) -> Any:
+        """Return the expression's value and take its cost from the budget.
+
+        Raises:
+            ExpressionError: it has no value, or is too expensive.
+        """
+        if budget.left < 0:
+            raise BudgetError
+        evaluation = _Evaluation(activation, self._types, self._least)
+        token = _running.set(evaluation)
+        try:
+            return engine.evaluate(self._loaded, activation.native)
+        finally:
+            _running.reset(token)
+            budget.left -= min(evaluation.spent, cost.PER_EVALUATION)
+            evaluation.pay(0)  # `expensive || true` has swallowed the error
+
+
+def _charge(function: str, sizes: Sequence[int]) -> bool:
+    _running.get().pay(cost.price(function, sizes))
+    return True
+
+
+def _call(function: str, arguments: Sequence[Any]) -> Any:
+    evaluation = _running.get()
+    evaluation.pay(_CROSSING + _length(arguments))
+    activation = evaluation.activation
+    result = library.call(function, arguments, activation.unwrap)
+    return activation.wrap(encode(result))
+
+
+def _unordered(operator: str, arguments: Sequence[Any]) -> Any:
+    evaluation = _running.get()
+    evaluation.pay(_CROSSING + _length(arguments))
+    number, left, right = arguments
+    return encode(unordered.apply(operator, evaluation.types[number], left, right))
+
+
+def _length(arguments: Sequence[Any]) -> int:
+    texts = sum(len(each) for each in arguments if isinstance(each, str))
+    return texts // 10 + sum(len(each) for each in arguments if isinstance(each, list | dict))
+
+
+@cache
+def _runtime() -> engine.Runtime:
+    return engine.Runtime({"__charge": _charge, "__call": _call, "__unordered": _unordered})

@@ -1,0 +1,147 @@
+"""Rewrites a checked tree into one that the engine runs as Kubernetes would. Pure.
+
+    a.matches(b)        __charge('matches', [size(a), size(b)]) ? a.matches(b) : null
+    a.all(x, ...)       (__charge('loop', [size(a), nodes of the body]) ? a : null).all(x, ...)
+    quantity(a)         __call('quantity', [a])
+    a == b, of sets     __unordered('_==_', [number of a's type, a, b])
+    Object{x: a}        {'x': a}
+    variables.v         the expression of v, evaluated at its first use
+
+Each operand is still evaluated once. The functions with `__` are in `program.py`; users cannot call
+them, because the checker does not know them.
+"""
+
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Final
+
+from wherry.kinds.cel import cost, engine, tree, unordered
+from wherry.kinds.cel.checker import Checked
+from wherry.kinds.cel.library import FUNCTIONS, IN_CEL, SHARED
+from wherry.kinds.cel.types import Type
+from wherry.wire.cel.syntax_pb2 import Expr
+
+_SIZED: Final = ("string", "bytes", "list", "map")
+_CHEAP: Final = 100
+"""An operation that cannot cost more is not worth a call into Python."""
+_parsed = lru_cache(maxsize=512)(engine.parse)
+
+
+def _copy(node: Expr) -> Expr:
+    return Expr.FromString(node.SerializeToString())
+
+
+def _replace(node: Expr, template: str, **parts: Expr) -> None:
+    """Put CEL text in the place of a node, with trees for the identifiers in `parts`."""
+    made = _copy(_parsed(template))
+    for each in tree.walk(made):
+        if each.ident.name in parts:
+            each.CopyFrom(parts[each.ident.name])
+    made.id = node.id  # the value, and so its type, is the same
+    node.CopyFrom(made)
+
+
+class Rewriter:
+    """Rewrites one expression. `definitions` are variables whose values are expressions."""
+
+    def __init__(self, definitions: Mapping[str, Checked]) -> None:
+        self._definitions = definitions
+        self._used: dict[str, Expr] = {}
+        self.types: list[Type] = []
+        """What the numbers in calls of `__unordered` stand for."""
+
+    def rewrite(self, checked: Checked) -> Expr:
+        """Return the tree to run."""
+        root = self._tree(checked)
+        _replace(root, _for_python("A", [checked.result]), A=root)
+        if not self._used:
+            return root
+        block = Expr()
+        block.call.function = "cel.@block"
+        block.call.args.add().create_list.elements.extend(self._used.values())
+        block.call.args.append(root)
+        return block
+
+    def _tree(self, checked: Checked) -> Expr:
+        bodies = {
+            node.id: len(list(tree.walk(node.loop.loop_step)))
+            for node in tree.walk(checked.root)
+            if node.HasField("loop") and tree.literal_size(node.loop.iter_range) != 0
+        }
+        root = _copy(checked.root)
+        for node in tree.walk(root):
+            if node.ident.name in self._definitions:
+                node.ident.name = self._slot(node.ident.name)
+            elif node.HasField("call"):
+                self._call(node, checked)
+            elif node.id in bodies:
+                charge = f"__charge('{cost.LOOP}', [size(__0), {bodies[node.id]}])"
+                over = node.loop.iter_range
+                _replace(over, f"cel.bind(__0, A, {charge} ? __0 : null)", A=over)
+            elif node.create_struct.message_name:
+                node.create_struct.message_name = ""
+                for entry in node.create_struct.entries:
+                    entry.map_key.constant.string_value = entry.field_key
+        return root
+
+    def _slot(self, name: str) -> str:
+        if name not in self._used:
+            self._used[name] = self._tree(self._definitions[name])
+        return f"@index{list(self._used).index(name)}"
+
+    def _call(self, node: Expr, checked: Checked) -> None:
+        function, operands = node.call.function, tree.children(node)
+        if function == "_+_" and tree.is_accumulator(operands[0]):
+            return  # the engine appends in place, and the loop has paid
+        types = [checked.type_of(operand) for operand in operands]
+        names = [f"__{index}" for index in range(len(operands))]
+        text = self._implementation(function, types, ", ".join(names))
+        if sizes := _sizes(function, operands, types):
+            text = f"__charge('{function}', [{sizes}]) ? ({text}) : null"
+        if text == "NATIVE":
+            return
+        native = _copy(node)
+        for name, operand in zip(names, tree.children(native), strict=True):
+            operand.ident.name = name
+        for name in reversed(names):
+            text = f"cel.bind({name}, A{name}, {text})"
+        parts = {f"A{name}": operand for name, operand in zip(names, operands, strict=True)}
+        _replace(node, text, NATIVE=native, **parts)
+
+    def _implementation(self, function: str, types: list[Type], names: str) -> str:
+        """Return the CEL text for a call; `NATIVE` stands for the engine's own function."""
+        if types and unordered.concerns(function, types[0]):
+            self.types.append(types[0])
+            arguments = _for_python(f"[{len(self.types) - 1}, {names}]", types)
+            return f"__unordered('{function}', {arguments})"
+        overloads = [each for each in FUNCTIONS.get(function, ()) if len(each.takes) == len(types)]
+        if not overloads:
+            return IN_CEL.get(function, "NATIVE")
+        text = f"__call('{function}', {_for_python(f'[{names}]', types)})"
+        if function in SHARED:
+            return f"type(__0) in [type([]), type({{}})] ? {text} : NATIVE"
+        optional = overloads[0].gives.name == "optional_type"
+        return f"optional.ofNonZeroValue({text})" if optional else text
+
+
+def _for_python(value: str, types: list[Type]) -> str:
+    """Let a value with an optional in it fail in CEL: converting it kills the process."""
+    if all(typ.name in ("bool", "int", "string") for typ in types):
+        return value
+    return f"cel.bind(__v, {value}, '%s'.format([[__v]]) != '' ? __v : null)"
+
+
+def _sizes(function: str, operands: list[Expr], types: list[Type]) -> str:
+    """Return the CEL text for the sizes that decide the cost of a call; "" if it is always cheap."""
+    if function not in cost.PRICES:
+        return ""
+    if function == "lists.range":
+        return "__0"
+    sized = "type([])" if function == "@in" else "type(''), type([]), type({}), type(b'')"
+    texts, most = [], []
+    for index, (operand, typ) in enumerate(zip(operands, types, strict=True)):
+        known = tree.literal_size(operand) if typ.name in (*_SIZED, "dyn") else 0
+        measure = f"type(__{index}) in [{sized}] ? size(__{index}) : 0"
+        texts.append(measure if known is None else str(known))
+        most.append(cost.REQUEST_BYTES if known is None else known)
+    return ", ".join(texts) if cost.price(function, most) > _CHEAP else ""

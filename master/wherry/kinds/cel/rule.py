@@ -1,0 +1,122 @@
+"""One entry of `x-kubernetes-validations`. Pure.
+
+Source: apiextensions-apiserver `pkg/apiserver/schema/cel/compilation.go` and `validation.go`.
+"""
+
+import re
+from functools import cached_property
+from typing import Any, Final
+
+from wherry.api.errors import Cause
+from wherry.kinds.cel.checker import Checked, check
+from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.errors import BudgetError, CompileError, CostError, ExpressionError
+from wherry.kinds.cel.message import as_message
+from wherry.kinds.cel.program import Activation, Program
+from wherry.kinds.cel.types import Type
+from wherry.kinds.rules import fields
+
+KEYWORD: Final = "x-kubernetes-validations"
+_STEP: Final = re.compile(r"\.([^.\[\]]+)|\['((?:\\['\\]|[^'\\])*)'\]")
+
+
+def activation_of(value: Any, old: Any) -> Activation:
+    """Return the variables of a rule. Python cannot pass an optional, so `olds` is a list."""
+    return Activation({"self": value, "oldSelf": old, "olds": [] if old is None else [old]})
+
+
+class Rule:
+    """A rule for values of one type. It compiles at its first use, which may raise `CompileError`."""
+
+    def __init__(self, source: dict[str, Any], typ: Type) -> None:
+        self.source = source
+        self.type = typ
+        self.optional = bool(source.get("optionalOldSelf"))
+
+    def __str__(self) -> str:
+        return str(self.source.get("message") or self.source.get("rule", "")).strip()
+
+    def compile(self, field: str) -> tuple[Checked, Program]:
+        """Compile the `rule` or the `messageExpression`."""
+        old = Type("optional_type", (self.type,)) if self.optional else self.type
+        checked = check(self.source.get(field, ""), {"self": self.type, "oldSelf": old})
+        if field == "rule" and checked.result.name != "bool":
+            raise CompileError("cel expression must evaluate to a bool")
+        if field != "rule" and checked.result.name != "string":
+            raise CompileError("must evaluate to a string")
+        if not self.optional:
+            return checked, Program(checked)
+        first = check("olds[?0]", {"olds": Type("list", (self.type,))})
+        return checked, Program(checked, {"oldSelf": first})
+
+    @cached_property
+    def compiled(self) -> tuple[Program, bool]:
+        """Return the rule's program, and whether it is a transition rule."""
+        checked, program = self.compile("rule")
+        return program, checked.uses("oldSelf")
+
+    @cached_property
+    def _message_program(self) -> Program:
+        return self.compile("messageExpression")[1]
+
+    @cached_property
+    def field_path(self) -> str | None:
+        """Return `fieldPath` as it is appended to a path; None if it names no field."""
+        text, path, typ = self.source.get("fieldPath", ""), "", self.type
+        if _STEP.sub("", text):
+            return None
+        for plain, quoted in _STEP.findall(text):
+            name = plain or re.sub(r"\\(.)", r"\1", quoted)
+            if typ.name == "map":
+                path, typ = f"{path}[{name}]", typ.element
+            elif name in typ.properties:
+                path, typ = f"{path}.{name}", typ.properties[name]
+            else:
+                return None
+        return path
+
+    def message(self, activation: Activation, budget: Budget) -> str:
+        """Return what is said of a value that breaks the rule."""
+        plain = str(self) if self.source.get("message") else f"failed rule: {self}"
+        if not self.source.get("messageExpression"):
+            return plain
+        try:
+            return as_message(self._message_program.evaluate(activation, budget)) or plain
+        except ExpressionError:
+            return plain
+
+    def violation(self, path: str, value: Any, message: str) -> Cause:
+        """Return the cause for a value that breaks the rule."""
+        path = _shown(path + (self.field_path or ""))
+        whole = isinstance(value, dict | list)
+        match self.source.get("reason"):
+            case "FieldValueForbidden":
+                return fields.forbidden(path, message)
+            case "FieldValueRequired":
+                return fields.required(path, message)
+            case "FieldValueDuplicate" if whole:
+                return Cause("FieldValueDuplicate", "Duplicate value", path)
+            case "FieldValueDuplicate":
+                return fields.duplicate(path, value)
+            case _ if whole:
+                return fields.invalid_whole(path, message)
+            case _:
+                return fields.invalid(path, value, message)
+
+    def failure(self, path: str, error: ExpressionError) -> Cause:
+        """Return the cause for a rule that has no value."""
+        if isinstance(error, BudgetError):
+            detail = str(error)
+        elif isinstance(error, CompileError):
+            detail = f"rule compile error: {error}"
+        elif isinstance(error, CostError):
+            detail = f"'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {self}"
+        elif str(error) == "no such overload":
+            detail = f"'{error}': call arguments did not match a supported operator, function or macro signature for rule: {self}"
+        else:
+            detail = f"{error} evaluating rule: {self}"
+        return fields.invalid(_shown(path), self.type.schema.get("type", ""), detail)
+
+
+def _shown(path: str) -> str:
+    return path.removeprefix(".") or "<nil>"

@@ -1,0 +1,131 @@
+"""Checks the validation rules of a CustomResourceDefinition when it is written. Pure.
+
+Source: apiextensions-apiserver `pkg/apis/apiextensions/validation/validation.go`.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import Final
+
+from wherry.api.errors import Cause
+from wherry.kinds.cel import cost
+from wherry.kinds.cel.errors import CompileError
+from wherry.kinds.cel.message import has_line_break
+from wherry.kinds.cel.rule import KEYWORD, Rule
+from wherry.kinds.cel.types import Schema, Type, type_of
+from wherry.kinds.rules import fields
+
+_PER_RULE: Final = 10_000_000
+_PER_SCHEMA: Final = 100_000_000
+_REASONS: Final = (
+    "FieldValueDuplicate",
+    "FieldValueForbidden",
+    "FieldValueInvalid",
+    "FieldValueRequired",
+)
+_TOTAL: Final = f"{KEYWORD} estimated rule cost total for entire OpenAPIv3 schema"
+_CONTRIBUTED: Final = (
+    "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Place:
+    path: str
+    type: Type
+    count: int | None = 1
+    """How many values an object can have here; None: no schema limits it."""
+    uncorrelatable: str = ""
+    """The outermost list around it whose items cannot be paired with those of the old object."""
+
+
+def check(path: str, schema: Schema) -> list[Cause]:
+    """Return what is wrong with the rules in a structural schema, which stands at `path`."""
+    wrong: list[Cause] = []
+    costs: dict[str, int] = {}
+    for place in _places(_Place(path, type_of(schema, resource=True))):
+        for index, source in enumerate(place.type.schema.get(KEYWORD, ())):
+            at, rule = f"{place.path}.{KEYWORD}[{index}]", Rule(source, place.type)
+            wrong += list(_check_fields(at, rule)) or _check_expressions(at, rule, place, costs)
+    total = sum(costs.values())
+    if total > _PER_SCHEMA:
+        dearest = sorted(costs, key=costs.__getitem__, reverse=True)[:4]
+        wrong += [
+            fields.forbidden(at, _CONTRIBUTED) for at in dearest if costs[at] >= _PER_SCHEMA / 100
+        ]
+        wrong.append(_too_expensive(path, _TOTAL, total, _PER_SCHEMA))
+    return wrong
+
+
+def _places(place: _Place) -> Iterator[_Place]:
+    yield place
+    typ = place.type
+    for name, each in typ.properties.items():
+        yield from _places(replace(place, path=f"{place.path}.properties[{name}]", type=each))
+    if typ.name in ("list", "map"):
+        most = cost.declared_size(typ)
+        count = None if most is None or place.count is None else most * place.count
+        word = "items" if typ.name == "list" else "additionalProperties"
+        unpaired = place.path if typ.name == "list" and typ.list_type != "map" else ""
+        below = _Place(f"{place.path}.{word}", typ.element, count, place.uncorrelatable or unpaired)
+        yield from _places(below)
+
+
+def _check_fields(at: str, rule: Rule) -> Iterator[Cause]:
+    source = rule.source
+    text, message = source.get("rule", ""), source.get("message", "")
+    if not text.strip():
+        yield fields.required(f"{at}.rule", "rule is not specified")
+    elif message.isspace():
+        yield fields.invalid(f"{at}.message", message, "must be non-empty if specified")
+    elif has_line_break(message):
+        yield fields.invalid(f"{at}.message", message, "must not contain line breaks")
+    elif has_line_break(text) and not message:
+        detail = "message must be specified if rule contains line breaks"
+        yield fields.required(f"{at}.message", detail)
+    if source.get("messageExpression", "").isspace():
+        detail = "messageExpression must be non-empty if specified"
+        yield fields.required(f"{at}.messageExpression", detail)
+    if "reason" in source and source["reason"] not in _REASONS:
+        yield fields.unsupported(f"{at}.reason", source["reason"], _REASONS)
+    if rule.field_path is None:
+        yield fields.invalid(f"{at}.fieldPath", source["fieldPath"], "must be a valid path")
+
+
+def _check_expressions(
+    at: str, rule: Rule, place: _Place, costs: dict[str, int]
+) -> Iterator[Cause]:
+    for field in filter(rule.source.get, ("rule", "messageExpression")):
+        path = f"{at}.{field}"
+        try:
+            checked, _ = rule.compile(field)
+        except CompileError as error:
+            detail = str(error) if field == "rule" else f"{field} {error}"
+            yield fields.invalid(path, rule.source, detail)
+            return
+        costs[path] = cost.estimate(checked, checked.root)
+        if field == "rule":
+            fitting = cost.REQUEST_BYTES // (cost.shortest(place.type) + 1)
+            costs[path] *= fitting if place.count is None else place.count
+            yield from _check_old_self(at, rule, place, used=checked.uses("oldSelf"))
+        if costs[path] > _PER_RULE:
+            yield _too_expensive(path, f"estimated {field} cost", costs[path], _PER_RULE)
+
+
+def _check_old_self(at: str, rule: Rule, place: _Place, *, used: bool) -> Iterator[Cause]:
+    if used and place.uncorrelatable:
+        detail = "oldSelf cannot be used on the uncorrelatable portion of the schema within "
+        yield fields.invalid(f"{at}.rule", rule.source["rule"], detail + place.uncorrelatable)
+    elif not used and "optionalOldSelf" in rule.source:
+        detail = "may not be set if oldSelf is not used in rule"
+        yield fields.invalid(f"{at}.optionalOldSelf", rule.optional, detail)
+
+
+def _too_expensive(path: str, what: str, units: int, limit: int) -> Cause:
+    factor = min(units, 101 * limit) / limit
+    times = "more than 100" if factor > 100 else f"{factor:.{6 if factor < 1.5 else 1}f}"
+    return fields.forbidden(
+        path,
+        f"{what} exceeds budget by factor of {times}x (try simplifying the rule, or adding "
+        "maxItems, maxProperties, and maxLength where arrays, maps, and strings are declared)",
+    )

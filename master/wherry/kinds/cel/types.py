@@ -1,0 +1,107 @@
+"""CEL types, and the type that an OpenAPI schema stands for. Pure.
+
+Source: kubernetes `apiserver/pkg/cel/common/schemas.go` and `escaping.go`.
+"""
+
+import re
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, Final
+
+from wherry.kinds.schema import get_schema
+from wherry.kinds.schema.definitions import INT_OR_STRING, QUANTITY
+
+Schema = dict[str, Any]
+
+RESERVED: Final = re.compile(
+    "true|false|null|in|as|break|const|continue|else|for|function|if|import|let|loop|package"
+    "|namespace|return|var|void|while"
+)
+IDENTIFIER: Final = re.compile("[_a-zA-Z][_a-zA-Z0-9]*")
+_ESCAPES: Final = {"__": "__underscores__", ".": "__dot__", "-": "__dash__", "/": "__slash__"}
+_SCALARS: Final = {"boolean": "bool", "integer": "int", "number": "double"}
+_FORMATS: Final = {
+    "byte": "bytes",
+    "date": "timestamp",
+    "date-time": "timestamp",
+    "duration": "duration",
+}
+_TEXT: Final = {"type": "string"}
+
+
+@dataclass(frozen=True, eq=False)
+class Type:
+    """`int`, `list(string)`, `Quantity`; or an `object`, whose fields are in its schema."""
+
+    name: str
+    params: tuple["Type", ...] = ()
+    schema: Schema = field(default_factory=dict)
+
+    def __str__(self) -> str:
+        return f"{self.name}({', '.join(map(str, self.params))})" if self.params else self.name
+
+    @property
+    def element(self) -> "Type":
+        """Return the type of a list's items or of a map's values."""
+        return self.params[-1] if self.name in ("list", "map") else DYN
+
+    @cached_property
+    def properties(self) -> dict[str, "Type"]:
+        """Return the fields of an object by their names in JSON."""
+        return {name: type_of(each) for name, each in self.schema.get("properties", {}).items()}
+
+    @cached_property
+    def fields(self) -> dict[str, "Type"]:
+        """Return the fields of an object by their names in CEL."""
+        return {word: each for name, each in self.properties.items() for word in escape(name)}
+
+    @property
+    def list_type(self) -> str:
+        """Return `set`, `map` or `atomic`."""
+        return str(self.schema.get("x-kubernetes-list-type", "atomic"))
+
+    @property
+    def list_keys(self) -> list[str]:
+        """Return the properties that identify an item in a list of the type `map`."""
+        return list(self.schema.get("x-kubernetes-list-map-keys", ()))
+
+
+DYN: Final = Type("dyn")
+STRING: Final = Type("string")
+
+
+def type_of(schema: Schema, *, resource: bool = False) -> Type:
+    """Return the type of a schema's values; `resource`: they are whole API objects."""
+    if "$ref" in schema:
+        if schema["$ref"] in (INT_OR_STRING, QUANTITY):
+            return DYN
+        schema = get_schema().definitions.resolve(schema)
+    if resource or schema.get("x-kubernetes-embedded-resource"):
+        schema = _as_resource(schema)
+    match schema.get("type", ""):
+        case "array":
+            return Type("list", (type_of(schema.get("items", {})),), schema)
+        case "object" if isinstance(values := schema.get("additionalProperties"), dict):
+            return Type("map", (STRING, type_of(values)), schema)
+        case "object":
+            return Type("object", (), schema)
+        case "string":
+            return Type(_FORMATS.get(schema.get("format", ""), "string"), (), schema)
+        case other:
+            return Type(_SCALARS.get(other, "dyn"), (), schema)
+
+
+def _as_resource(schema: Schema) -> Schema:
+    """Add the fields that a rule sees of every resource."""
+    properties: Schema = {"apiVersion": _TEXT, "kind": _TEXT, **schema.get("properties", {})}
+    metadata = properties.get("metadata", {})
+    names = {"name": _TEXT, "generateName": _TEXT, **metadata.get("properties", {})}
+    properties["metadata"] = metadata | {"type": "object", "properties": names}
+    return schema | {"properties": properties}
+
+
+def escape(name: str) -> tuple[str, ...]:
+    """Return the names of a property in CEL: `a-b` is `a__dash__b`. A keyword has two."""
+    if RESERVED.fullmatch(name):
+        return name, f"__{name}__"
+    return (re.sub("__|[-./]", lambda found: _ESCAPES[found[0]], name),)

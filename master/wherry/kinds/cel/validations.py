@@ -1,0 +1,114 @@
+"""Holds custom resources to the `x-kubernetes-validations` of their schema. Pure.
+
+An update pairs each value with the old one at the same place: by name in objects and maps, by keys
+in lists of the type `map`. A transition rule (it uses `oldSelf`) runs where there is such a pair.
+Any other rule may stay broken by a value that the update leaves as it is (ratcheting), so that a
+new rule does not freeze the objects that exist.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any
+
+from wherry.api.errors import Cause
+from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.errors import BudgetError, CostError, ExpressionError
+from wherry.kinds.cel.rule import KEYWORD, Rule, activation_of
+from wherry.kinds.cel.rule_check import check
+from wherry.kinds.cel.types import Schema, Type, type_of
+from wherry.kinds.cel.values import Encoder, encoder_of
+
+__all__ = ["Validator", "check"]
+
+
+class Validator:
+    """The rules of one schema; false if it has none. `root`: it describes a whole resource."""
+
+    def __init__(self, schema: Schema, *, root: bool = True) -> None:
+        self._root = _Node(type_of(schema, resource=root))
+
+    def __bool__(self) -> bool:
+        return bool(self._root)
+
+    def __call__(self, value: Any, old: Any = None, path: str = "") -> list[Cause]:
+        """Return the rules that a value breaks. It has passed the schema's other checks."""
+        run = _Run()
+        self._root.validate(path, value, old, run, unchanged=False)
+        return run.wrong
+
+
+@dataclass(slots=True)
+class _Run:
+    wrong: list[Cause] = field(default_factory=list)
+    budget: Budget = field(default_factory=Budget)
+    stopped: bool = False
+
+
+class _Node:
+    """A place in the schema, with those below it that have rules."""
+
+    def __init__(self, typ: Type) -> None:
+        self._type = typ
+        self._rules = [Rule(source, typ) for source in typ.schema.get(KEYWORD, ())]
+        self._needs_old = any("oldSelf" in str(rule.source) for rule in self._rules)
+        self._properties = {k: node for k, each in typ.properties.items() if (node := _Node(each))}
+        self._element = _Node(typ.element) if typ.params else None
+
+    def __bool__(self) -> bool:
+        return bool(self._rules or self._properties or self._element)
+
+    @cached_property
+    def _encode(self) -> Encoder:
+        return encoder_of(self._type)
+
+    def validate(self, path: str, value: Any, old: Any, run: _Run, *, unchanged: bool) -> None:
+        if value is None or run.stopped:
+            return
+        unchanged = unchanged or value == old
+        if self._rules:
+            self._evaluate(path, value, old, run, unchanged=unchanged)
+        if self._properties or self._element:
+            for node, step, item, before in self._pairs(value, old):
+                node.validate(path + step, item, before, run, unchanged=unchanged)
+
+    def _pairs(self, value: Any, old: Any) -> Iterator[tuple["_Node", str, Any, Any]]:
+        if isinstance(value, dict):
+            old = old if isinstance(old, dict) else {}
+            for name, node in self._properties.items():
+                yield node, f".{name}", value.get(name), old.get(name)
+            if self._element:
+                for key, item in value.items():
+                    yield self._element, f"[{key}]", item, old.get(key)
+        elif isinstance(value, list) and self._element:
+            keys = self._type.list_keys
+            olds = (
+                {_key(item, keys): item for item in old} if keys and isinstance(old, list) else {}
+            )
+            for index, item in enumerate(value):
+                yield (
+                    self._element,
+                    f"[{index}]",
+                    item,
+                    olds.get(_key(item, keys)) if olds else None,
+                )
+
+    def _evaluate(self, path: str, value: Any, old: Any, run: _Run, *, unchanged: bool) -> None:
+        before = self._encode(old) if self._needs_old and old is not None else None
+        activation = activation_of(self._encode(value), before)
+        for rule in self._rules:
+            try:
+                program, transition = rule.compiled
+                applies = old is not None or rule.optional if transition else not unchanged
+                if applies and program.evaluate(activation, run.budget) is not True:
+                    message = rule.message(activation, run.budget)
+                    run.wrong.append(rule.violation(path, value, message))
+            except ExpressionError as error:
+                run.wrong.append(rule.failure(path, error))
+                if isinstance(error, CostError | BudgetError):
+                    run.stopped = True
+                    return
+
+
+def _key(item: Any, keys: list[str]) -> str:
+    return repr([item.get(key) for key in keys] if isinstance(item, dict) else item)

@@ -1,0 +1,118 @@
+"""Values as the engine takes them. Pure.
+
+The engine cuts a Python string at its first NUL, so a rule would see only the beginning of what is
+stored. Such strings, and bytes and times, are passed as protobuf's well-known types.
+"""
+
+import base64
+from collections.abc import Callable
+from datetime import datetime, timedelta
+from typing import Any, Final
+
+import orjson
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.timestamp_pb2 import Timestamp
+from google.protobuf.wrappers_pb2 import BytesValue, StringValue
+
+from wherry.api.duration import parse_duration
+from wherry.kinds.cel.types import Type, escape
+
+Encoder = Callable[[Any], Any]
+
+_PARSERS: Final[dict[str, Encoder]] = {
+    "double": float,
+    "int": int,
+    "bytes": base64.b64decode,
+    "duration": lambda text: timedelta(seconds=parse_duration(text)),
+    "timestamp": lambda text: datetime.fromisoformat(text.upper()),
+}
+
+
+def encode(value: Any) -> Any:
+    """Return a Python value for the engine."""
+    encoder = _ENCODERS.get(type(value))
+    return value if encoder is None else encoder(value)
+
+
+def encode_json(value: Any) -> Any:
+    """Return what `encode` does, without walking a JSON value that needs no change."""
+    return encode(value) if b"\\u0000" in orjson.dumps(value) else value
+
+
+def _timestamp(value: datetime) -> Timestamp:
+    message = Timestamp()
+    message.FromDatetime(value)
+    return message
+
+
+def _duration(value: timedelta) -> Duration:
+    message = Duration()
+    message.FromTimedelta(value)
+    return message
+
+
+_ENCODERS: Final[dict[type, Encoder]] = {
+    str: lambda text: StringValue(value=text) if "\0" in text else text,
+    list: lambda items: [encode(item) for item in items],
+    # A protobuf message cannot be a key, so a NUL in a key becomes the replacement character.
+    dict: lambda entries: {_key(key): encode(item) for key, item in entries.items()},
+    bytes: lambda data: BytesValue(value=data),
+    datetime: _timestamp,
+    timedelta: _duration,
+}
+
+
+def _key(key: Any) -> Any:
+    return key.replace("\0", "\N{REPLACEMENT CHARACTER}") if isinstance(key, str) else key
+
+
+def encoder_of(typ: Type) -> Encoder:
+    """Return a function from a schema's JSON values to the values that its rules see.
+
+    Formats are parsed, names are escaped, and a null field is absent. A value that does not fit
+    (it was stored under an earlier schema) is passed on as it is: a rule that uses it fails.
+    """
+    typed = _typed(typ)
+    if typed is None:
+        return encode
+
+    def convert(value: Any) -> Any:
+        try:
+            return typed(value)
+        except (TypeError, ValueError, AttributeError, OverflowError):
+            return encode(value)
+
+    return convert
+
+
+def _typed(typ: Type) -> Encoder | None:
+    if typ.name == "object":
+        return _object(typ)
+    if typ.name in ("list", "map"):
+        each = encoder_of(typ.element)
+        if typ.name == "list":
+            return lambda items: [each(item) for item in items]
+        return lambda entries: {_key(key): each(item) for key, item in entries.items()}
+    parse = _PARSERS.get(typ.name)
+    return None if parse is None else lambda value: encode(parse(value))
+
+
+def _object(typ: Type) -> Encoder:
+    known = {name: (escape(name), encoder_of(each)) for name, each in typ.properties.items()}
+    keeps_unknown = typ.schema.get("x-kubernetes-preserve-unknown-fields")
+
+    def convert(obj: dict[str, Any]) -> dict[str, Any]:
+        out = {}
+        for name, value in obj.items():
+            if name in known:
+                words, each = known[name]
+                if value is not None:
+                    value = each(value)
+                    for word in words:
+                        out[word] = value
+            elif keeps_unknown:
+                # Equality compares them. The prefix keeps `a__dash__b` from passing for `a-b`.
+                out[f"?{_key(name)}"] = encode(value)
+        return out
+
+    return convert

@@ -1,0 +1,1 @@
+"""Generated from syntax.proto: the syntax tree of a CEL expression."""
