@@ -1,6 +1,6 @@
-"""Admission policies and their bindings: admissionregistration's validation, but not of CEL."""
+"""Admission policies and their bindings: admissionregistration's validation."""
 
-import re
+from collections.abc import Iterator
 from typing import ClassVar
 
 from wherry.api import kinds
@@ -9,7 +9,11 @@ from wherry.kinds.admission_rule import (
     CONDITIONS,
     MATCH,
     MATCH_RULES,
+    check_expression,
 )
+from wherry.kinds.cel.admission import ANNOTATION, MESSAGE, MUTATIONS, VALIDATION, Compiler, Purpose
+from wherry.kinds.cel.message import has_line_break
+from wherry.kinds.cel.types import IDENTIFIER, RESERVED
 from wherry.kinds.columns import UNSET, Obj, columns, selector_text
 from wherry.kinds.resource import STATUS, Resource
 from wherry.kinds.rules import fields, names
@@ -24,6 +28,7 @@ from wherry.kinds.rules.table import (
     SUBDOMAIN,
     TEXT,
     UNIQUE,
+    Required,
     Row,
     Rules,
     one_of,
@@ -34,11 +39,7 @@ from wherry.kinds.strategy import Object, Strategy
 
 _NO_EXPRESSION = "expression is not specified"
 _EXCLUSIVE = "name and selector are mutually exclusive"
-_IDENTIFIER = re.compile(
-    "(?!(?:true|false|null|in|as|break|const|continue|else|for|function|if|import|let|loop|package"
-    "|namespace|return|var|void|while)$)[_a-zA-Z][_a-zA-Z0-9]*"
-)
-"""Of CEL, whose reserved words are none."""
+_MOST_NOTE_BYTES = 5 * 1024
 
 
 def _version(path: str, text: str) -> list[Cause]:
@@ -64,9 +65,35 @@ def _kind(path: str, word: str) -> list[Cause]:
 def _variable(path: str, name: str) -> list[Cause]:
     if not name.strip():
         return [fields.required(path, "name is not specified")]
-    if _IDENTIFIER.fullmatch(name):
+    if IDENTIFIER.fullmatch(name) and not RESERVED.fullmatch(name):
         return []
-    return [fields.invalid(path, name, "name is not a valid CEL identifier")]
+    return [fields.invalid(path, name, "must be a valid CEL identifier")]
+
+
+def _expressions(spec: Object) -> Iterator[tuple[str, str, Purpose]]:
+    """Yield the path, text and purpose of each expression that may use `variables`."""
+    for index, each in enumerate(spec.get("validations", ())):
+        yield f"validations[{index}].expression", each.get("expression", ""), VALIDATION
+        yield f"validations[{index}].messageExpression", each.get("messageExpression", ""), MESSAGE
+    for index, each in enumerate(spec.get("auditAnnotations", ())):
+        if not _note("", text := each.get("valueExpression", "")):
+            yield f"auditAnnotations[{index}].valueExpression", text, ANNOTATION
+    for index, each in enumerate(spec.get("mutations", ())):
+        for field, purpose in MUTATIONS.values():
+            text = each.get(field, {}).get("expression", "")
+            yield f"mutations[{index}].{field}.expression", text, purpose
+
+
+def _compiles(path: str, spec: Object) -> list[Cause]:
+    compiler = Compiler(spec)
+    wrong = [
+        fields.invalid(f"{path}.variables[{index}].expression", text, str(error))
+        for index, error in compiler.errors.items()
+        if (text := spec["variables"][index].get("expression", "")).strip()
+    ]
+    for at, text, purpose in _expressions(spec):
+        wrong += check_expression(f"{path}.{at}", text, compiler, purpose)
+    return wrong
 
 
 _POLICY: tuple[Row, ...] = (
@@ -78,6 +105,7 @@ _POLICY: tuple[Row, ...] = (
     *under("spec", *CONDITIONS),
     ("spec.variables[].name", TEXT, _variable),
     ("spec.variables[].expression", TEXT, said(_NO_EXPRESSION)),
+    ("spec", _compiles),
 )
 
 
@@ -92,7 +120,39 @@ class AdmissionPolicyStrategy(Strategy):
             "spec": Defaults(absent={"failurePolicy": "Fail"}, within={"matchConstraints": MATCH})
         }
     )
-    rules = Rules(*_POLICY)
+
+
+def _not_on_deletion(path: str, rules: list[Object]) -> list[Cause]:
+    if not any("DELETE" in rule.get("operations", ()) for rule in rules):
+        return []
+    return [
+        fields.unsupported(f"{path}.operations", "DELETE", ("*", "CONNECT", "CREATE", "UPDATE"))
+    ]
+
+
+def _mutation(path: str, mutation: Object) -> Iterator[Cause]:
+    chosen = mutation.get("patchType")
+    when = f"be specified when patchType is {chosen}"
+    for patch_type, (field, _) in MUTATIONS.items():
+        if patch_type == chosen and field not in mutation:
+            yield fields.required(f"{path}.{field}", f"must {when}")
+        elif patch_type != chosen and chosen in MUTATIONS and field in mutation:
+            yield fields.invalid(f"{path}.{field}", f"{{{field}}}", f"must not {when}")
+
+
+class MutatingAdmissionPolicyStrategy(AdmissionPolicyStrategy):
+    """A rule that changes objects."""
+
+    rules = Rules(
+        *_POLICY,
+        ("spec.matchConstraints.resourceRules", _not_on_deletion),
+        ("spec.mutations", Required("mutations must contain at least one item")),
+        ("spec.mutations[].patchType", REQUIRED, one_of(*MUTATIONS)),
+        ("spec.mutations[]", lambda path, mutation: list(_mutation(path, mutation))),
+        ("spec.mutations[].applyConfiguration.expression", TEXT, said()),
+        ("spec.mutations[].jsonPatch.expression", TEXT, said()),
+        ("spec.reinvocationPolicy", REQUIRED, one_of("IfNeeded", "Never")),
+    )
 
 
 def _validations(path: str, spec: Object) -> list[Cause]:
@@ -108,11 +168,9 @@ def _if_said(path: str, text: str) -> list[Cause]:
 
 
 def _message(path: str, text: str) -> list[Cause]:
-    if not text.strip():
-        return [fields.invalid(path, text, "message must be non-empty if specified")]
-    if any(line in text.strip() for line in "\n\r"):
-        return [fields.invalid(path, text, "message must not contain line breaks")]
-    return []
+    if has_line_break(text):
+        return [fields.invalid(path, text, "must not contain line breaks")]
+    return _if_said(path, text)
 
 
 def _few_notes(path: str, notes: list[Object]) -> list[Cause]:
@@ -123,7 +181,7 @@ def _few_notes(path: str, notes: list[Object]) -> list[Cause]:
 def _note(path: str, text: str) -> list[Cause]:
     if not text.strip():
         return [fields.required(path, "valueExpression is not specified")]
-    if len(text.strip().encode()) <= 5 * 1024:
+    if len(text.strip().encode()) <= _MOST_NOTE_BYTES:
         return []
     return [fields.required(path, "must not exceed 5120 bytes in length")]
 
@@ -160,7 +218,11 @@ class ValidatingAdmissionPolicyStrategy(AdmissionPolicyStrategy):
         ("spec.auditAnnotations", _few_notes),
         ("", _notes),
     )
-    status_rules = Rules(("status.conditions", validate_conditions))
+    status_rules = Rules(
+        ("status.typeChecking.expressionWarnings[].warning", REQUIRED),
+        ("status.typeChecking.expressionWarnings[].fieldRef", TEXT, said()),
+        ("status.conditions", validate_conditions),
+    )
 
 
 def _parameters(path: str, ref: Object) -> list[Cause]:
@@ -190,7 +252,12 @@ class AdmissionPolicyBindingStrategy(Strategy):
     generation = True
     unconditional_update = False
     defaults = Defaults(made={"spec": Defaults(within={"matchResources": MATCH})})
-    rules = Rules(*_BINDING)
+
+
+class MutatingAdmissionPolicyBindingStrategy(AdmissionPolicyBindingStrategy):
+    """Where a rule that changes objects holds."""
+
+    rules = Rules(*_BINDING, ("spec.matchResources.resourceRules", _not_on_deletion))
 
 
 def _actions(path: str, actions: list[str]) -> list[Cause]:
@@ -237,13 +304,13 @@ _BINDING_COLUMNS = columns(
 ROWS = (
     Resource(
         kinds.MUTATING_ADMISSION_POLICY,
-        AdmissionPolicyStrategy(),
+        MutatingAdmissionPolicyStrategy(),
         columns("Name", ("Mutations:integer", _rules), _KIND, "Age"),
         categories=_EXTENSIONS,
     ),
     Resource(
         kinds.MUTATING_ADMISSION_POLICY_BINDING,
-        AdmissionPolicyBindingStrategy(),
+        MutatingAdmissionPolicyBindingStrategy(),
         _BINDING_COLUMNS,
         categories=_EXTENSIONS,
     ),

@@ -1,11 +1,10 @@
-"""The rules of webhooks and admission policies: which requests they match.
-
-CEL expressions are not checked.
-"""
+"""The rules of webhooks and admission policies: which requests they match."""
 
 from typing import Final
 
 from wherry.api.errors import Cause
+from wherry.kinds.cel.admission import CONDITION, Compiler, Purpose
+from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
 from wherry.kinds.rules.selector import validate_label_selector
@@ -16,6 +15,7 @@ from wherry.kinds.rules.table import (
     TEXT,
     UNIQUE,
     Few,
+    Object,
     Row,
     Rules,
     alone,
@@ -23,6 +23,7 @@ from wherry.kinds.rules.table import (
     said,
 )
 
+_MOST_CONDITIONS: Final = 64
 RULE: Final = Defaults(absent={"scope": "*"})
 MATCH: Final = Defaults(
     absent={"matchPolicy": "Equivalent"},
@@ -81,8 +82,30 @@ MATCH_RULES: Final = Rules(
     ("excludeResourceRules[]", _NAMED_RULE),
 )
 """Of what is matched (defaults are in)."""
+
+
+def check_expression(path: str, text: str, compiler: Compiler, purpose: Purpose) -> list[Cause]:
+    """Refuse an expression that does not compile. A blank one is refused by its row."""
+    try:
+        if text.strip():
+            compiler.compile(text, purpose)
+    except CompileError as error:
+        return [fields.invalid(path, text, str(error))]
+    return []
+
+
+def _conditions(path: str, owner: Object) -> list[Cause]:
+    wrong: list[Cause] = []
+    compiler = Compiler(owner | {"variables": ()})
+    for index, condition in enumerate(owner.get("matchConditions", ())[:_MOST_CONDITIONS]):
+        at = f"{path}.matchConditions[{index}].expression"
+        wrong += check_expression(at, condition.get("expression", ""), compiler, CONDITION)
+    return wrong
+
+
 CONDITIONS: Final[tuple[Row, ...]] = (
-    ("matchConditions", Few(64)),
+    ("matchConditions", Few(_MOST_CONDITIONS)),
     ("matchConditions[].expression", TEXT, said()),
     ("matchConditions[].name", REQUIRED, QUALIFIED, UNIQUE),
+    ("", _conditions),
 )

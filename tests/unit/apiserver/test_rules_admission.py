@@ -159,14 +159,14 @@ V, N, K = "spec.validations[0]", "spec.auditAnnotations", "spec.paramKind"
           "least one item"]),
         (policy(validations=[{"expression": " ", "message": "a\nb", "reason": "Mood"}]),
          [f"{V}.expression: Required value: expression is not specified",
-          f'{V}.message: Invalid value: "a\\nb": message must not contain line breaks',
+          f'{V}.message: Invalid value: "a\\nb": must not contain line breaks',
           f'{V}.reason: Unsupported value: "Mood": supported values: "Forbidden", "Invalid", '
           '"RequestEntityTooLarge", "Unauthorized"']),
         (policy(validations=[SAYS | {"message": " ", "messageExpression": " "}]),
          [f'{V}.messageExpression: Invalid value: " ": must be non-empty if specified',
-          f'{V}.message: Invalid value: " ": message must be non-empty if specified']),
+          f'{V}.message: Invalid value: " ": must be non-empty if specified']),
         (policy(variables=[{"name": "for", "expression": ""}, {"name": " "}]),
-         ['spec.variables[0].name: Invalid value: "for": name is not a valid CEL identifier',
+         ['spec.variables[0].name: Invalid value: "for": must be a valid CEL identifier',
           "spec.variables[0].expression: Required value: expression is not specified",
           "spec.variables[1].name: Required value: name is not specified",
           "spec.variables[1].expression: Required value: expression is not specified"]),
@@ -185,6 +185,48 @@ V, N, K = "spec.validations[0]", "spec.auditAnnotations", "spec.paramKind"
 )  # fmt: skip
 def test_policies(manifest: dict[str, Any], expected: list[str]) -> None:
     assert refused(POLICY, manifest) == expected
+
+
+BAD = {"name": "a", "expression": "object.("}
+CHANGES = f"{A}/MutatingAdmissionPolicy"
+
+
+def mutating(*mutations: Any, **spec: Any) -> dict[str, Any]:
+    given = {"mutations": list(mutations), "reinvocationPolicy": "Never"} | spec
+    return policy(validations=None, **given)
+
+
+def patch(expression: str = "[JSONPatch{}]") -> dict[str, Any]:
+    return {"patchType": "JSONPatch", "jsonPatch": {"expression": expression}}
+
+
+@pytest.mark.parametrize(
+    ("address", "manifest", "field", "message"),
+    [
+        (HOOKS, hook(matchConditions=[BAD]), f"{W}.matchConditions[0].expression", "compilation failed"),
+        (POLICY, policy(matchConditions=[BAD]), "spec.matchConditions[0].expression", "Syntax error"),
+        (POLICY, policy(variables=[BAD]), "spec.variables[0].expression", "Syntax error"),
+        (POLICY, policy(variables=[{"name": "a", "expression": "variables.a"}]),
+         "spec.variables[0].expression", "undefined field 'a'"),
+        (POLICY, policy(validations=[{"expression": "object.a"}]),
+         f"{V}.expression", "must evaluate to bool but got dyn"),
+        (POLICY, policy(validations=[SAYS | {"messageExpression": "authorizer.path('/').check('get').reason()"}]),
+         f"{V}.messageExpression", "undeclared reference to 'authorizer'"),
+        (POLICY, policy(auditAnnotations=[{"key": "k", "valueExpression": "1"}]),
+         f"{N}[0].valueExpression", "must evaluate to one of [string null_type] but got int"),
+        (CHANGES, mutating(), "spec.mutations", "at least one item"),
+        (CHANGES, mutating(patch(), reinvocationPolicy=None), "spec.reinvocationPolicy", "Required"),
+        (CHANGES, mutating({"patchType": "JSONPatch"}), "spec.mutations[0].jsonPatch", "must be specified"),
+        (CHANGES, mutating(patch("Object{}")),
+         "spec.mutations[0].jsonPatch.expression", "must evaluate to list(JSONPatch)"),
+        (CHANGES, mutating(patch(), matchConstraints={"resourceRules": [RULE | {"operations": ["DELETE"]}]}),
+         "spec.matchConstraints.resourceRules.operations", 'Unsupported value: "DELETE"'),
+    ],
+)  # fmt: skip
+def test_expressions_and_mutations(address, manifest, field, message) -> None:
+    [cause] = refused(address, manifest)
+    assert cause.startswith(f"{field}: ")
+    assert message in cause
 
 
 def binding(**spec: Any) -> dict[str, Any]:
