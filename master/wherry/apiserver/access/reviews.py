@@ -13,7 +13,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, Cause, ServiceUnavailableError, UnauthorizedError
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
-from wherry.apiserver.access.gate import Gate
+from wherry.apiserver.access.gate import Gate, selected
 from wherry.apiserver.access.node import node_of
 from wherry.apiserver.verbs import Attributes, User
 from wherry.kinds.rules import fields
@@ -107,7 +107,7 @@ def _attributes(spec: dict[str, Any]) -> Attributes:
         return Attributes(path.get("verb", ""), path=path.get("path", ""))
     fields_of = ("verb", "group", "version", "resource", "subresource", "namespace", "name")
     selector = _field_selector(about.get("fieldSelector", {}))
-    return Attributes(**{name: about.get(name, "") for name in fields_of}, fields=selector)
+    return selected(Attributes(**{name: about.get(name, "") for name in fields_of}), selector)
 
 
 def _field_selector(selector: dict[str, Any]) -> str:
