@@ -40,7 +40,7 @@ class Client:
 
     @property
     def link(self) -> Link:
-        link = self.api._servers[0]._link
+        link = self.api._servers.current._link
         assert link is not None
         return link
 
@@ -117,7 +117,7 @@ def test_a_key_without_its_certificate_is_not_taken_into_use(tmp_path: Path) -> 
         write_certificate = client.renew_key("second")
         link = client.link
         for _ in range(2):
-            assert not await client.api._servers[0].renew()
+            assert not await client.api._servers.current.renew()
         assert await client.shown() == "first"
         assert not link.given_up
         write_certificate()
@@ -178,7 +178,7 @@ def test_a_task_that_is_cancelled_while_the_certificate_is_renewed_is_cancelled(
                 await asyncio.sleep(0.01)
             client.renew("second")
             watch.cancel()
-            await client.api._servers[0].renew()
+            await client.api._servers.current.renew()
         assert watch.cancelled()
         assert await client.shown() == "second"
 

@@ -22,7 +22,7 @@ to a certificate which was renewed meanwhile is asked again, with the new one; i
 """
 
 import asyncio
-import logging
+import copy
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from random import Random
@@ -32,21 +32,19 @@ import grpc
 import grpc.aio
 
 from wherry.api.errors import (
-    ConfigError,
     UnauthorizedError,
     UnavailableError,
 )
 from wherry.api.kinds import Kind
 from wherry.client.api import EventType, ObjectList, PatchType, WatchEvent
 from wherry.client.backoff import Backoff
-from wherry.client.endpoints import expand
 from wherry.client.grpc_batching import Outcome, WriteBatcher, outcomes
 from wherry.client.grpc_channel import Files, Link, Server
 from wherry.client.grpc_failure import LostError, translate, was_too_slow
+from wherry.client.servers import Servers
 from wherry.wire.v1 import cluster_pb2 as pb
 
-log = logging.getLogger(__name__)
-
+_Metadata = tuple[tuple[str, str], ...]
 _EVENT_TYPES = {
     pb.Event.ADDED: EventType.ADDED,
     pb.Event.MODIFIED: EventType.MODIFIED,
@@ -83,27 +81,30 @@ class GrpcApi:
         timeout_s: float = 10.0,
         batch_writes: bool = False,
     ) -> None:
-        addresses = expand(endpoints)
-        if not addresses:
-            raise ConfigError("no API server is given: use --apiserver HOST:PORT")
-        self._endpoints = tuple(endpoints)
-        self._files = (ca, cert, key)
-        self._servers = [Server(address, Files(ca, cert, key)) for address in addresses]
+        self._servers = Servers(endpoints, lambda at: Server(at, Files(ca, cert, key)), rng)
         self._rng = rng
-        self._at = rng.randrange(len(addresses))
         self._timeout_s = timeout_s
-        self._metadata = (("authorization", f"Bearer {token}"),) if token else None
+        self._metadata: _Metadata = (("authorization", f"Bearer {token}"),) if token else ()
         self._batches = WriteBatcher(self._write_many) if batch_writes else None
 
     @property
     def server(self) -> str:
         """Return the address of the server in use."""
-        return self._servers[self._at].address
+        return self._servers.current.address
 
     async def close(self) -> None:
         """Close all connections; calls under way are cancelled."""
-        for server in self._servers:
-            await server.close()
+        await self._servers.close()
+
+    def acting_as(self, user: str) -> "GrpcApi":
+        """Return a client that impersonates `user`; it shares this one's connections."""
+        other = copy.copy(self)
+        other._impersonate(user)  # noqa: SLF001
+        return other
+
+    def _impersonate(self, user: str) -> None:
+        self._metadata = (*self._metadata, ("impersonate-user", user))
+        self._batches = self._batches and WriteBatcher(self._write_many)
 
     # Api
 
@@ -173,7 +174,7 @@ class GrpcApi:
         except grpc.aio.AioRpcError as failure:
             error = translate(failure, server.address)
             if isinstance(error, LostError):
-                await self._leave(server)
+                await self._servers.leave(server)
                 raise UnavailableError(str(error)) from failure
             if not (isinstance(error, UnauthorizedError) and await _outdated(server, link)):
                 raise error from failure
@@ -297,10 +298,10 @@ class GrpcApi:
         return reply.object
 
     async def _write_many(self, request: pb.WriteManyRequest) -> Sequence[Outcome]:
-        server = self._servers[self._at]
+        server = self._servers.current
         answers = outcomes(await self._call("WriteMany", request, again=False))
         if any(isinstance(answer, UnavailableError) for answer in answers):
-            await self._leave(server)
+            await self._servers.leave(server)
         return answers
 
     async def _call(self, method: str, request: Any, *, again: bool) -> Any:
@@ -310,7 +311,7 @@ class GrpcApi:
         backoff = Backoff(self._rng, first_s=0.05, most_s=1.0)
         tried = 0
         while True:
-            server = self._servers[self._at]
+            server = self._servers.current
             left_s = deadline - loop.time()
             if again and len(self._servers) > 1:  # leave time for another when the first one hangs
                 left_s = min(left_s, max(self._timeout_s / 2, 1.0))
@@ -326,7 +327,7 @@ class GrpcApi:
                     raise error from failure
                 if was_too_slow(failure):
                     await server.allow_more_time(link)
-                await self._leave(server)
+                await self._servers.leave(server)
                 if error.sent and not again:
                     raise UnavailableError(str(error)) from failure
                 tried += 1
@@ -343,7 +344,7 @@ class GrpcApi:
         """Begin a watch on the first server that can be reached; the link is to be released."""
         tried = 0
         while True:
-            server = self._servers[self._at]
+            server = self._servers.current
             link = await server.acquire()
             call = link.stub.Watch(request, metadata=self._metadata)
             opened = False
@@ -365,7 +366,7 @@ class GrpcApi:
                     raise error from failure
                 if isinstance(failure, grpc.aio.AioRpcError) and was_too_slow(failure):
                     await server.allow_more_time(link)
-                await self._leave(server)
+                await self._servers.leave(server)
                 tried += 1
                 if tried >= len(self._servers):
                     raise UnavailableError(str(error)) from failure
@@ -375,34 +376,6 @@ class GrpcApi:
                     await link.release()
             if opened:
                 return server, link, call
-
-    async def _leave(self, server: Server) -> None:
-        """Use the next server from now on, if nobody has switched already."""
-        if self._servers[self._at] is not server:
-            return
-        gone = self._look()
-        self._at = (self._at + 1) % len(self._servers)
-        if len(self._servers) > 1:
-            log.debug("leaving API server %s for %s", server.address, self.server)
-        await server.renew()
-        for one in gone:
-            await one.give_up()
-
-    def _look(self) -> Sequence[Server]:
-        """Take the servers that the endpoints name now; return those that are not among them.
-
-        `_at` is then the place before that of the server to use next.
-        """
-        addresses = expand(self._endpoints)
-        known = {server.address: server for server in self._servers}
-        if not addresses or addresses == list(known):
-            return []
-        left = known[self.server]
-        self._servers = [known.get(a) or Server(a, Files(*self._files)) for a in addresses]
-        here = left in self._servers
-        self._at = self._servers.index(left) if here else len(self._servers) - 1
-        log.info("API servers are now %s", ", ".join(addresses))
-        return [known[address] for address in known.keys() - set(addresses)]
 
 
 async def _outdated(server: Server, link: Link) -> bool:

@@ -1,0 +1,67 @@
+"""The API servers of a gRPC client, and which of them is in use."""
+
+import logging
+from collections.abc import Callable, Sequence
+from random import Random
+
+from wherry.api.errors import ConfigError
+from wherry.client.endpoints import expand
+from wherry.client.grpc_channel import Server
+
+log = logging.getLogger(__name__)
+
+
+class Servers:
+    """One server is used until it fails; `make` returns the server at an address."""
+
+    def __init__(
+        self, endpoints: Sequence[str], make: Callable[[str], Server], rng: Random
+    ) -> None:
+        addresses = expand(endpoints)
+        if not addresses:
+            raise ConfigError("no API server is given: use --apiserver HOST:PORT")
+        self._endpoints = tuple(endpoints)
+        self._make = make
+        self._servers = [make(address) for address in addresses]
+        self._at = rng.randrange(len(addresses))
+
+    def __len__(self) -> int:
+        return len(self._servers)
+
+    @property
+    def current(self) -> Server:
+        """Return the server in use."""
+        return self._servers[self._at]
+
+    async def close(self) -> None:
+        """Close all connections."""
+        for server in self._servers:
+            await server.close()
+
+    async def leave(self, server: Server) -> None:
+        """Use the next server from now on, if nobody has switched already."""
+        if self.current is not server:
+            return
+        gone = self._look()
+        self._at = (self._at + 1) % len(self._servers)
+        if len(self._servers) > 1:
+            log.debug("leaving API server %s for %s", server.address, self.current.address)
+        await server.renew()
+        for one in gone:
+            await one.give_up()
+
+    def _look(self) -> Sequence[Server]:
+        """Take the servers that the endpoints name now; return those that are not among them.
+
+        `_at` is then the place before that of the server to use next.
+        """
+        addresses = expand(self._endpoints)
+        known = {server.address: server for server in self._servers}
+        if not addresses or addresses == list(known):
+            return []
+        left = known[self.current.address]
+        self._servers = [known.get(a) or self._make(a) for a in addresses]
+        here = left in self._servers
+        self._at = self._servers.index(left) if here else len(self._servers) - 1
+        log.info("API servers are now %s", ", ".join(addresses))
+        return [known[address] for address in known.keys() - set(addresses)]
