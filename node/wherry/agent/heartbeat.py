@@ -29,6 +29,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import (
     AlreadyExistsError,
     ConflictError,
+    ForbiddenError,
     NotFoundError,
     StatusError,
     UnavailableError,
@@ -104,11 +105,20 @@ class Heartbeat:
             raw = await self._api.create(NODE, orjson.dumps(new_node(self.identity, state, now)))
             log.info("registered node %s", name)
         except AlreadyExistsError:
-            labels = {"metadata": {"labels": node_labels(self.identity, state.info)}}
-            raw = await self._api.patch(NODE, name, orjson.dumps(labels))
+            raw = await self._relabel(state)
         self._node = msgspec.json.decode(raw, type=Node)
         self._event("Normal", "Starting", "Starting kubelet.")
         self.registered.set()
+
+    async def _relabel(self, state: NodeState) -> bytes:
+        """Return the Node that exists already, with this agent's labels if it may set them."""
+        name = self.identity.name
+        labels = {"metadata": {"labels": node_labels(self.identity, state.info)}}
+        try:
+            return await self._api.patch(NODE, name, orjson.dumps(labels))
+        except ForbiddenError as error:
+            log.warning("labels of node %s not set: %s; use kubectl label node", name, error)
+            return await self._api.get(NODE, name)
 
     async def _report(self, state: NodeState) -> None:
         now = self._clock.now()
