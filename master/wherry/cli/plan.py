@@ -229,6 +229,7 @@ def _deciders(machine: Machine) -> list[Planned]:
             [
                 *_client(machine, "controller-manager"),
                 *("--kube-root-ca-file", machine.pki / "ca.crt"),
+                *("--service-account-private-key-file", machine.pki / "sa.key"),
                 *("--manifests", machine.manifests),
                 *(signing if machine.signs else ()),
             ],

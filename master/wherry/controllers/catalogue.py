@@ -27,7 +27,9 @@ from wherry.controllers.on_demand import OnDemand
 from wherry.controllers.podgc import PodGC
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
 from wherry.controllers.resource_quota import ResourceQuotaController
+from wherry.controllers.role_aggregation import ClusterRoleAggregationController
 from wherry.controllers.serviceaccount import RootCAPublisher, ServiceAccountController
+from wherry.controllers.serviceaccount_token import ServiceAccountTokenController
 from wherry.controllers.stateful_set import StatefulSetController
 from wherry.controllers.taint_eviction import TaintEvictionController
 from wherry.controllers.token_cleaner import TokenCleaner
@@ -47,6 +49,8 @@ class Row:
         alias: The name that kube-controller-manager had for it before 1.28.
         workers: Keys worked on at once.
         source: Its name in events, where that is another.
+        account: Its ServiceAccount in kube-system, where that has another name; "": it acts as the
+            manager itself. The roles are in `apiserver/access/default_roles.py`.
     """
 
     name: str
@@ -54,6 +58,12 @@ class Row:
     alias: str = ""
     workers: int = 5
     source: str = ""
+    account: str | None = None
+
+    @property
+    def service_account(self) -> str:
+        """Return the account as which the controller acts."""
+        return self.name if self.account is None else self.account
 
 
 def _node_lifecycle(config: Config, clock: Clock) -> Sequence[Controller]:
@@ -69,6 +79,11 @@ def _node_lifecycle(config: Config, clock: Clock) -> Sequence[Controller]:
 
 def _root_ca(config: Config, _clock: Clock) -> Sequence[Controller]:
     return (RootCAPublisher(config.root_ca),) if config.root_ca else ()
+
+
+def _tokens(config: Config, _clock: Clock) -> Sequence[Controller]:
+    key = config.token_key
+    return (ServiceAccountTokenController(key, config.root_ca),) if key else ()
 
 
 def _approving(config: Config, _clock: Clock) -> Sequence[Controller]:
@@ -99,47 +114,104 @@ def _plain(*kinds: Callable[[], Controller]) -> Make:
 
 
 CONTROLLERS: Final = (
-    Row("certificatesigningrequest-approving-controller", _approving, "csrapproving"),
-    Row("certificatesigningrequest-cleaner-controller", _cleaning, "csrcleaner"),
-    Row("certificatesigningrequest-signing-controller", _signing, "csrsigning"),
+    Row(
+        "certificatesigningrequest-approving-controller",
+        _approving,
+        "csrapproving",
+        account="certificate-controller",
+    ),
+    Row(
+        "certificatesigningrequest-cleaner-controller",
+        _cleaning,
+        "csrcleaner",
+        account="certificate-controller",
+    ),
+    Row(
+        "certificatesigningrequest-signing-controller",
+        _signing,
+        "csrsigning",
+        account="certificate-controller",
+    ),
+    Row(
+        "clusterrole-aggregation-controller",
+        _plain(ClusterRoleAggregationController),
+        "clusterrole-aggregation",
+    ),
     Row("cronjob-controller", _plain(CronJobController), "cronjob"),
-    Row("daemonset-controller", _plain(DaemonSetController), "daemonset"),
+    Row(
+        "daemonset-controller",
+        _plain(DaemonSetController),
+        "daemonset",
+        account="daemon-set-controller",
+    ),
     Row("deployment-controller", _plain(DeploymentController), "deployment"),
     Row("disruption-controller", _plain(DisruptionController), "disruption"),
-    Row("endpoints-controller", _plain(EndpointsController), "endpoint"),
+    Row(
+        "endpoints-controller",
+        _plain(EndpointsController),
+        "endpoint",
+        account="endpoint-controller",
+    ),
     Row("endpointslice-controller", _plain(EndpointSliceController), "endpointslice"),
     Row(
         "endpointslice-mirroring-controller",
         _plain(EndpointSliceMirroringController),
         "endpointslicemirroring",
+        account="endpointslicemirroring-controller",
     ),
-    Row("garbage-collector-controller", _plain(GarbageCollector), "garbagecollector", workers=20),
+    Row(
+        "garbage-collector-controller",
+        _plain(GarbageCollector),
+        "garbagecollector",
+        account="generic-garbage-collector",
+        workers=20,
+    ),
     Row(
         "horizontal-pod-autoscaler-controller",
         lambda config, _: (HorizontalPodAutoscalerController(config.autoscaler),),
         "horizontalpodautoscaling",
+        account="horizontal-pod-autoscaler",
         source="horizontal-pod-autoscaler",
     ),
     Row("job-controller", _plain(JobController, JobOrphanController), "job"),
     Row("namespace-controller", _plain(NamespaceController), "namespace"),
-    Row("node-lifecycle-controller", _node_lifecycle, "nodelifecycle", workers=8),
+    Row(
+        "node-lifecycle-controller",
+        _node_lifecycle,
+        "nodelifecycle",
+        account="node-controller",
+        workers=8,
+    ),
     Row(
         "pod-garbage-collector-controller",
         lambda config, _: (PodGC(terminated_threshold=config.terminated_pod_threshold),),
         "podgc",
+        account="pod-garbage-collector",
     ),
     Row("replicaset-controller", _plain(ReplicaSetController), "replicaset"),
     Row(
         "replicationcontroller-controller",
         _plain(ReplicationControllerController),
         "replicationcontroller",
+        account="replication-controller",
     ),
     Row("resourcequota-controller", _plain(ResourceQuotaController), "resourcequota"),
-    Row("root-ca-certificate-publisher-controller", _root_ca, "root-ca-cert-publisher"),
-    Row("serviceaccount-controller", _plain(ServiceAccountController), "serviceaccount"),
+    Row(
+        "root-ca-certificate-publisher-controller",
+        _root_ca,
+        "root-ca-cert-publisher",
+        account="root-ca-cert-publisher",
+    ),
+    Row(
+        "serviceaccount-controller",
+        _plain(ServiceAccountController),
+        "serviceaccount",
+        account="service-account-controller",
+    ),
+    Row("serviceaccount-token-controller", _tokens, "serviceaccount-token", account=""),
     Row("statefulset-controller", _plain(StatefulSetController), "statefulset"),
-    Row("taint-eviction-controller", _plain(TaintEvictionController)),
-    Row("token-cleaner-controller", _plain(TokenCleaner), "tokencleaner"),
+    Row("taint-eviction-controller", _plain(TaintEvictionController), account="node-controller"),
+    Row("token-cleaner-controller", _plain(TokenCleaner), "tokencleaner", account="token-cleaner"),
     Row("ttl-after-finished-controller", _plain(TTLAfterFinishedController), "ttl-after-finished"),
 )
 

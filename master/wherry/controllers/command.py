@@ -148,6 +148,12 @@ class Flags:
         FILE,
         "Authority that every namespace gets as ConfigMap kube-root-ca.crt.",
     ] = None
+    service_account_private_key_file: Annotated[
+        Path | None,
+        FILE,
+        "The API server's --service-account-signing-key-file. Without it, Secrets of type "
+        "kubernetes.io/service-account-token get no token.",
+    ] = None
     cluster_signing_cert_file: Annotated[
         Path | None, FILE, "Authority that signs approved certificate requests."
     ] = None
@@ -177,6 +183,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         ),
         terminated_pod_threshold=flags.terminated_pod_gc_threshold,
         root_ca=_read("--kube-root-ca-file", flags.kube_root_ca_file),
+        token_key=_token_key(flags.service_account_private_key_file),
         signing_ca=_authority(flags.cluster_signing_cert_file, flags.cluster_signing_key_file),
         signing_s=flags.cluster_signing_duration,
         autoscaler=flags.autoscaler.config(),
@@ -185,7 +192,9 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 
     async def main(runtime: Runtime) -> None:
         api = flags.client.connect(runtime.rng)
-        manager = ControllerManager(config, api, clock=runtime.clock, rng=runtime.rng)
+        manager = ControllerManager(
+            config, api, clock=runtime.clock, rng=runtime.rng, acting_as=api.acting_as
+        )
         runtime.health.add_check("caches", manager.not_ready)
         try:
             await manager.run()
@@ -211,6 +220,14 @@ def _authority(certificate: Path | None, key: Path | None) -> KeyPair | None:
     except ssl.SSLError as error:
         raise click.UsageError(f"{certificate} and {key} do not belong together") from error
     return pair
+
+
+def _token_key(path: Path | None) -> str:
+    flag = "--service-account-private-key-file"
+    key = _read(flag, path)
+    if path is not None and not re.search("-----BEGIN (EC )?PRIVATE KEY-----", key):
+        raise click.UsageError(f"{flag}: {path}: expected an unencrypted EC P-256 key in PEM")
+    return key
 
 
 def _read(flag: str, path: Path | None) -> str:

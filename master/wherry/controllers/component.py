@@ -10,6 +10,7 @@ A standby whose caches follow by watch may not have seen web-2 yet, and would cr
 """
 
 import asyncio
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -35,13 +36,22 @@ class ControllerManager:
         api: Where everything is.
         clock: Dates and measured time.
         rng: Jitter, event names.
+        acting_as: Returns a client that impersonates a user. Each controller then acts as its own
+            ServiceAccount; informers, events and the election use `api`. None: all use `api`.
     """
 
     def __init__(
-        self, config: ControllerManagerConfig, api: Api, *, clock: Clock, rng: Random
+        self,
+        config: ControllerManagerConfig,
+        api: Api,
+        *,
+        clock: Clock,
+        rng: Random,
+        acting_as: Callable[[str], Api] | None = None,
     ) -> None:
         self._config = config
         self._api = api
+        self._acting_as = acting_as
         self._clock = clock
         self._rng = rng
         self._caches: InformerSet | None = None
@@ -85,7 +95,7 @@ class ControllerManager:
                 recorders.append(events)
                 driver = Driver(
                     controller,
-                    self._api,
+                    self._api_of(row.service_account),
                     caches,
                     clock=self._clock,
                     rng=self._rng,
@@ -107,9 +117,15 @@ class ControllerManager:
         finally:
             self._caches = None
 
+    def _api_of(self, account: str) -> Api:
+        if self._acting_as is None or not account:
+            return self._api
+        return self._acting_as(f"system:serviceaccount:kube-system:{account}")
+
     async def _deploy(self, directory: Path) -> None:
         events = EventRecorder(self._api, self._clock, NAME, rng=self._rng)
-        manifests = Manifests(directory, self._api, clock=self._clock, events=events)
+        api = self._api_of("deploy-controller")
+        manifests = Manifests(directory, api, clock=self._clock, events=events)
         async with asyncio.TaskGroup() as group:
             group.create_task(events.run())
             group.create_task(manifests.run())

@@ -29,6 +29,7 @@ class ControllerManagerConfig:
         eviction_rates: How fast nodes that are lost may lose their pods.
         terminated_pod_threshold: Ended pods that may stay, 0 for any number.
         root_ca: The authority that every namespace gets, PEM; "" for none.
+        token_key: Signs the tokens in Secrets, PEM; without, such Secrets stay empty.
         signing_ca: The authority that signs nodes' certificates; without, none are.
         signing_s: The longest life of a certificate that it signs.
         autoscaler: How HorizontalPodAutoscalers act.
@@ -46,6 +47,7 @@ class ControllerManagerConfig:
     eviction_rates: EvictionRates = field(default_factory=EvictionRates)
     terminated_pod_threshold: int = 12500
     root_ca: str = ""
+    token_key: str = field(default="", repr=False)
     signing_ca: KeyPair | None = None
     signing_s: float = SIGNING_S
     autoscaler: AutoscalerConfig = field(default_factory=AutoscalerConfig)

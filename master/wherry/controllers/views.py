@@ -275,6 +275,20 @@ class Secret(View, frozen=True):
     data: SecretData = SecretData()
 
 
+class AggregationRule(View, frozen=True):
+    """Which ClusterRoles give their rules to this one."""
+
+    cluster_role_selectors: list[LabelSelector] = []
+
+
+class ClusterRole(View, frozen=True):
+    """A ClusterRole; its rules are only copied."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    rules: list[dict[str, Any]] | None = None
+    aggregation_rule: AggregationRule | None = None
+
+
 class ConfigMap(View, frozen=True):
     """A ConfigMap's text data."""
 
@@ -429,6 +443,7 @@ VIEWS: dict[Kind, type[View]] = {
     kinds.ENDPOINT_SLICE: EndpointSlice,
     kinds.CONFIG_MAP: ConfigMap,
     kinds.SECRET: Secret,
+    kinds.CLUSTER_ROLE: ClusterRole,
     kinds.LEASE: Lease,
     kinds.POD_DISRUPTION_BUDGET: DisruptionBudget,
     kinds.REPLICATION_CONTROLLER: ReplicationController,

@@ -14,6 +14,7 @@ from typing import Any
 import orjson
 import pytest
 from api_mirror import Mirror
+from default_rights import MANAGER, Rights
 from registry_world import world
 from virtual_loop import VirtualClock, run, until
 from workload_objects import Json, template, view
@@ -189,17 +190,20 @@ def play(server: Any, story: Story, *, agent: bool = True, **config: Any) -> Non
                 config.setdefault("node_grace_s", 1e6)
                 for name in ("n1", "n2"):
                     await cluster.add_node(name)
+            rights = Rights(cluster.api, MANAGER, set())
             manager = ControllerManager(
                 ControllerManagerConfig(identity="test", **config),
-                cluster.api,
+                rights,
                 clock=clock,
                 rng=Random(1),
+                acting_as=rights.acting_as,
             )
             tasks = [group.create_task(cluster.mirror.run()), group.create_task(manager.run())]
             await until(lambda: manager.not_ready() is None)
             if agent:
                 tasks.append(group.create_task(cluster.agent()))
             await story(cluster)
+            assert not rights.lacking
             for task in tasks:
                 task.cancel()
 

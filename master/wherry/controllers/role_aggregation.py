@@ -1,0 +1,55 @@
+"""Fills a ClusterRole that has an `aggregationRule` with the rules of those that it selects.
+
+Pure. Source: kubernetes `pkg/controller/clusterroleaggregation`.
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+import orjson
+
+from wherry.api.kinds import CLUSTER_ROLE
+from wherry.controllers.framework import NOTHING, Caches, Environment, Index, Patch, Result, Source
+from wherry.controllers.views import ClusterRole
+
+_AGGREGATED = "aggregated"
+
+
+def _index(role: ClusterRole) -> Iterable[str]:
+    return () if role.aggregation_rule is None else (_AGGREGATED,)
+
+
+def _all_aggregated(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
+    return [role.metadata.name for role in caches[CLUSTER_ROLE].by_index(_AGGREGATED, _AGGREGATED)]
+
+
+def _encoded(rule: dict[str, Any]) -> bytes:
+    return orjson.dumps({k: v for k, v in rule.items() if v}, option=orjson.OPT_SORT_KEYS)
+
+
+class ClusterRoleAggregationController:
+    """See the module."""
+
+    name = "clusterrole-aggregation-controller"
+    indices = (Index(CLUSTER_ROLE, _AGGREGATED, _index),)
+    sources = (Source(CLUSTER_ROLE, _all_aggregated),)
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Replace the rules of the role `key`, in the order of selectors and names."""
+        role: ClusterRole | None = env.caches[CLUSTER_ROLE].get(key)
+        if role is None or role.aggregation_rule is None:
+            return NOTHING
+        others = sorted(env.caches[CLUSTER_ROLE].values(), key=lambda each: each.metadata.name)
+        selectors = [each.compiled() for each in role.aggregation_rule.cluster_role_selectors]
+        desired = {
+            _encoded(rule): rule
+            for selector in selectors
+            for other in others
+            if other is not role and selector.matches(other.metadata.labels)
+            for rule in other.rules or ()
+        }
+        # Compared as sets: two roles that select each other would reorder their rules for ever.
+        if desired.keys() == {_encoded(rule) for rule in role.rules or ()}:
+            return NOTHING
+        body = {"rules": list(desired.values()) or None}
+        return Result([Patch(CLUSTER_ROLE, "", key, body, revision=role.metadata.resource_version)])

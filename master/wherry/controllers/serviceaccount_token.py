@@ -1,0 +1,89 @@
+"""Fills Secrets of type `kubernetes.io/service-account-token`, and deletes them with their account.
+
+Source: kubernetes `pkg/controller/serviceaccount/tokens_controller.go`.
+"""
+
+import base64
+from collections.abc import Iterable
+from typing import Any, Final
+
+import msgspec
+
+from wherry.api.kinds import SECRET, SERVICE_ACCOUNT
+from wherry.api.objects import ObjectMeta
+from wherry.api.secret_token import SecretClaims
+from wherry.controllers.framework import (
+    NOTHING,
+    Caches,
+    Delete,
+    Environment,
+    Index,
+    Patch,
+    Result,
+    Source,
+)
+from wherry.controllers.views import Secret
+
+_TYPE: Final = "kubernetes.io/service-account-token"
+_NAME: Final = "kubernetes.io/service-account.name"
+_UID: Final = "kubernetes.io/service-account.uid"
+_BY_ACCOUNT: Final = "serviceAccount"
+
+
+def _account_of(secret: Secret) -> Iterable[str]:
+    meta = secret.metadata
+    return (f"{meta.namespace}/{meta.annotations.get(_NAME)}",) if secret.type == _TYPE else ()
+
+
+def _itself(_caches: Caches, _old: Any, new: Secret | None) -> Iterable[str]:
+    return (new.metadata.key,) if new is not None and new.type == _TYPE else ()
+
+
+def _its_secrets(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    account = (old if new is None else new).metadata.key
+    return [secret.metadata.key for secret in caches[SECRET].by_index(_BY_ACCOUNT, account)]
+
+
+class ServiceAccountTokenController:
+    """See the module.
+
+    Args:
+        key: The API servers' EC P-256 key for ServiceAccount tokens, PEM.
+        ca: The cluster's authority, PEM; "" for none.
+    """
+
+    name = "serviceaccount-token-controller"
+    indices = (Index(SECRET, _BY_ACCOUNT, _account_of),)
+    sources = (Source(SECRET, _itself), Source(SERVICE_ACCOUNT, _its_secrets))
+
+    def __init__(self, key: str, ca: str) -> None:
+        self._key = key
+        self._ca = ca
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Fill or delete the Secret `key`."""
+        secret: Secret | None = env.caches[SECRET].get(key)
+        if secret is None or secret.type != _TYPE or secret.metadata.deleting:
+            return NOTHING
+        meta = secret.metadata
+        revision, uid = meta.resource_version, meta.annotations.get(_UID, "")
+        # Past the cache: an account and its Secret often come from one file.
+        account = await env.fetch(SERVICE_ACCOUNT, meta.annotations.get(_NAME, ""), meta.namespace)
+        if account is None or uid not in ("", account.metadata.uid):
+            return Result([Delete(SECRET, meta.namespace, meta.name, meta.uid, revision=revision)])
+        actual = (await env.fetch_object(SECRET, meta.name, meta.namespace)).get("data", {})
+        texts = {"namespace": meta.namespace, "ca.crt": self._ca}
+        if not actual.get("token"):
+            texts["token"] = self._token(account.metadata, meta.name)
+        data = {k: base64.b64encode(text.encode()).decode() for k, text in texts.items() if text}
+        if data.items() <= actual.items():
+            return NOTHING
+        body = {"metadata": {"annotations": {_UID: account.metadata.uid}}, "data": data}
+        return Result([Patch(SECRET, meta.namespace, meta.name, body, revision=revision)])
+
+    def _token(self, account: ObjectMeta, secret: str) -> str:
+        import jwt  # with cryptography 8 MB, and most clusters have no such Secret
+
+        user = f"system:serviceaccount:{account.namespace}:{account.name}"
+        claims = SecretClaims(user, account.namespace, secret, account.name, account.uid)
+        return jwt.encode(msgspec.to_builtins(claims), self._key, algorithm="ES256")

@@ -1,0 +1,64 @@
+"""Checks each call of a component against the default roles, so that its stories test its rights too."""
+
+import inspect
+from functools import cache
+from typing import Any
+
+from wherry.apiserver.access import node
+from wherry.apiserver.access.default_roles import default_objects
+from wherry.apiserver.access.gate import selected
+from wherry.apiserver.access.rbac import Rbac
+from wherry.apiserver.verbs import Attributes, User
+from wherry.client.api import Api
+
+MANAGER = "system:kube-controller-manager"
+_VERBS = {"apply": "patch", "delete_collection": "deletecollection"}
+
+
+@cache
+def default_rbac() -> Rbac:
+    rbac = Rbac()
+    for obj in default_objects():
+        rbac.add(obj)
+    return rbac
+
+
+@cache
+def _parameters(method: str) -> list[str]:
+    return list(inspect.signature(getattr(Api, method)).parameters)[1:]
+
+
+def user_named(name: str) -> User:
+    """Return a component's user, with the groups of its certificate."""
+    if name.startswith("system:node:"):
+        return User(name, ("system:nodes",))
+    return User(name, ("system:masters",) if name == "admin" else ())
+
+
+class Rights:
+    """An `Api` that passes all calls on; `lacking` collects those that the user may not make."""
+
+    def __init__(self, api: Any, user: str, lacking: set[tuple[str, Attributes]]) -> None:
+        self._api = api
+        self._user = user_named(user)
+        self.lacking = lacking
+
+    def acting_as(self, user: str) -> "Rights":
+        return Rights(self._api, user, self.lacking)
+
+    def __getattr__(self, method: str) -> Any:
+        def call(*args: Any, **options: Any) -> Any:
+            given = dict(zip(_parameters(method), args, strict=False)) | options
+            kind, verb = given["kind"], _VERBS.get(method, method)
+            where = (given.get(each, "") for each in ("subresource", "namespace", "name"))
+            asked = Attributes(verb, kind.group, kind.version, kind.plural, *where)
+            self._check(selected(asked, given.get("fields", "")))
+            return getattr(self._api, method)(*args, **options)
+
+        return call
+
+    def _check(self, asked: Attributes) -> None:
+        name = node.node_of(self._user)
+        as_node = name and node.decide(name, asked, lambda *_: False).allowed
+        if not as_node and not default_rbac().decide(self._user, asked).allowed:
+            self.lacking.add((self._user.name, asked))
