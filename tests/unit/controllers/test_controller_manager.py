@@ -371,6 +371,7 @@ def test_endpoints_follow_the_pods(server: Any) -> None:
         await until(lambda: ready(cluster) == [0])
         await cluster.create(kinds.DEPLOYMENT, deployment(150))
         await until(lambda: ready(cluster) == [50, 100])
+        await until(lambda: any(each.get("subsets") for each in cluster.all(kinds.ENDPOINTS)))
         [endpoints] = cluster.all(kinds.ENDPOINTS)
         await until(lambda: len(cluster.all(kinds.ENDPOINTS)[0]["subsets"][0]["addresses"]) == 150)
         assert endpoints["metadata"]["name"] == "web"
