@@ -1,0 +1,99 @@
+"""The default roles are written at the start, repaired at the next, and keep what administrators add."""
+
+import asyncio
+from random import Random
+
+import orjson
+import pytest
+from registry_world import World, in_world
+
+from wherry.api.errors import ServiceUnavailableError
+from wherry.api.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, LEASE, NAMESPACE
+from wherry.apiserver.access.access import Access
+from wherry.apiserver.access.authn import Authenticator
+from wherry.apiserver.access.authz import RBAC_KINDS, Authorizer
+from wherry.apiserver.access.bootstrap_roles import BootstrapRoles
+from wherry.apiserver.access.default_roles import AUTOUPDATE, default_objects
+from wherry.apiserver.access.gate import authorize
+from wherry.apiserver.verbs import Attributes, User
+
+
+async def start(w: World) -> None:
+    await asyncio.sleep(1)
+    await BootstrapRoles(w.registry, w.store, clock=w.clock, rng=Random(1)).run()
+
+
+def test_they_are_what_the_api_would_store() -> None:
+    async def run(w: World) -> None:
+        for name in ("kube-system", "kube-public"):
+            await w.create(NAMESPACE, name=name)
+        for obj in default_objects():
+            [kind] = (each for each in RBAC_KINDS if each.kind == obj["kind"])
+            namespace = obj["metadata"].get("namespace", "")
+            made = orjson.loads(await w.api.create(kind, orjson.dumps(obj), namespace))
+            assert {k: v for k, v in made.items() if v} == obj | {"metadata": made["metadata"]}
+
+    in_world(run)
+
+
+def test_servers_that_start_together_or_again_write_each_object_once() -> None:
+    async def run(w: World) -> None:
+        before = w.store.known_revision()
+        await asyncio.gather(start(w), start(w))
+        await start(w)
+        assert w.registry.feed.revision - before == len(list(default_objects()))
+
+    in_world(run)
+
+
+@pytest.mark.parametrize("autoupdate", ["true", "false"])
+def test_what_is_missing_comes_back(autoupdate: str) -> None:
+    async def run(w: World) -> None:
+        await start(w)
+        for kind, field, own in (
+            (CLUSTER_ROLE, "rules", {"verbs": ["get"], "nonResourceURLs": ["/metrics"]}),
+            (
+                CLUSTER_ROLE_BINDING,
+                "subjects",
+                {"kind": "ServiceAccount", "name": "a", "namespace": "b"},
+            ),
+        ):
+            default = (await w.get(kind, "system:discovery"))[field]
+            patch = {"metadata": {"annotations": {AUTOUPDATE: autoupdate}}, field: [own]}
+            await w.api.patch(kind, "system:discovery", orjson.dumps(patch))
+            await start(w)
+            expected = [own, *default] if autoupdate == "true" else [own]
+            assert (await w.get(kind, "system:discovery"))[field] == expected
+
+    in_world(run)
+
+
+def test_an_old_controller_manager_keeps_its_rights_until_the_binding_is_deleted() -> None:
+    async def run(w: World) -> None:
+        asked = User("system:kube-controller-manager"), Attributes("create", resource="pods")
+        await w.create(NAMESPACE, name="kube-system")
+        await w.create(LEASE, "kube-system", name="kube-controller-manager")
+        await start(w)
+        assert Authorizer(w.registry.caches).decide(*asked).allowed
+        await w.api.delete(CLUSTER_ROLE_BINDING, "wherry:upgrade")
+        await start(w)
+        assert not Authorizer(w.registry.caches).decide(*asked).allowed
+
+    in_world(run)
+
+
+def test_until_they_are_written_clients_are_told_to_retry() -> None:
+    async def run(w: World) -> None:
+        roles = BootstrapRoles(w.registry, w.store, clock=w.clock, rng=Random(1))
+        who = Authenticator(w.registry, clock=w.clock)
+        gate = Access(who, Authorizer(w.registry.caches), ready=roles.done.is_set)
+        scheduler, asked = User("system:kube-scheduler"), Attributes("list", resource="pods")
+        authorize(gate, User("admin", ("system:masters",)), asked)
+        with pytest.raises(ServiceUnavailableError):
+            authorize(gate, scheduler, asked)
+        assert all(gate.checks().values())
+        await roles.run()
+        authorize(gate, scheduler, asked)
+        assert not any(gate.checks().values())
+
+    in_world(run)
