@@ -21,6 +21,8 @@ from wherry.api.errors import (
 )
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
+from wherry.apiserver.access.node import node_of
+from wherry.apiserver.access.references import values_at
 from wherry.apiserver.access.tokens import EXTENDED_S, BoundObject, TokenConfig, TokenIssuer
 from wherry.apiserver.admission.chain import Lookup
 from wherry.apiserver.admission.plugins import LIFETIME_S
@@ -28,7 +30,6 @@ from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_token_lifetime
-from wherry.pki.node import NODE_PREFIX, NODES
 from wherry.process.name import new_uid
 
 Object = dict[str, Any]
@@ -78,7 +79,7 @@ class TokenRequests:
         for wrong in check_token_lifetime("spec.expirationSeconds", seconds):
             raise _invalid("", wrong)
         audiences = spec.get("audiences") or list(self._audiences)
-        await _check_node(user, meta, spec.get("boundObjectRef"), lookup)
+        await _check_node(user, meta, spec, lookup)
         bound = await _bound(spec.get("boundObjectRef"), meta, lookup)
         # Who was given a token without asking may be a program of the time when tokens did not end, and
         # never read it again: it is let in for a year, as long as its pod is there.
@@ -147,17 +148,16 @@ async def _node_of(spec: Object, lookup: Lookup) -> BoundObject | None:
     return BoundObject("Node", name, "" if node is None else node.index.metadata.uid)
 
 
-async def _check_node(user: User, meta: Object, ref: Object | None, lookup: Lookup) -> None:
-    """Let an agent have tokens only for pods that run on its node.
+async def _check_node(user: User, meta: Object, spec: Object, lookup: Lookup) -> None:
+    """Let an agent have only the tokens that the pods on its node mount.
 
     Raises:
         ForbiddenError: it asks for another.
         NotFoundError: there is no such pod.
     """
-    if NODES not in user.groups or not user.name.startswith(NODE_PREFIX):
+    if not node_of(user):
         return
-    ref = ref or {}
-    why = ""
+    ref = spec.get("boundObjectRef") or {}
     if (ref.get("apiVersion"), ref.get("kind")) != ("v1", "Pod") or not ref.get("name"):
         why = "node requested token not bound to a pod"
     elif not ref.get("uid"):
@@ -168,12 +168,24 @@ async def _check_node(user: User, meta: Object, ref: Object | None, lookup: Look
             raise refusal.not_found(_POD, ref["name"])
         if pod.index.metadata.uid != ref["uid"]:
             why = _other_uid(ref["uid"])
-        elif orjson.loads(pod.object)["spec"].get("nodeName") != user.name.removeprefix(
-            NODE_PREFIX
-        ):
-            why = "node requested token bound to a pod scheduled on a different node"
+        else:
+            why = _why_not_mounted(user, orjson.loads(pod.object), spec.get("audiences") or [""])
     if why:
         raise refusal.forbidden(_ACCOUNT, meta["name"], why)
+
+
+def _why_not_mounted(user: User, pod: Object, audiences: list[str]) -> str:
+    if pod["spec"].get("nodeName") != node_of(user):
+        return "node requested token bound to a pod scheduled on a different node"
+    if len(audiences) > 1:
+        return "node may only request 0 or 1 audiences"
+    mounted = values_at(pod, "spec.volumes.projected.sources.serviceAccountToken")
+    if any(token.get("audience", "") == audiences[0] for token in mounted):
+        return ""
+    return (
+        f'audience "{audiences[0]}" not found in pod spec volume, {user.name} is not authorized to '
+        "request tokens for this audience"
+    )
 
 
 def _other_uid(uid: str) -> str:
