@@ -6,7 +6,7 @@ from typing import Any
 from wherry.api.errors import UnauthorizedError
 from wherry.apiserver.access.certified import Certified
 from wherry.apiserver.access.gate import Decision
-from wherry.apiserver.verbs import Attributes, User
+from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
 from wherry.pki.certificates import identity
 
 
@@ -42,6 +42,8 @@ class OpenGate:
         return await self.authenticate(None, token), tuple(audiences)
 
     def decide(self, user: User, attributes: Attributes) -> Decision:
+        if user is ANONYMOUS and attributes.name != "cluster-info":
+            return Decision(allowed=False)
         self.asked.append(attributes)
         return Decision(not self.shut and (user.name, attributes.verb) not in self.forbidden)
 

@@ -49,6 +49,8 @@ class Attributes(msgspec.Struct, frozen=True):
     namespace: str = ""
     name: str = ""
     path: str = ""
+    fields: str = ""
+    """The field selector of a list or watch."""
 
 
 class Action(msgspec.Struct, frozen=True):
@@ -111,6 +113,8 @@ class Context:
     warnings: list[str] = field(default_factory=list)
     advice: list[str] = field(default_factory=list)
     """Warnings that are no errors in the body, so strict validation does not refuse them."""
+    annotations: dict[str, str] = field(default_factory=dict)
+    """For the request's event in the audit log."""
 
 
 @dataclass(frozen=True, slots=True)

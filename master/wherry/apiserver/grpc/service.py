@@ -1,43 +1,37 @@
-"""The methods of the gRPC API: each call is authenticated, authorized, performed and counted."""
+"""The methods of the gRPC API."""
 
 import asyncio
-import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing
 from functools import partial
 from typing import Any, NoReturn, TypeVar
 
-import grpc.aio
 import orjson
 from msgspec.structs import replace
 
 from wherry.api.clock import Clock
-from wherry.api.errors import BadRequestError, InternalError, NotFoundError, StatusError
-from wherry.apiserver.access.gate import Gate, authorize, bearer
+from wherry.api.errors import BadRequestError, StatusError
+from wherry.apiserver.access.gate import Gate, authorize
+from wherry.apiserver.grpc.calls import Call, Caller, Calls, caller_of
 from wherry.apiserver.grpc.message import (
     BATCH_BYTES,
     batches,
-    check_asked,
-    manager,
     object_of,
     patch_of,
     patch_type,
     refusal,
 )
-from wherry.apiserver.serving.metrics import NO_RESOURCE, Metrics, address_of
+from wherry.apiserver.serving.metrics import Metrics
 from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.apiserver.verbs import (
     Action,
     Context,
     DeleteOptions,
     ListOptions,
-    User,
     Verbs,
     WatchOptions,
     Written,
     check_options,
-    check_segment,
-    check_served,
     check_write,
     propagation_causes,
 )
@@ -45,22 +39,15 @@ from wherry.client.api import WatchEvent
 from wherry.client.grpc_batching import MOST_WRITES
 from wherry.client.grpc_failure import STATUS_KEY
 from wherry.kinds.catalogue import Catalogue
-from wherry.kinds.resource import Resource
 from wherry.process.memory import Turnover
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterServicer
-
-log = logging.getLogger(__name__)
 
 _BATCH_WRITES = 32
 """Writes of one Batch stream under way at once."""
 _STREAM_BYTES = 4 * BATCH_BYTES
 """What a watch costs whose client does not read: a batch as objects, as bytes and as frames."""
-_BUG = "an internal error occurred; see the server's log"
 T = TypeVar("T")
-Call = grpc.aio.ServicerContext[Any, Any]
-Shown = tuple[bytes | None, str]
-"""A certificate or a token, as `Gate.authenticate` takes them."""
 
 
 class ClusterService(ClusterServicer):
@@ -79,9 +66,8 @@ class ClusterService(ClusterServicer):
         self._verbs = verbs
         self._usage = usage
         self._gate = gate
-        self._clock = clock
         self._metrics = metrics
-        self._catalogue = catalogue
+        self._calls = Calls(gate, catalogue, clock=clock, metrics=metrics, usage=usage is not None)
         self._streams: set[asyncio.Task[Any]] = set()
         self._draining = False
         self.turnover = Turnover()
@@ -95,8 +81,7 @@ class ClusterService(ClusterServicer):
     async def Get(self, request: pb.GetRequest, context: Call) -> pb.ObjectReply:
         """Return one object."""
 
-        async def perform(user: User, action: Action) -> pb.ObjectReply:
-            ctx = Context(user)
+        async def perform(ctx: Context, action: Action) -> pb.ObjectReply:
             raw = await self._reads(action).get(ctx, action)
             return pb.ObjectReply(object=raw, warnings=ctx.warnings)
 
@@ -105,8 +90,7 @@ class ClusterService(ClusterServicer):
     async def List(self, request: pb.ListRequest, context: Call) -> pb.ListReply:
         """Return a page."""
 
-        async def perform(user: User, action: Action) -> pb.ListReply:
-            check_asked(request.labels, request.fields, request.continue_token)
+        async def perform(ctx: Context, action: Action) -> pb.ListReply:
             options = ListOptions(
                 labels=request.labels,
                 fields=request.fields,
@@ -114,7 +98,7 @@ class ClusterService(ClusterServicer):
                 continue_token=request.continue_token,
                 revision="0" if request.cached and not request.continue_token else "",
             )
-            page = await self._reads(action).list(Context(user), action, options)
+            page = await self._reads(action).list(ctx, action, options)
             return pb.ListReply(
                 items=page.items, revision=page.revision, continue_token=page.continue_token
             )
@@ -142,15 +126,14 @@ class ClusterService(ClusterServicer):
     ) -> pb.DeleteCollectionReply:
         """Delete a page of a collection."""
 
-        async def perform(user: User, action: Action) -> pb.DeleteCollectionReply:
-            check_asked(request.labels, request.fields, request.continue_token)
+        async def perform(ctx: Context, action: Action) -> pb.DeleteCollectionReply:
             selection = ListOptions(
                 labels=request.labels,
                 fields=request.fields,
                 limit=max(0, request.limit),
                 continue_token=request.continue_token,
             )
-            ctx = Context(user, dry_run=request.options.dry_run)
+            ctx.dry_run = request.options.dry_run
             options = _delete_options(request)
             page = await self._verbs.delete_collection(ctx, action, selection, options)
             return pb.DeleteCollectionReply(continue_token=page.continue_token)
@@ -162,15 +145,14 @@ class ClusterService(ClusterServicer):
     ) -> None:
         """Stream changes until the client goes or this server drains."""
 
-        async def perform(user: User, action: Action) -> None:
-            check_asked(request.labels, request.fields)
+        async def perform(ctx: Context, action: Action) -> None:
             options = WatchOptions(
                 labels=request.labels,
                 fields=request.fields,
                 revision=str(request.revision),
                 bookmarks=True,
             )
-            events = self._verbs.watch(Context(user), action, options)
+            events = self._verbs.watch(ctx, action, options)
             await context.send_initial_metadata(())
             await self._stream(context, events)
 
@@ -180,13 +162,13 @@ class ClusterService(ClusterServicer):
         self, request_iterator: AsyncIterator[pb.BatchRequest], context: Call
     ) -> None:
         """Perform writes as they come, some at once, and answer each by its id."""
-        shown = await self._accepted(context)
+        caller = await self._accepted(context)
         writing = asyncio.Lock()
         slots = asyncio.Semaphore(_BATCH_WRITES)
 
         async def one(request: pb.BatchRequest) -> None:
             try:
-                reply = await self._batched(shown, request)
+                reply = await self._batched(caller, request)
                 async with writing:
                     await context.write(reply)
             finally:
@@ -205,33 +187,30 @@ class ClusterService(ClusterServicer):
 
     async def WriteMany(self, request: pb.WriteManyRequest, context: Call) -> pb.WriteManyReply:
         """Perform independent writes at once, and answer them in their order."""
-        shown = await self._accepted(context)
+        caller = await self._accepted(context)
         if len(request.writes) > MOST_WRITES:
             await abort(context, BadRequestError(f"a call takes at most {MOST_WRITES} writes"))
         async with asyncio.TaskGroup() as tasks:
-            writes = [tasks.create_task(self._batched(shown, one)) for one in request.writes]
+            writes = [tasks.create_task(self._batched(caller, one)) for one in request.writes]
         return pb.WriteManyReply(replies=[write.result() for write in writes])
 
-    async def _accepted(self, context: Call) -> Shown:
+    async def _accepted(self, context: Call) -> Caller:
         """Return the credentials of a call with many writes, or end the call."""
-        shown = _shown(context)
+        caller = caller_of(context)
         try:
-            await self._gate.authenticate(*shown)
+            await self._gate.authenticate(caller.certificate, caller.token)
         except StatusError as error:
             await abort(context, error)
-        return shown
+        return caller
 
-    async def _batched(self, shown: Shown, request: pb.BatchRequest) -> pb.BatchReply:
+    async def _batched(self, caller: Caller, request: pb.BatchRequest) -> pb.BatchReply:
         verb = request.WhichOneof("request")
         if verb is None:
             status = BadRequestError("the batch request is empty").to_status()
             return pb.BatchReply(id=request.id, status=orjson.dumps(status))
         write = getattr(request, verb)
         try:
-            async with self._counted(verb, write):
-                user = await self._gate.authenticate(*shown)  # it may last longer than these do
-                action = self._allowed(user, verb, write)
-                reply = await self._writer(write)(user, action)
+            reply = await self._calls.answer(caller, verb, write, self._writer(write))
         except StatusError as error:
             return pb.BatchReply(id=request.id, status=orjson.dumps(error.to_status()))
         return pb.BatchReply(id=request.id, object=reply.object, warnings=reply.warnings)
@@ -266,23 +245,18 @@ class ClusterService(ClusterServicer):
     def _is_draining(self) -> bool:
         return self._draining  # asked anew after each wait
 
-    def _writer(self, request: Any) -> Callable[[User, Action], Awaitable[pb.ObjectReply]]:
+    def _writer(self, request: Any) -> Callable[[Context, Action], Awaitable[pb.ObjectReply]]:
         """Return what performs a write request."""
 
-        async def perform(user: User, action: Action) -> pb.ObjectReply:
+        async def perform(ctx: Context, action: Action) -> pb.ObjectReply:
             options = request.options
             kind = type(request).__name__.replace("Request", "Options")
             check_write(kind, options.field_manager, options.field_validation)
-            ctx = Context(
-                user,
-                dry_run=options.dry_run,
-                field_manager=options.field_manager or manager(user, request),
-                field_validation=options.field_validation or "Warn",
-                force=options.force,
-                may_create=partial(
-                    authorize, self._gate, user, replace(action, verb="create").attributes
-                ),
-            )
+            ctx.dry_run, ctx.force = options.dry_run, options.force
+            ctx.field_manager = options.field_manager or ctx.field_manager
+            ctx.field_validation = options.field_validation or "Warn"
+            create = replace(action, verb="create").attributes
+            ctx.may_create = partial(authorize, self._gate, ctx.user, create)
             written = await self._write(ctx, action, request)
             return pb.ObjectReply(object=written.object, warnings=ctx.warnings)
 
@@ -306,85 +280,18 @@ class ClusterService(ClusterServicer):
         context: Call,
         verb: str,
         request: Any,
-        perform: Callable[[User, Action], Awaitable[T]],
+        perform: Callable[[Context, Action], Awaitable[T]],
     ) -> T:
         try:
-            async with self._counted(verb, request):
-                user = await self._gate.authenticate(*_shown(context))
-                return await perform(user, self._allowed(user, verb, request))
+            return await self._calls.answer(caller_of(context), verb, request, perform)
         except StatusError as error:
             await abort(context, error)
-
-    @asynccontextmanager
-    async def _counted(self, verb: str, request: Any) -> AsyncIterator[None]:
-        """Count a call with the code that it ends with; a bug of ours ends as InternalError."""
-        began = self._clock.monotonic()
-        code = 200
-        try:
-            yield
-        except StatusError as error:
-            code = error.code
-            raise
-        except Exception as bug:
-            code = 500
-            log.exception("%s failed", verb)
-            raise InternalError(_BUG) from bug
-        finally:
-            asked = request.resource
-            known = self._known(asked)
-            sub = getattr(request, "subresource", "")
-            if known is None or (sub and known.subresource(sub) is None):
-                address = NO_RESOURCE  # labels are bounded, what clients send is not
-            else:
-                name = getattr(request, "name", "")
-                action = Action(verb, known, request.namespace, name, sub)
-                address = address_of(action.attributes)
-            self._metrics.count("grpc", verb, address, code, self._clock.monotonic() - began)
-
-    def _allowed(self, user: User, verb: str, request: Any) -> Action:
-        """Return what a request is about, once the user may."""
-        action = self._action(verb, request)
-        check_served(action)
-        authorize(self._gate, user, action.attributes)
-        return action
-
-    def _known(self, asked: pb.Resource) -> Resource | None:
-        address = asked.group, asked.version, asked.plural
-        found = self._catalogue.at(*address)
-        return (
-            self._catalogue.at(*address, by="metrics") if found is None and self._usage else found
-        )
-
-    def _action(self, verb: str, request: Any) -> Action:
-        asked = request.resource
-        resource = self._known(asked)
-        subresource = getattr(request, "subresource", "")
-        if resource is None or (subresource and resource.subresource(subresource) is None):
-            raise NotFoundError("the server could not find the requested resource")
-        name = getattr(request, "name", "")
-        check_segment("Namespace", request.namespace)
-        check_segment("Name", name)
-        namespace = request.namespace if resource.kind.namespaced else ""
-        return Action(verb, resource, namespace, name, subresource)
 
 
 def _delete_options(request: Any, uid: str = "", revision: str = "") -> DeleteOptions:
     grace = request.grace_seconds if request.HasField("grace_seconds") else None
     check_options("DeleteOptions", propagation_causes(request.propagation))
     return DeleteOptions(grace, request.propagation, uid, revision)
-
-
-def _shown(context: Call) -> Shown:
-    """Return what says who calls: the token, or else the certificate and what was sent along."""
-    token = ""
-    for key, value in context.invocation_metadata() or ():
-        if key == "authorization":
-            token = bearer(value if isinstance(value, str) else value.decode())
-    if token:
-        return None, token
-    properties = context.auth_context()
-    own, others = (properties.get(name) or () for name in ("x509_pem_cert", "x509_pem_cert_chain"))
-    return b"".join((*own, *others)), ""
 
 
 async def _closable(events: AsyncIterator[T]) -> AsyncGenerator[T, None]:

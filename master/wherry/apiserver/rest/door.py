@@ -7,11 +7,13 @@ from contextlib import asynccontextmanager
 from random import Random
 
 import orjson
+from msgspec.structs import replace
 
 from wherry.api.clock import Clock
 from wherry.api.duration import parse_duration
 from wherry.api.errors import (
     BadRequestError,
+    ForbiddenError,
     MethodNotAllowedError,
     NotFoundError,
     StatusError,
@@ -19,7 +21,7 @@ from wherry.api.errors import (
     UnauthorizedError,
 )
 from wherry.apiserver.access.certified import Certified
-from wherry.apiserver.access.gate import Gate, authorize, bearer, impersonation, websocket_bearer
+from wherry.apiserver.access.gate import Gate, acting, authorize, bearer, selected, websocket_bearer
 from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.bodies.decode import decode_object
 from wherry.apiserver.rest.documents import HEALTH, PUBLIC, Documents
@@ -60,8 +62,6 @@ _NO_CRDS = orjson.dumps(
     }
 )
 """There are none. kubectl lists them before it says that a kind is unknown."""
-_CLUSTER_INFO = ("api", "v1", "namespaces", "kube-public", "configmaps", "cluster-info")
-"""The one object that authorization may show to who is nobody yet."""
 _METRICS = ("apis", metrics_kinds.GROUP, metrics_kinds.VERSION)
 _APPLY = "apply-patch"
 _CERTIFIED = "certified"
@@ -119,10 +119,9 @@ class RestDoor:
         path, _, raw_query = request.target.partition("?")
         try:
             parts = self._paths.split(path)
-            public = parts[0] in PUBLIC or parts == _CLUSTER_INFO
-            user = await self._user(request, public=public)
-            user = self._acting(user, request)
             query = Query(raw_query)
+            user = await self._user(request) or self._anonymous(request, parts, query)
+            user = acting(self._gate, user, request.header_lines)
             route = self._paths.route(path, parts)
             reply: Reply
             if route is None:
@@ -133,7 +132,7 @@ class RestDoor:
                 verb, asked = action.verb, action.attributes
                 if verb == "patch" and _APPLY in request.headers.get("content-type", ""):
                     verb = "apply"
-                authorize(self._gate, user, asked)
+                authorize(self._gate, user, selected(asked, query.text("fieldSelector")))
                 deprecated = action.resource.deprecated
                 reply = await self._perform(action, request, query, user)
         except StatusError as error:
@@ -158,8 +157,8 @@ class RestDoor:
             )
         return reply
 
-    async def _user(self, request: Request, *, public: bool) -> User:
-        """Return who asks; whom the connection's certificate names is remembered while it is valid."""
+    async def _user(self, request: Request) -> User | None:
+        """Return who asks, None without credentials; a certificate's user is kept while it is valid."""
         peer = request.peer
         known: Certified | None = peer.cache.get(_CERTIFIED)
         if known is not None and self._clock.now() <= known.until_s:
@@ -169,22 +168,20 @@ class RestDoor:
         if request.upgrade and not token:
             token = websocket_bearer(request.headers.get("sec-websocket-protocol", ""))
         if not token and peer.certificate is None:
-            if public:
-                return ANONYMOUS
-            raise UnauthorizedError("Unauthorized")
+            return None
         user = await self._gate.authenticate(peer.certificate, token)
         if not token and peer.certificate is not None:
             peer.cache[_CERTIFIED] = self._gate.certified(peer.certificate)
         return user
 
-    def _acting(self, user: User, request: Request) -> User:
-        """Return whom the user acts as: nearly always themselves."""
-        wanted = impersonation(request.header_lines)
-        if wanted is None:
-            return user
-        for attributes in wanted.needed:
-            authorize(self._gate, user, attributes)
-        return wanted.user
+    def _anonymous(self, request: Request, parts: Sequence[str], query: Query) -> User:
+        """Accept a request without credentials only for what is public, or what a role allows."""
+        if parts[0] not in PUBLIC:
+            try:
+                authorize(self._gate, ANONYMOUS, request_info(request.method, parts, query))
+            except ForbiddenError:
+                raise UnauthorizedError("Unauthorized") from None
+        return ANONYMOUS
 
     def _action(
         self, request: Request, route: Route, parts: Sequence[str], query: Query, user: User
@@ -199,6 +196,8 @@ class RestDoor:
         if action.subresource == PROXY:
             return await self._proxies.connect(action, request, user)
         if action.subresource in STREAMS:
+            # A WebSocket begins with GET, and a role that only reads must not run commands.
+            authorize(self._gate, user, replace(action.attributes, verb="create"))
             return await self._streams.connect(action, request, query, user)
         if action.subresource == "log":
             return await self._streams.log(action, query, user)
