@@ -22,9 +22,9 @@ from wherry.agent.fleet import FleetConfig, HollowFleet
 from wherry.agent.node_object import LEASE_NAMESPACE, NodeIdentity
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import CONFIG_MAP, LEASE, NAMESPACE, POD, Kind
-from wherry.apiserver.access.access import Access, node_of_pod, requester_of
+from wherry.apiserver.access.access import Access
 from wherry.apiserver.access.authn import Authenticator, read_token_file
-from wherry.apiserver.access.authz import FixedPolicy
+from wherry.apiserver.access.authz import Authorizer
 from wherry.apiserver.registry.registry import Registry
 from wherry.client.api import ObjectList
 from wherry.client.grpc_api import GrpcApi
@@ -101,7 +101,7 @@ async def world(tmp_path: Path, also: bytes) -> AsyncIterator[World]:
         static = read_token_file('secret,ann,u1,"system:masters"\n')
         authorities = Authorities(pki.ca.read_bytes())
         made.append(Authenticator(registry, clock=clock, static=static, authorities=authorities))
-        return Access(made[0], FixedPolicy(node_of_pod(registry), requester_of(registry)))
+        return Access(made[0], Authorizer(registry.caches))
 
     async with running_apiserver(pki, clock=clock, access=access) as running:
         admin = api_of(running, running.admin)

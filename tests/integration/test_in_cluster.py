@@ -169,6 +169,9 @@ def test_no_other_node_gets_the_token(
     path = f"/api/v1/namespaces/{namespace}/pods"
     _, made = hollow.ask(path, method="POST", body={"metadata": {"name": "p"}, "spec": spec})
     uid = made["metadata"]["uid"]
+    own = {"metadata": {"name": "own"}, "spec": spec | {"nodeName": NODE}}
+    hollow.ask(path, method="POST", body=own)  # the node has a pod of the same account
+    assert len(hollow.ask(path)[1]["items"]) == 2
     ref = {"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": uid}
     code, status = hollow.ask(
         accounts,

@@ -18,7 +18,7 @@ from kubectl_session import both_ends, program
 from kubectl_transcript import Version
 
 from wherry.api.errors import ForbiddenError
-from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, NODE, SECRET
+from wherry.api.kinds import NODE, SECRET
 from wherry.api.times import format_time
 from wherry.cli.machine_file import parse_machine
 from wherry.cli.pairs import Pairs
@@ -93,9 +93,9 @@ def test_a_machine_becomes_a_node(cluster: HollowCluster, tmp_path: Path) -> Non
 
     async def main() -> None:
         agent = api_of(cluster, tmp_path, "agent-n1")
-        assert len((await agent.list(NODE)).items) >= 3
-        with pytest.raises(ForbiddenError):
-            await agent.list(CERTIFICATE_SIGNING_REQUEST)
+        await agent.list(NODE, fields="metadata.name=n1")
+        with pytest.raises(ForbiddenError, match="only its own Node object"):
+            await agent.list(NODE)
         await agent.close()
         proxy = api_of(cluster, tmp_path, "proxy")
         await proxy.list(NODE)
@@ -267,7 +267,7 @@ def test_what_everybody_may_read(cluster: HollowCluster) -> None:
     assert status == 200
     assert info["metadata"]["annotations"]["wherry.io/grpc-port"] == str(cluster.ports["grpc"])
     assert cluster.ask(url, user=None)[0] == 401
-    assert cluster.ask(f"{url}/cluster-info", method="DELETE", user=None)[0] == 403
+    assert cluster.ask(f"{url}/cluster-info", method="DELETE", user=None)[0] == 401
 
 
 @both_ends

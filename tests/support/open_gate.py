@@ -41,6 +41,9 @@ class OpenGate:
     async def review(self, token: str, audiences: Sequence[str]) -> tuple[User, tuple[str, ...]]:
         return await self.authenticate(None, token), tuple(audiences)
 
+    def checks(self) -> dict[str, str]:
+        return {}
+
     def decide(self, user: User, attributes: Attributes) -> Decision:
         if user is ANONYMOUS and attributes.name != "cluster-info":
             return Decision(allowed=False)

@@ -20,6 +20,7 @@ from types import TracebackType
 from typing import Any, Final
 
 import orjson
+from default_rights import MANAGER, Rights, user_named
 from store_sim import SimDisk
 from virtual_loop import VirtualClock, until
 from world_net import Door, Life, Network, Process, RemoteApi
@@ -33,7 +34,6 @@ from wherry.api.errors import StatusError, UnavailableError
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
-from wherry.apiserver.verbs import User
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.scheduler.component import Scheduler, SchedulerConfig
@@ -45,7 +45,6 @@ from wherry.store.server import StoreServer
 
 Main = Callable[[Life], Coroutine[Any, Any, None]]
 MASTER_PROCESSES: Final = ("store", "apiserver", "scheduler", "controller-manager")
-GROUPS: Final = {"admin": ("system:masters",)}
 
 
 class World:
@@ -71,6 +70,7 @@ class World:
         self.disks = {host: SimDisk(Random(self.rng.random())) for host in self.masters}
         self.replicas: dict[str, Replica] = {}
         self.runtimes: dict[str, HollowRuntime] = {}
+        self._lacking: set[Any] = set()
         self._group = asyncio.TaskGroup()
         self._me = Life()
 
@@ -109,6 +109,7 @@ class World:
             if process.running:
                 process.kill()
         await self._group.__aexit__(exc_type, exc, traceback)
+        assert not self._lacking, f"the default roles do not allow {self._lacking}"
 
     def _spawn(self, main: Coroutine[Any, Any, None], name: str) -> "asyncio.Task[None]":
         return self._group.create_task(main, name=name)
@@ -145,21 +146,21 @@ class World:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(registry.run())
             tasks.create_task(bootstrap.run())
-            self.doors[host].open(
-                life, lambda user: LocalApi(registry, User(user, GROUPS.get(user, ())))
-            )
+            self.doors[host].open(life, lambda user: LocalApi(registry, user_named(user)))
 
     async def _scheduler(self, host: str, life: Life) -> None:
         identity = f"{host}_{self.rng.getrandbits(32):08x}"
-        api = self.api(life, host, "system:kube-scheduler")
+        api = self._checked_api(life, host, "system:kube-scheduler")
         config = SchedulerConfig(identity)
         await Scheduler(config, api, clock=self.clock, rng=self.chance()).run()
 
     async def _controllers(self, host: str, life: Life) -> None:
         identity = f"{host}_{self.rng.getrandbits(32):08x}"
-        api = self.api(life, host, "system:kube-controller-manager")
+        api = self._checked_api(life, host, MANAGER)
         config = ControllerManagerConfig(identity)
-        await ControllerManager(config, api, clock=self.clock, rng=self.chance()).run()
+        await ControllerManager(
+            config, api, clock=self.clock, rng=self.chance(), acting_as=api.acting_as
+        ).run()
 
     def _runtime(self, host: str, number: int) -> HollowRuntime:
         return HollowRuntime(
@@ -167,7 +168,7 @@ class World:
         )
 
     async def _agent(self, host: str, life: Life) -> None:
-        api = self.api(life, host, f"system:node:{host}")
+        api = self._checked_api(life, host, f"system:node:{host}")
         identity = NodeIdentity(host, f"192.0.2.{100 + self.nodes.index(host)}")
         runtimes = {host: self.runtimes[host]}
         fleet = HollowFleet(FleetConfig((identity,)), api, self.clock, self.chance(), runtimes)
@@ -176,6 +177,9 @@ class World:
     def api(self, life: Life, host: str, user: str) -> RemoteApi:
         """Return a client of all API servers for a process on `host`."""
         return RemoteApi(self.wires, life, host, list(self.doors.values()), user, self.chance())
+
+    def _checked_api(self, life: Life, host: str, user: str) -> Any:
+        return Rights(self.api(life, host, user), user, self._lacking)
 
     def client(self) -> RemoteApi:
         """Return an administrator's client, from a host that nothing cuts off."""

@@ -16,9 +16,7 @@ import click
 
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
-from wherry.apiserver.access.access import Access, node_of_pod, requester_of
-from wherry.apiserver.access.authn import Authenticator, read_token_file
-from wherry.apiserver.access.authz import FixedPolicy
+from wherry.apiserver.access.setup import AccessFlags, set_up
 from wherry.apiserver.access.tokens import DEFAULT_ISSUER, TokenConfig
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
@@ -28,11 +26,9 @@ from wherry.apiserver.serving.server import ApiServer, ServerConfig
 from wherry.apiserver.serving.stores import open_store
 from wherry.http.message import DEFAULT_LIMITS, Limits
 from wherry.pki.tls import TlsFiles
-from wherry.pki.trust import Authorities
 from wherry.process.command import process_command
 from wherry.process.flags import FILE, PORT, Flag, with_flags
 from wherry.process.memory import keep_freed
-from wherry.process.reload import Reload
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.supervisor import Child, Supervisor
 from wherry.process.text import read_text
@@ -101,7 +97,7 @@ class Flags:
         Path | None, FILE, "Who we are to agents.  [default: the serving certificate]"
     ] = None
     kubelet_client_key: Annotated[Path | None, FILE, "Its key."] = None
-    token_auth_file: Annotated[Path | None, FILE, 'CSV: token,user,uid,"group1,group2".'] = None
+    access: AccessFlags
     service_account_signing_key_file: Annotated[
         Path | None,
         FILE,
@@ -193,24 +189,14 @@ async def serve(flags: Flags, runtime: Runtime) -> None:
         ca=read_text(flags.client_ca_file),
         grpc_port=flags.grpc_port,
     )
-    static = read_token_file(read_text(flags.token_auth_file)) if flags.token_auth_file else {}
     if config.tokens.signing_key is None and not flags.sibling:
         log.warning(_NO_TOKENS)
     clock, rng = runtime.clock, runtime.rng
-    ca_file = flags.client_ca_file
-    trusting = Reload([ca_file], lambda: who.trust(Authorities(ca_file.read_bytes())))
     endpoints = [url for value in flags.store for url in value.split(",") if url]
     opened = open_store(endpoints, tls, clock=clock, rng=rng)
     store = opened.store
     registry = Registry(store, clock=clock, rng=rng, config=config)
-    try:
-        authorities = Authorities(ca_file.read_bytes())
-    except (OSError, ValueError) as error:
-        raise ConfigError(f"cannot use --client-ca-file {ca_file}: {error}") from error
-    who = Authenticator(
-        registry, clock=clock, tokens=config.tokens, static=static, authorities=authorities
-    )
-    gate = Access(who, FixedPolicy(node_of_pod(registry), requester_of(registry)))
+    gate = set_up(flags.access, registry, store, ca_file=flags.client_ca_file, clock=clock, rng=rng)
     server = ApiServer(
         ServerConfig(
             tls=tls,
@@ -241,7 +227,7 @@ async def serve(flags: Flags, runtime: Runtime) -> None:
         runtime.health.add_check(name, partial(_check, server, name))
     try:
         async with asyncio.TaskGroup() as tasks:
-            beside = [tasks.create_task(_settle(registry)), tasks.create_task(trusting.run())]
+            beside = [tasks.create_task(_settle(registry)), tasks.create_task(gate.run())]
             if opened.reload is not None:
                 beside.append(tasks.create_task(opened.reload.run()))
             try:

@@ -19,9 +19,9 @@ from registry_world import World, in_world
 
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, InvalidError, NotFoundError, UnauthorizedError
-from wherry.apiserver.access.access import Access, node_of_pod, requester_of
+from wherry.apiserver.access.access import Access
 from wherry.apiserver.access.authn import Authenticator, read_token_file
-from wherry.apiserver.access.authz import FixedPolicy
+from wherry.apiserver.access.authz import Authorizer
 from wherry.apiserver.access.tokens import TokenConfig
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.verbs import User
@@ -202,6 +202,21 @@ def test_a_token_bound_to_a_pod_dies_with_it() -> None:
     in_world(run, config=CONFIG)
 
 
+def test_a_finalizer_keeps_a_token_alive_for_a_minute_only() -> None:
+    async def run(w: World) -> None:
+        meta = {"name": "robot", "finalizers": ["example.com/keep"]}
+        await w.create(kinds.SERVICE_ACCOUNT, "default", metadata=meta)
+        token = await token_for(w)
+        await w.api.delete(kinds.SERVICE_ACCOUNT, "robot", "default")
+        await asyncio.sleep(50)
+        await authenticator(w).authenticate(None, token)
+        await asyncio.sleep(20)
+        with pytest.raises(UnauthorizedError, match="has been invalidated"):
+            await authenticator(w).authenticate(None, token)
+
+    in_world(run, config=CONFIG)
+
+
 def test_a_token_that_somebody_changed_or_signed_is_refused() -> None:
     async def run(w: World) -> None:
         await w.create(kinds.SERVICE_ACCOUNT, "default", name="robot")
@@ -239,6 +254,8 @@ def test_a_token_request_for_too_short_a_time_is_invalid() -> None:
         ({"token-secret": "0" * 16}, "invalid bearer token"),
         ({"usage-bootstrap-authentication": "false"}, "may not be used"),
         ({"expiration": "2026-09-21T14:13:19Z"}, "has expired"),
+        ({"expiration": "tomorrow"}, "has expired"),
+        ({"auth-extra-groups": "system:masters"}, "groups must begin with system:bootstrappers:"),
         ({"expiration": "2026-09-22T00:00:00Z"}, ""),
     ],
 )
@@ -276,8 +293,7 @@ def test_who_is_not_let_in_is_not_told_why_and_the_log_is(
     async def run(w: World) -> None:
         await w.create(kinds.SERVICE_ACCOUNT, "default", name="robot")
         token = await token_for(w, expirationSeconds=600)
-        policy = FixedPolicy(node_of_pod(w.registry), requester_of(w.registry))
-        access = Access(authenticator(w), policy)
+        access = Access(authenticator(w), Authorizer(w.registry.caches))
         await asyncio.sleep(601)
         with caplog.at_level(logging.INFO), pytest.raises(UnauthorizedError) as refused:
             await access.authenticate(None, token)

@@ -1,17 +1,63 @@
-"""The fixed policy as a table: who, what, allowed?"""
+"""The default roles and the Node authorizer as a table: who, what, allowed?
+
+What NodeRestriction refuses after them is in `tests/integration/test_access_refused.py`.
+"""
 
 from dataclasses import replace
+from random import Random
 
 import pytest
+from registry_world import World, in_world
 
-from wherry.apiserver.access.authz import FixedPolicy
-from wherry.apiserver.access.gate import forbidden
+from wherry.api import kinds
+from wherry.apiserver.access.authz import Authorizer
+from wherry.apiserver.access.bootstrap_roles import BootstrapRoles
+from wherry.apiserver.access.gate import forbidden, selected
 from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
 
-PODS_ON = {("default", "mine"): "n1", ("default", "other"): "n2"}
-REQUESTS_OF = {"mine": "system:bootstrap:abcdef", "n1s": "system:node:n1", "joes": "joe"}
-POLICY = FixedPolicy(lambda namespace, name: PODS_ON.get((namespace, name)), REQUESTS_OF.get)
+CONTAINER = {
+    "name": "c",
+    "image": "i",
+    "env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "env", "key": "a"}}}],
+}
+MINE = {
+    "nodeName": "n1",
+    "containers": [{"name": "main", "image": "i"}],
+    "initContainers": [CONTAINER],
+    "imagePullSecrets": [{"name": "pull"}],
+    "volumes": [
+        {"name": "a", "projected": {"sources": [{"secret": {"name": "projected"}}]}},
+        {"name": "b", "persistentVolumeClaim": {"claimName": "bound"}},
+        {"name": "c", "persistentVolumeClaim": {"claimName": "foreign"}},
+    ],
+}
 
+
+@pytest.fixture(scope="module")
+def policy() -> Authorizer:
+    made = []
+
+    async def fill(w: World) -> None:
+        await w.create(kinds.POD, "default", name="mine", spec=MINE)
+        for name in ("bound", "foreign"):
+            size, modes = {"storage": "1Gi"}, {"accessModes": ["ReadWriteOnce"]}
+            secret = {"namespace": "storage", "name": name}
+            volume = {
+                "capacity": size,
+                "claimRef": {"namespace": "default", "name": "bound"},
+                "csi": {"driver": "d", "volumeHandle": "h", "nodeStageSecretRef": secret},
+            }
+            claim = {"volumeName": name, "resources": {"requests": size}}
+            await w.create(kinds.PERSISTENT_VOLUME, name=name, spec=volume | modes)
+            await w.create(kinds.PERSISTENT_VOLUME_CLAIM, "default", name=name, spec=claim | modes)
+        await BootstrapRoles(w.registry, w.store, clock=w.clock, rng=Random(1)).run()
+        made.append(Authorizer(w.registry.caches))
+
+    in_world(fill)
+    return made[0]
+
+
+DNS = User("system:kube-dns", ("system:authenticated",))
 ADMIN = User("admin", ("system:masters", "system:authenticated"))
 NODE = User("system:node:n1", ("system:nodes", "system:authenticated"))
 SCHEDULER = User("system:kube-scheduler", ("system:authenticated",))
@@ -34,6 +80,8 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
     group = {
         "leases": "coordination.k8s.io",
         "subnetleases": "wherry.io",
+        "networkconfigs": "wherry.io",
+        "endpointslices": "discovery.k8s.io",
         "certificatesigningrequests": "certificates.k8s.io",
     }.get(resource, "")
     return Attributes(verb, group, "v1", resource, subresource, namespace, name)
@@ -55,21 +103,45 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
             Attributes("create", "authorization.k8s.io", "v1", "selfsubjectaccessreviews"),
             True,
         ),
-        (NODE, on("list", "pods", namespace=""), True),
+        (NODE, on("list", "pods", namespace=""), False),
         (NODE, on("patch", "pods/status", "mine"), True),
-        (NODE, on("patch", "pods/status", "other"), False),
         (NODE, on("delete", "pods", "mine"), True),
-        (NODE, on("delete", "pods", "other"), False),
         (NODE, on("update", "pods", "mine"), False),
         (NODE, on("create", "pods/binding", "mine"), False),
         (NODE, on("create", "pods", "mine"), False),
         (NODE, on("patch", "nodes/status", "n1", ""), True),
-        (NODE, on("patch", "nodes/status", "n2", ""), False),
+        *((NODE, on("watch", "secrets", n), True) for n in ("env", "pull", "projected")),
+        (NODE, on("get", "secrets", "env", "kube-system"), False),
+        (NODE, selected(on("watch", "pods"), "spec.nodeName=n1"), True),
+        (NODE, selected(on("watch", "pods", "other"), "spec.nodeName=n1"), False),
+        (NODE, on("update", "secrets", "env"), False),
+        (NODE, on("get", "configmaps", "env"), False),
+        (NODE, on("watch", "configmaps", "kube-root-ca.crt"), True),
+        (NODE, on("create", "serviceaccounts/token", "default"), True),
+        (NODE, on("create", "serviceaccounts/token", "other"), False),
+        (NODE, on("get", "persistentvolumes", "bound", ""), True),
+        (NODE, on("get", "persistentvolumes", "foreign", ""), False),
+        (NODE, on("get", "secrets", "bound", "storage"), True),
+        (NODE, on("get", "secrets", "foreign", "storage"), False),
+        (replace(NODE, groups=()), on("get", "secrets", "env"), False),
+        *(
+            (user, on(verb, resource, namespace=""), True)
+            for user, watched in (
+                (NODE, "services"),
+                (DNS, "services endpointslices"),
+                (PROXY, "services endpointslices nodes"),
+                (OVERLAY, "networkconfigs subnetleases nodes"),
+            )
+            for resource in watched.split()
+            for verb in ("list", "watch")
+        ),
+        (SCHEDULER, on("list", "secrets", namespace=""), False),
+        (ACCOUNT, Attributes("get", path="/openid/v1/jwks"), True),
         (NODE, on("delete", "nodes", "n1", ""), False),
         (NODE, on("update", "leases", "n1", "kube-node-lease"), True),
         (NODE, on("update", "leases", "n2", "kube-node-lease"), False),
         (NODE, on("update", "leases", "kube-scheduler", "kube-system"), False),
-        (NODE, on("create", "subnetleases", "10.244.1.0-24", ""), True),
+        (NODE, on("create", "subnetleases", "10.244.1.0-24", ""), False),
         (SCHEDULER, on("create", "pods/binding", "x"), True),
         (SCHEDULER, on("watch", "nodes", namespace=""), True),
         (SCHEDULER, on("update", "leases", "kube-scheduler", "kube-system"), True),
@@ -79,7 +151,7 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
         (PROXY, on("list", "secrets", namespace=""), False),
         (OVERLAY, on("delete", "subnetleases", "10.244.1.0-24", ""), True),
         (OVERLAY, on("create", "pods"), False),
-        (SYSTEM_ACCOUNT, on("create", "pods"), True),
+        (SYSTEM_ACCOUNT, on("create", "pods"), False),
         (
             replace(SYSTEM_ACCOUNT, name="system:serviceaccount:kube-system:default"),
             on("get", "pods"),
@@ -89,9 +161,9 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
         (JOINING, on("create", "certificatesigningrequests", "", ""), True),
         (JOINING, on("get", "certificatesigningrequests", "mine", ""), True),
         (JOINING, on("get", "certificatesigningrequests", "not-yet", ""), True),
-        (JOINING, on("get", "certificatesigningrequests", "n1s", ""), False),
-        (JOINING, on("list", "certificatesigningrequests", "", ""), False),
-        (JOINING, on("watch", "certificatesigningrequests", "", ""), False),
+        (JOINING, on("get", "certificatesigningrequests", "n1s", ""), True),
+        (JOINING, on("list", "certificatesigningrequests", "", ""), True),
+        (JOINING, on("watch", "certificatesigningrequests", "", ""), True),
         (JOINING, on("delete", "certificatesigningrequests", "mine", ""), False),
         (JOINING, on("update", "certificatesigningrequests/approval", "mine", ""), False),
         (JOINING, on("patch", "certificatesigningrequests/status", "mine", ""), False),
@@ -105,7 +177,7 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
         (JOINING, on("delete", "secrets", "bootstrap-token-abcdef", "kube-system"), False),
         (NODE, on("create", "certificatesigningrequests", "", ""), True),
         (NODE, on("get", "certificatesigningrequests", "n1s", ""), True),
-        (NODE, on("get", "certificatesigningrequests", "mine", ""), False),
+        (NODE, on("get", "certificatesigningrequests", "mine", ""), True),
         (NODE, on("update", "certificatesigningrequests/approval", "n1s", ""), False),
         (JOE, on("create", "certificatesigningrequests", "", ""), False),
         (ADMIN, on("update", "certificatesigningrequests/approval", "mine", ""), True),
@@ -116,21 +188,21 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
         (ANONYMOUS, on("get", "secrets", "cluster-info", "kube-public"), False),
     ],
 )
-def test_policy(user: User, attributes: Attributes, allowed: bool) -> None:
-    assert POLICY.decide(user, attributes).allowed is allowed
+def test_policy(policy: Authorizer, user: User, attributes: Attributes, allowed: bool) -> None:
+    assert policy.decide(user, attributes).allowed is allowed
 
 
-def test_a_refusal_reads_as_upstreams() -> None:
+def test_a_refusal_reads_as_upstreams(policy: Authorizer) -> None:
     attributes = on("list", "pods")
-    error = forbidden(JOE, attributes, POLICY.decide(JOE, attributes).reason)
+    error = forbidden(JOE, attributes, policy.decide(JOE, attributes).reason)
     assert error.message == (
         'pods is forbidden: User "joe" cannot list resource "pods" in API group "" in the '
         'namespace "default"'
     )
 
 
-def test_rules_are_listed_in_the_form_of_rbac() -> None:
-    resources, others = POLICY.rules(JOE, "default")
+def test_rules_are_listed_in_the_form_of_rbac(policy: Authorizer) -> None:
+    resources, others = policy.rules(JOE, "default")
     assert resources == [
         # Two rules: one of two groups would grant, and kubectl list, reviews that do not exist.
         {
@@ -145,5 +217,5 @@ def test_rules_are_listed_in_the_form_of_rbac() -> None:
         },
     ]
     assert any("/healthz" in rule["nonResourceURLs"] for rule in others)
-    everything, _ = POLICY.rules(ADMIN, "default")
+    everything, _ = policy.rules(ADMIN, "default")
     assert {"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]} in everything

@@ -19,7 +19,6 @@ from strategy_cases import strategy_for
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
-from wherry.apiserver.access.access import requester_of
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.apiserver.verbs import Action, Context, User
 from wherry.kinds.catalogue import BUILT_IN
@@ -84,8 +83,6 @@ def test_the_server_says_who_asks_whatever_the_client_says() -> None:
         assert made["spec"]["uid"] == "u1"
         assert made["spec"]["extra"] == {"from": ["here"]}
         assert types_of(made) == []
-        assert requester_of(w.registry)("x") in (None, "system:bootstrap:abcdef")
-        await w.get(CSR, "x")
         made = await create(w, asked("y", uid="0"), ADMIN)
         assert "uid" not in made["spec"]
         assert "extra" not in made["spec"]

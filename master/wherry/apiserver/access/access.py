@@ -5,18 +5,12 @@ import logging
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
-import orjson
-
-from wherry.api import kinds
 from wherry.api.errors import UnauthorizedError
 from wherry.apiserver.access.authn import Authenticator
 from wherry.apiserver.access.authz import Authorizer
 from wherry.apiserver.access.certified import Certified
-from wherry.apiserver.access.fixed import NodeOfPod, RequesterOf
 from wherry.apiserver.access.gate import Decision
-from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.verbs import Attributes, User
-from wherry.kinds.catalogue import BUILT_IN
 from wherry.pki.node import MASTERS
 
 log = logging.getLogger(__name__)
@@ -53,7 +47,7 @@ class Access:
                 group.create_task(task())
 
     def checks(self) -> dict[str, str]:
-        """Return the readiness check: what is wrong, "" if nothing is."""
+        """See `Gate.checks`."""
         return {"poststarthook/rbac/bootstrap-roles": "" if self._ready() else "not finished"}
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
@@ -88,31 +82,3 @@ class Access:
 def _refused(error: UnauthorizedError) -> UnauthorizedError:
     log.info("unable to authenticate the request: %s", error)
     return UnauthorizedError("Unauthorized")
-
-
-def node_of_pod(registry: Registry) -> NodeOfPod:
-    """Return a function that looks up a pod's node in the watch cache."""
-    resource = BUILT_IN[kinds.POD]
-    cache = registry.caches[resource]
-    read = cache.codec.field("spec.nodeName")
-
-    def find(namespace: str, name: str) -> str | None:
-        entry = cache.get(resource.key(namespace, name))
-        return None if entry is None else read(entry.index)
-
-    return find
-
-
-def requester_of(registry: Registry) -> RequesterOf:
-    """Return a function that finds the requester of a certificate request in the watch cache."""
-    resource = BUILT_IN[kinds.CERTIFICATE_SIGNING_REQUEST]
-    cache = registry.caches[resource]
-
-    def find(name: str) -> str | None:
-        entry = cache.get(resource.key("", name))
-        if entry is None:
-            return None
-        username: str = orjson.loads(entry.object)["spec"].get("username", "")
-        return username
-
-    return find

@@ -17,7 +17,6 @@ import orjson
 
 from wherry.api import kinds
 from wherry.apiserver.access import node
-from wherry.apiserver.access.fixed import FixedPolicy as FixedPolicy
 from wherry.apiserver.access.gate import ALLOWED, NO_OPINION, Decision
 from wherry.apiserver.access.node_graph import NodeGraph
 from wherry.apiserver.access.rbac import Rbac

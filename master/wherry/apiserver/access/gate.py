@@ -83,6 +83,10 @@ class Gate(Protocol):
         """
         ...
 
+    def checks(self) -> dict[str, str]:
+        """Return readiness checks: by name what is wrong, "" if nothing is."""
+        ...
+
     def decide(self, user: User, attributes: Attributes) -> Decision:
         """Tell whether `user` may."""
         ...
@@ -128,11 +132,12 @@ def acting(gate: Gate, user: User, headers: Iterable[tuple[str, str]]) -> User:
 def selected(attributes: Attributes, fields: str) -> Attributes:
     """Add a field selector to the attributes of a list or watch; other verbs ignore selectors.
 
-    A list with `metadata.name=web` is about the object `web`, so `resourceNames` can allow it.
+    A list with `metadata.name=web` is about the object `web`, so `resourceNames` can allow it. A watch
+    with a name in its path is served without the selector, which must then allow nothing.
     """
-    if not fields or attributes.verb not in ("list", "watch"):
+    if not fields or attributes.name or attributes.verb not in ("list", "watch"):
         return attributes
-    name = attributes.name or required_value(fields, "metadata.name")
+    name = required_value(fields, "metadata.name")
     return msgspec.structs.replace(attributes, name=name, fields=fields)
 
 

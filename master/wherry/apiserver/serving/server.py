@@ -137,6 +137,7 @@ class ApiServer:
         self._config = config
         self._store = store
         self._registry = registry
+        self._gate = gate
         self._bootstrap = bootstrap
         self._store_failure = "not asked yet"
         metrics = metrics or Metrics()
@@ -201,6 +202,7 @@ class ApiServer:
         return {
             "etcd": self._store_failure,
             "informer-sync": "" if self._registry.synced.is_set() else "not filled yet",
+            **self._gate.checks(),
         }
 
     @property
