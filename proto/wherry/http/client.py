@@ -57,13 +57,19 @@ class Answer:
         finally:
             self.connection.writer.close()
 
-    async def read(self) -> bytes:
+    async def read(self, most_bytes: int | None = None) -> bytes:
         """Return the whole body; `keep_alive` then says whether the connection takes another request.
 
         Raises:
-            BadGatewayError: it broke off.
+            BadGatewayError: it broke off, or is longer than `most_bytes`.
         """
-        return b"".join([piece async for piece in self._pieces()])
+        body = bytearray()
+        async with aclosing(self._pieces()) as pieces:
+            async for piece in pieces:
+                body += piece
+                if most_bytes is not None and len(body) > most_bytes:
+                    raise BadGatewayError(f"the answer is longer than {most_bytes} bytes")
+        return bytes(body)
 
     async def _pieces(self) -> AsyncGenerator[bytes, None]:
         collector = _Body()

@@ -11,8 +11,8 @@ from typing import Any, Final
 import orjson
 
 from wherry.api import kinds
-from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Operation, Request, View
+from wherry.api.kinds import Kind
+from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.rules.formats import amount_of
@@ -24,35 +24,40 @@ ANNOTATION: Final = "kubernetes.io/limit-ranger"
 _LIMIT_RANGE: Final = BUILT_IN[kinds.LIMIT_RANGE]
 
 
-class LimitRanger:
+class LimitRanger(Plugin):
     """New pods and claims keep to the LimitRanges of their namespace."""
 
-    async def mutate(self, request: Request, lookup: View) -> None:
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select new and resized pods, and writes of claims."""
+        if kind == kinds.PERSISTENT_VOLUME_CLAIM:
+            return not subresource and operation is not Operation.DELETE
+        created = operation is Operation.CREATE and not subresource
+        return kind == kinds.POD and (created or subresource == "resize")
+
+    async def mutate(self, request: Request, view: View) -> None:
         """Give containers the defaults for what they do not ask for."""
         kind = request.action.resource.kind
         if kind != kinds.POD or request.operation is not Operation.CREATE:
             return
-        for limit_range in _limit_ranges(request, lookup):
+        for limit_range in _limit_ranges(request, view):
             apply_defaults(request.object, limit_range)
 
-    async def validate(self, request: Request, lookup: View) -> None:
+    async def validate(self, request: Request, view: View) -> None:
         """Refuse what is out of bounds."""
         kind, obj = request.action.resource.kind, request.object
-        created = request.operation is Operation.CREATE
-        new_pod = kind == kinds.POD and (created or request.action.subresource == "resize")
-        claim = kind == kinds.PERSISTENT_VOLUME_CLAIM and request.operation is not Operation.DELETE
-        if not (new_pod or claim) or obj["metadata"].get("deletionTimestamp"):
+        claim = kind == kinds.PERSISTENT_VOLUME_CLAIM
+        if obj["metadata"].get("deletionTimestamp"):
             return
-        for limit_range in _limit_ranges(request, lookup):
+        for limit_range in _limit_ranges(request, view):
             wrong = claim_problems(obj, limit_range) if claim else pod_problems(obj, limit_range)
             if wrong:
                 said = list(dict.fromkeys(wrong))
                 why = said[0] if len(said) == 1 else f"[{', '.join(said)}]"
-                raise refusal.forbidden(request.action.resource, request.action.name, why)
+                raise request.forbidden(why)
 
 
-def _limit_ranges(request: Request, lookup: View) -> Iterable[Object]:
-    return [orjson.loads(e.object) for e in lookup.within(_LIMIT_RANGE, request.action.namespace)]
+def _limit_ranges(request: Request, view: View) -> Iterable[Object]:
+    return [orjson.loads(e.object) for e in view.within(_LIMIT_RANGE, request.action.namespace)]
 
 
 def _limits(limit_range: Object, type_: str) -> list[Object]:

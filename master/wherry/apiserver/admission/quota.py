@@ -27,7 +27,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Operation, Request, View
+from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.registry.plan import Guard
 from wherry.apiserver.verbs import Action
@@ -82,33 +82,38 @@ def _shown(amounts: Mapping[str, str], names: list[str]) -> str:
     return ",".join(f"{name}={amounts[name]}" for name in names)
 
 
-class ResourceQuota:
+class ResourceQuota(Plugin):
     """Charges the quotas of a namespace for what is created in it; the last plugin that is asked."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
-    async def mutate(self, request: Request, lookup: View) -> None:
-        """Change nothing."""
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select what may take more than there was before."""
+        if not kind.namespaced or subresource not in ("", "resize"):
+            return False
+        return operation is Operation.CREATE or (
+            operation is Operation.UPDATE and kind in _MAY_GROW
+        )
 
-    async def validate(self, request: Request, lookup: View) -> None:
+    async def validate(self, request: Request, view: View) -> None:
         """Refuse what exceeds a quota; else let the quota be written with the object."""
         if not _takes(request):
             return
         if request.fresh:  # another writer came first, perhaps to a quota
-            await lookup.catch_up()
+            await view.catch_up()
         try:
-            guards = self._charge(request, lookup)
+            guards = self._charge(request, view)
         except ForbiddenError:
             if request.fresh:
                 raise
-            await lookup.catch_up()
-            guards = self._charge(request, lookup)
+            await view.catch_up()
+            guards = self._charge(request, view)
         request.guards += guards
 
-    def _charge(self, request: Request, lookup: View) -> list[Guard]:
+    def _charge(self, request: Request, view: View) -> list[Guard]:
         guards, action = [], request.action
-        for entry in lookup.within(QUOTA, action.namespace):
+        for entry in view.within(QUOTA, action.namespace):
             quota = orjson.loads(entry.object)
             try:
                 now = self._clock.now()
@@ -122,18 +127,19 @@ class ResourceQuota:
 
 
 def _takes(request: Request) -> bool:
-    """Tell whether a request may take more than there was before."""
-    kind = request.action.resource.kind
-    if not kind.namespaced or request.operation is Operation.DELETE:
-        return False
-    if request.operation is Operation.CREATE or request.old is None:
+    """Leave out updates of a pod that change neither its resources nor its scope."""
+    action = request.action
+    if request.old is None or action.resource.kind != kinds.POD or action.subresource:
         return True
-    if kind == kinds.POD:
-        if request.action.subresource == "resize":
-            return True
-        spec, was = request.object["spec"], request.old["spec"]
-        return ("activeDeadlineSeconds" in spec) != ("activeDeadlineSeconds" in was)
-    return kind in _MAY_GROW
+    spec, was = request.object["spec"], request.old["spec"]
+    return ("activeDeadlineSeconds" in spec) != ("activeDeadlineSeconds" in was)
+
+
+def is_counted(action: Action, view: View) -> bool:
+    """Tell whether a quota of the namespace counts objects of the kind."""
+    quotas = view.within(QUOTA, action.namespace) if action.namespace else ()
+    kind = action.resource.kind
+    return any(tracked(kind, orjson.loads(q.object)["spec"].get("hard", {})) for q in quotas)
 
 
 class Turns:
@@ -142,21 +148,15 @@ class Turns:
     Each changes the quota's revision, so of a hundred at once all but one would have to repeat.
     """
 
-    def __init__(self, lookup: View) -> None:
-        self._lookup = lookup
+    def __init__(self) -> None:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     @asynccontextmanager
-    async def turn(self, action: Action) -> AsyncIterator[None]:
-        """Wait until nobody else creates there; at once where there is no quota."""
-        quotas = self._lookup.within(QUOTA, action.namespace) if action.namespace else ()
-        kind = action.resource.kind
-        if not any(tracked(kind, orjson.loads(q.object)["spec"].get("hard", {})) for q in quotas):
-            yield
-            return
-        lock = self._locks.setdefault(action.namespace, asyncio.Lock())
+    async def turn(self, namespace: str, view: View) -> AsyncIterator[None]:
+        """Wait until nobody else creates there."""
+        lock = self._locks.setdefault(namespace, asyncio.Lock())
         waited = lock.locked()
         async with lock:
             if waited:
-                await self._lookup.catch_up()
+                await view.catch_up()
             yield

@@ -7,15 +7,16 @@ from typing import Any
 import orjson
 
 from wherry.api import kinds
+from wherry.apiserver.admission.chain import Operation, Request
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.registry import eviction
 from wherry.apiserver.registry.binding import bound
 from wherry.apiserver.registry.parts import Parts
 from wherry.apiserver.registry.plan import Current, Guard, Plan
-from wherry.apiserver.registry.remove import admit_deletion, plan_deletion
+from wherry.apiserver.registry.remove import plan_deletion
 from wherry.apiserver.registry.request import not_served
 from wherry.apiserver.verbs import Action, Context, Written
-from wherry.kinds.schema import normalize
+from wherry.kinds.schema import GVK, normalize
 from wherry.store.kv import Compare, Op, Put, Target
 
 Object = dict[str, Any]
@@ -33,6 +34,7 @@ async def act(parts: Parts, ctx: Context, action: Action, body: Object) -> Writt
     if part is not None and part.body is not None:
         body, warnings = normalize(part.body, body, ctx.field_validation)
         ctx.warnings.extend(w for w in warnings if w not in ctx.warnings)
+        body = await _admitted(parts, ctx, action, part.body, body)
     match action.resource.kind, action.subresource:
         case kinds.POD, "binding":
             return await _bind(parts, ctx, action, body)
@@ -46,6 +48,23 @@ async def act(parts: Parts, ctx: Context, action: Action, body: Object) -> Writt
             raise not_served(action, "create")
 
 
+async def _admitted(parts: Parts, ctx: Context, action: Action, kind: GVK, body: Object) -> Object:
+    """Return the body after admission, which sees it as the CREATE of a subresource."""
+    group, version, name = kind
+    address = {"apiVersion": f"{group}/{version}".lstrip("/"), "kind": name}
+
+    def settle(mutated: Object) -> Object:
+        return {"metadata": {}, **normalize(kind, mutated, "Ignore")[0], **address}
+
+    if body.get("deleteOptions", {}).get("dryRun"):
+        ctx = replace(ctx, dry_run=True)
+    request = Request(
+        Operation.CREATE, ctx, action, {"metadata": {}, **body, **address}, settle=settle
+    )
+    await parts.admission.admit(request, parts)
+    return request.object
+
+
 async def _bind(parts: Parts, ctx: Context, action: Action, body: Object) -> Written:
     async def transform(current: Current) -> Plan:
         return Plan(encode(bound(action, current.decode(), body, now=parts.clock.now())))
@@ -57,7 +76,6 @@ async def _bind(parts: Parts, ctx: Context, action: Action, body: Object) -> Wri
 async def _evict(parts: Parts, ctx: Context, action: Action, body: Object) -> Written:
     """Delete a pod unless its budget forbids it; pod and budget change together or not."""
     options, dry_run = eviction.eviction_options(action, body)
-    await admit_deletion(parts, ctx, action)
 
     async def transform(current: Current) -> Plan:
         pod, now = current.decode(), parts.clock.now()

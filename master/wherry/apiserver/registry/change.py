@@ -1,7 +1,7 @@
 """Updates objects: replace, patch, apply, and the subresources that are parts of an object."""
 
-import dataclasses
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
+from functools import partial
 from typing import Any
 
 import orjson
@@ -9,7 +9,7 @@ import orjson
 from wherry.api.errors import AlreadyExistsError, NotFoundError
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Operation, Request
-from wherry.apiserver.cache.storage import decode, encode
+from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.registry import (
     approval,
     deletion,
@@ -21,7 +21,7 @@ from wherry.apiserver.registry import (
 )
 from wherry.apiserver.registry.create import create, create_checked
 from wherry.apiserver.registry.managed import Edited
-from wherry.apiserver.registry.parts import Parts, written
+from wherry.apiserver.registry.parts import Parts, conformed, written
 from wherry.apiserver.registry.plan import Current, Plan
 from wherry.apiserver.registry.request import apply_patch, check_subresource, refusal_of
 from wherry.apiserver.verbs import Action, Context, Written
@@ -35,7 +35,7 @@ Edit = Callable[[Object], Edited]
 _APPLY_ATTEMPTS = 8
 """How often an object may appear and vanish under an apply."""
 _WHOLE = ("", "scale")
-"""Subresources that are admitted and validated as a change of the whole object."""
+"""Subresources that are validated as a change of the whole object."""
 
 
 async def update(parts: Parts, ctx: Context, action: Action, obj: Object) -> Written:
@@ -101,19 +101,13 @@ async def _apply(parts: Parts, ctx: Context, action: Action, patch: Any) -> Writ
 
 async def _change(parts: Parts, ctx: Context, action: Action, edit: Edit) -> Written:
     check_subresource(action)
+    now = parts.clock.now()
+    memory: dict[Hashable, Any] = {}
+    plan = _plan_whole if action.subresource in _WHOLE else _plan_part
 
     async def transform(current: Current) -> Plan:
-        if action.subresource in _WHOLE:
-            return await _plan_whole(parts, ctx, action, current, edit)
-        plan = _plan_part(ctx, action, current, edit, now=parts.clock.now())
-        if action.subresource != "resize" or plan.value is None:
-            return plan
-        new, old = decode(plan.value), current.decode()
-        request = Request(
-            Operation.UPDATE, ctx.user, action, object=new, old=old, fresh=current.fresh
-        )
-        await parts.admission.validate(request, parts)
-        return dataclasses.replace(plan, guards=request.guards)
+        request = Request(Operation.UPDATE, ctx, action, fresh=current.fresh, memory=memory)
+        return await plan(parts, request, current, edit, now)
 
     done = written(await parts.writer.change(action, transform, dry_run=ctx.dry_run))
     if action.subresource == "scale":
@@ -121,11 +115,14 @@ async def _change(parts: Parts, ctx: Context, action: Action, edit: Edit) -> Wri
     return done
 
 
-def _plan_part(ctx: Context, action: Action, current: Current, edit: Edit, *, now: float) -> Plan:
+async def _plan_part(
+    parts: Parts, request: Request, current: Current, edit: Edit, now: float
+) -> Plan:
     """Plan a change of the subresource's fields only."""
-    old = current.decode()
+    ctx, action, old = request.ctx, request.action, current.decode()
     edited = edit(old)
     sent = prepare.check_types(ctx, action.resource, edited.object, edited.refuse)
+    sent = await _mutated(parts, request, sent, old, partial(conformed, action.resource))
     prepare.check_part(action, sent, old)
     match action.subresource:
         case "status":
@@ -139,15 +136,21 @@ def _plan_part(ctx: Context, action: Action, current: Current, edit: Edit, *, no
             new = resize.resized(action, sent, old)
         case _:
             new = _finalized(sent, old)
-    tracked = managed.on_change(ctx, action, new, old, edited, now=now)
-    return plan_of(action.resource, tracked, old, current)
+    request.object = managed.on_change(ctx, action, new, old, edited, now=now)
+    await parts.admission.validate(request, parts)
+    return Plan(plan_of(action.resource, request.object, old, current).value, request.guards)
 
 
 async def _plan_whole(
-    parts: Parts, ctx: Context, action: Action, current: Current, edit: Edit
+    parts: Parts, request: Request, current: Current, edit: Edit, now: float
 ) -> Plan:
     """Plan to change the object itself, or by its scale."""
+    ctx, action = request.ctx, request.action
     resource, old = action.resource, current.decode()
+
+    def settle(mutated: Object) -> Object:
+        return prepare.begin_update(action, conformed(resource, mutated), old)
+
     if action.subresource == "scale":
         edited = edit(old if ctx.applies else scale.scale_of(old))
         made = edited.object if ctx.applies else _checked(ctx, action, edited)
@@ -158,15 +161,28 @@ async def _plan_whole(
         new = _checked(ctx, action, edited)
     sent = Edited(new, edited.managers, new["metadata"].get("managedFields"))
     prepare.begin_update(action, new, old)
-    new = managed.on_change(ctx, action, new, old, sent, now=parts.clock.now())
-    request = Request(Operation.UPDATE, ctx.user, action, object=new, old=old, fresh=current.fresh)
-    await parts.admission.mutate(request, parts)
+    new = managed.on_change(ctx, action, new, old, sent, now=now)
+    if action.subresource == "scale":
+        asked, was = scale.scale_of(new), scale.scale_of(old)
+        asked = await _mutated(parts, request, asked, was, partial(conformed, SCALE_VIEW))
+        new = scale.scaled(action, new, asked) if request.mutated else new
+    else:
+        new = await _mutated(parts, request, new, old, settle)
     prepare.finish_update(action, new, old)
     await parts.admission.validate(request, parts)
     allocation = await parts.addresses.allocate(resource, new, old, again=current.fresh)
     plan = plan_of(resource, new, old, current)
     also = parts.addresses.freed(resource, old) if plan.value is None else allocation.ops
     return Plan(plan.value, [*request.guards, *allocation.guards], also)
+
+
+async def _mutated(
+    parts: Parts, request: Request, new: Object, old: Object, settle: Callable[[Object], Object]
+) -> Object:
+    """Return `new` after mutating admission."""
+    request.object, request.old, request.settle = new, old, settle
+    await parts.admission.mutate(request, parts)
+    return request.object
 
 
 def _checked(ctx: Context, action: Action, edited: Edited) -> Object:

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 
 from wherry.apiserver.access.tokens import TokenConfig
+from wherry.apiserver.admission.config import AdmissionConfig
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,6 +18,7 @@ class RegistryConfig:
     node_ports: tuple[int, int] = (30000, 32767)
     dns_ip: str = "10.96.0.10"
     tokens: TokenConfig = field(default_factory=TokenConfig)
+    admission: AdmissionConfig = field(default_factory=AdmissionConfig)
     root_ca: str = ""
     """The cluster's authority, PEM, that a new namespace is given; "" for none."""
     event_ttl_s: int = 3600

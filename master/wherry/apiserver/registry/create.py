@@ -1,6 +1,8 @@
 """Creates objects: generated names, admission, addresses, and one transaction."""
 
+import dataclasses
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -9,16 +11,19 @@ from wherry.api import kinds
 from wherry.api.errors import AlreadyExistsError
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Operation, Request
+from wherry.apiserver.admission.quota import is_counted
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.registry import managed, prepare
 from wherry.apiserver.registry.namespace_content import content_of
-from wherry.apiserver.registry.parts import Parts, written
+from wherry.apiserver.registry.parts import Parts, conformed, written
 from wherry.apiserver.registry.plan import Plan
 from wherry.apiserver.verbs import Action, Context, Written
+from wherry.kinds.catalogue import BUILT_IN
 from wherry.process.name import generate_name, new_uid
 
 Object = dict[str, Any]
+_WEBHOOKS = BUILT_IN[kinds.VALIDATING_WEBHOOK_CONFIGURATION]
 _NAME_ATTEMPTS = 8
 """How often a generated name may be taken (kube-apiserver's number)."""
 
@@ -60,30 +65,44 @@ async def create_checked(
         managers: Its field managers if it was applied.
         generated: The name was made up: whom admission refuses is told what they asked for.
     """
-    meta = obj["metadata"]
-    action = replace(action, name=action.name or meta.get("name", ""))
-    resource = action.resource
-    prepare.begin_create(action, obj, now=parts.clock.now(), uid=new_uid(parts.rng))
+    resource, now, uid = action.resource, parts.clock.now(), new_uid(parts.rng)
+    meta = prepare.begin_create(action, obj, now=now, uid=uid)["metadata"]
     managed.on_create(ctx, action, obj, managers)
-    asked = replace(action, name=meta["generateName"]) if generated else action
 
-    async def make(attempt: int) -> Plan:
-        request = Request(Operation.CREATE, ctx.user, asked, object=obj, fresh=attempt > 0)
-        await parts.admission.mutate(request, parts)
-        if attempt == 0:
-            prepare.finish_create(action, obj)
-        await parts.admission.validate(request, parts)
-        again = attempt > 0
-        if resource.kind == kinds.SERVICE:
-            # A guess at a free address that fails must leave no trace in the object.
-            new = copy_json(obj)
-            allocation = await parts.addresses.allocate(resource, new, None, again=again)
-            return Plan(encode(new), [*request.guards, *allocation.guards], allocation.ops)
-        if resource.kind == kinds.NAMESPACE:
-            absent, content = await content_of(parts, action.name, again=again)
-            return Plan(encode(obj), [*request.guards, *absent], content)
-        lease = await parts.event_lease.current() if resource.kind == kinds.EVENT else 0
-        return Plan(encode(obj), request.guards, lease=lease)
+    def settle(mutated: Object) -> Object:
+        return prepare.begin_create(action, conformed(resource, mutated), now=now, uid=uid)
 
-    outcome = await parts.writer.create(action, make, dry_run=ctx.dry_run)
-    return written(outcome, created=True)
+    asked = replace(action, name=meta.get("generateName" if generated else "name", ""))
+    request = Request(Operation.CREATE, ctx, asked, obj, settle=settle)
+    await parts.admission.mutate(request, parts)
+    named = replace(action, name=request.object["metadata"].get("name", ""))
+    if named.name != meta.get("name", ""):  # a webhook or policy has chosen another name
+        request.action = named
+    prepare.finish_create(named, request.object)
+
+    make = partial(_plan, parts, request, named.name)
+    if not is_counted(action, parts):
+        return written(await parts.writer.create(named, make, dry_run=ctx.dry_run), created=True)
+    if parts.known(_WEBHOOKS):  # their answers are remembered, so a slow one holds up no other turn
+        await parts.admission.validate(dataclasses.replace(request, guards=[]), parts)
+    async with parts.turns.turn(action.namespace, parts):
+        return written(await parts.writer.create(named, make, dry_run=ctx.dry_run), created=True)
+
+
+async def _plan(parts: Parts, request: Request, name: str, attempt: int) -> Plan:
+    """Plan one attempt to store an object that is mutated and valid."""
+    again = attempt > 0
+    if again:
+        await parts.admission.mutate_again(request, parts)
+    await parts.admission.validate(request, parts)
+    resource, obj = request.action.resource, request.object
+    if resource.kind == kinds.SERVICE:
+        # A guess at a free address that fails must leave no trace in the object.
+        new = copy_json(obj)
+        allocation = await parts.addresses.allocate(resource, new, None, again=again)
+        return Plan(encode(new), [*request.guards, *allocation.guards], allocation.ops)
+    if resource.kind == kinds.NAMESPACE:
+        absent, content = await content_of(parts, name, again=again)
+        return Plan(encode(obj), [*request.guards, *absent], content)
+    lease = await parts.event_lease.current() if resource.kind == kinds.EVENT else 0
+    return Plan(encode(obj), request.guards, lease=lease)

@@ -2,21 +2,29 @@
 
 import math
 import random
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+import orjson
 
 from wherry.api.clock import Clock
-from wherry.apiserver.admission.chain import Chain
+from wherry.apiserver.access.authz import Authorizer
+from wherry.apiserver.admission.chain import Chain, Object
+from wherry.apiserver.admission.quota import Turns
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.storage import Entry, with_revision
 from wherry.apiserver.registry.allocator import ServiceAddresses
+from wherry.apiserver.registry.prepare import check_types
 from wherry.apiserver.registry.read import Reader
 from wherry.apiserver.registry.token_request import TokenRequests
 from wherry.apiserver.registry.write import Outcome, Writer
-from wherry.apiserver.verbs import Written
+from wherry.apiserver.verbs import ANONYMOUS, Context, Written
+from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.resource import Resource
 from wherry.store.kv import Store
 
+T = TypeVar("T")
 _REUSE_PART = 0.05
 """A lease serves new Events for this part of the TTL, and lives that much longer."""
 
@@ -58,6 +66,10 @@ class Parts:
     event_lease: EventLease
     tokens: TokenRequests
     root_ca: str
+    catalogue: Catalogue
+    authorizer: Authorizer
+    turns: Turns = field(default_factory=Turns)
+    _parsed: dict[object, tuple[int, list[Any]]] = field(default_factory=dict)
 
     async def find(
         self, resource: Resource, namespace: str, name: str, *, fresh: bool = False
@@ -74,6 +86,15 @@ class Parts:
         """Return all objects of a kind, as the cache has them."""
         return self.caches[resource].entries.all()
 
+    def parsed(self, resource: Resource, parse: Callable[[Object], T]) -> Sequence[T]:
+        """Return `parse` of each known object; computed once for each change of the kind."""
+        changed = self.caches[resource].changed
+        found = self._parsed.get((resource, parse))
+        if found is None or found[0] != changed:
+            values = [parse(orjson.loads(entry.object)) for entry in self.known(resource)]
+            found = self._parsed[resource, parse] = (changed, values)
+        return found[1]
+
     def cached(self, resource: Resource, namespace: str, name: str) -> Entry | None:
         """Return an object if the cache has it."""
         return self.caches[resource].get(resource.key(namespace, name))
@@ -85,6 +106,22 @@ class Parts:
     async def catch_up(self) -> None:
         """Wait until the caches have every write that was acknowledged before the call."""
         await self.reader.catch_up_to_now()
+
+    def versions(self, resource: Resource) -> Sequence[Resource]:
+        """Return every version in which a stored kind is served."""
+        rows = self.catalogue.rows
+        return [resource, *(r for r in rows if r.conversion and r.stored_as == resource.kind)]
+
+    async def convert(self, obj: Object, source: Resource, target: Resource) -> Object:
+        """Return an object in another of these versions."""
+        if source.conversion is not None:
+            obj = source.conversion.stored_object(conformed(source, obj))
+        return obj if target.conversion is None else target.conversion.shown_object(obj)
+
+
+def conformed(resource: Resource, obj: Object) -> Object:
+    """Check a mutated object against its schema. The client is not warned of what it did not send."""
+    return check_types(Context(ANONYMOUS, field_validation="Ignore"), resource, obj)
 
 
 def written(outcome: Outcome, *, created: bool = False) -> Written:

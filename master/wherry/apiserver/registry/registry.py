@@ -12,9 +12,10 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.clock import Clock
-from wherry.apiserver.admission.chain import Chain
-from wherry.apiserver.admission.plugins import default_chain
-from wherry.apiserver.admission.quota import Turns
+from wherry.apiserver.access.authz import Authorizer
+from wherry.apiserver.admission.chain import Operation, Request
+from wherry.apiserver.admission.connect import connect_options
+from wherry.apiserver.admission.plugins import build_chain
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.feed import CacheFollower, Feed, Follower
 from wherry.apiserver.cache.storage import Entry
@@ -29,6 +30,7 @@ from wherry.apiserver.registry.read import Reader
 from wherry.apiserver.registry.request import VIEWS, not_served
 from wherry.apiserver.registry.token_request import TokenRequests
 from wherry.apiserver.registry.write import Writer
+from wherry.apiserver.tunnel.outbound import Outbound
 from wherry.apiserver.verbs import (
     Action,
     Context,
@@ -57,7 +59,6 @@ class Registry:
         clock: Clock,
         rng: random.Random,
         config: RegistryConfig | None = None,
-        admission: Chain | None = None,
         catalogue: Catalogue | None = None,
     ) -> None:
         self._rng = rng
@@ -83,19 +84,22 @@ class Registry:
             fresh_timeout_s=self.config.fresh_timeout_s,
         )
         self._compactor = Compactor(store, interval_s=self.config.compact_s)
+        self.authorizer = Authorizer(self.caches)
+        self.outbound = Outbound(self, rng)
         self._parts = Parts(
             clock=clock,
             rng=rng,
             caches=self.caches,
             reader=self._reader,
             writer=Writer(store, self._reader, self.caches),
-            admission=admission or default_chain(rng, clock),
+            admission=build_chain(self.config.admission, clock, rng, self.outbound),
             addresses=ServiceAddresses(services, self._reader),
             event_lease=EventLease(store, clock, self.config.event_ttl_s),
             tokens=TokenRequests(self.config.tokens, clock=clock, rng=rng),
             root_ca=self.config.root_ca,
+            catalogue=self.catalogue,
+            authorizer=self.authorizer,
         )
-        self._turns = Turns(self._parts)
 
     def _cache_of(self, resource: Resource) -> WatchCache:
         return WatchCache(
@@ -125,6 +129,7 @@ class Registry:
                 tasks.create_task(self.feed.run())
                 tasks.create_task(self._send_bookmarks())
                 tasks.create_task(self._compactor.run())
+                tasks.create_task(self.outbound.run())
         finally:
             for cache in self.caches.values():
                 cache.end_watches()
@@ -168,29 +173,39 @@ class Registry:
 
     # -- writing ----------------------------------------------------------------------------
 
+    async def _filled(self) -> Parts:
+        """Wait for the caches after a start: empty ones would hide every webhook and policy."""
+        if not self.synced.is_set():
+            await self._reader.catch_up_to_now()
+        return self._parts
+
+    async def admit_connect(self, ctx: Context, action: Action, target: str) -> None:
+        """Ask admission about an exec, attach, port-forward or proxy; `target` is path and query."""
+        request = Request(Operation.CONNECT, ctx, action, connect_options(action, target))
+        await self._parts.admission.admit(request, await self._filled())
+
     async def create(self, ctx: Context, action: Action, obj: Object) -> Written:
         """See `Verbs.create`. `obj` is the registry's from now on."""
         if action.subresource:
-            return await act(self._parts, ctx, action, obj)
-        async with self._turns.turn(action):
-            return await create(self._parts, ctx, action, obj)
+            return await act(await self._filled(), ctx, action, obj)
+        return await create(await self._filled(), ctx, action, obj)
 
     async def update(self, ctx: Context, action: Action, obj: Object) -> Written:
         """See `Verbs.update`."""
-        return await change.update(self._parts, ctx, action, obj)
+        return await change.update(await self._filled(), ctx, action, obj)
 
     async def patch(
         self, ctx: Context, action: Action, patch: Any, patch_type: PatchType
     ) -> Written:
         """See `Verbs.patch`."""
-        return await change.patch(self._parts, ctx, action, patch, patch_type)
+        return await change.patch(await self._filled(), ctx, action, patch, patch_type)
 
     async def delete(self, ctx: Context, action: Action, options: DeleteOptions) -> Written:
         """See `Verbs.delete`."""
-        return await remove.delete(self._parts, ctx, action, options)
+        return await remove.delete(await self._filled(), ctx, action, options)
 
     async def delete_collection(
         self, ctx: Context, action: Action, selection: ListOptions, options: DeleteOptions
     ) -> Page:
         """See `Verbs.delete_collection`."""
-        return await remove.delete_collection(self._parts, ctx, action, selection, options)
+        return await remove.delete_collection(await self._filled(), ctx, action, selection, options)

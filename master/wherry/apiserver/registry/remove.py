@@ -23,20 +23,18 @@ a watcher that comes back resumes behind a revision, and would miss the rest of 
 
 async def delete(parts: Parts, ctx: Context, action: Action, options: DeleteOptions) -> Written:
     """See `Verbs.delete`."""
-    await admit_deletion(parts, ctx, action)
     told = deletion.warnings(action.resource.kind, options)
     ctx.warnings += [warning for warning in told if warning not in ctx.warnings]
 
     async def transform(current: Current) -> Plan:
         old = current.decode()
+        request = Request(
+            Operation.DELETE, ctx, action, old=old, fresh=current.fresh, deletion=options
+        )
+        await parts.admission.admit(request, parts)
         return plan_deletion(parts, action, old, old, current, options)
 
     return written(await parts.writer.change(action, transform, dry_run=ctx.dry_run))
-
-
-async def admit_deletion(parts: Parts, ctx: Context, action: Action) -> None:
-    """Ask admission whether the object may be deleted."""
-    await parts.admission.validate(Request(Operation.DELETE, ctx.user, action), parts)
 
 
 def plan_deletion(

@@ -25,7 +25,7 @@ from wherry.apiserver.access.node import node_of
 from wherry.apiserver.access.references import values_at
 from wherry.apiserver.access.tokens import EXTENDED_S, BoundObject, TokenConfig, TokenIssuer
 from wherry.apiserver.admission.chain import Lookup
-from wherry.apiserver.admission.plugins import LIFETIME_S
+from wherry.apiserver.admission.service_account import LIFETIME_S
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.rules import fields

@@ -12,30 +12,20 @@ forwarded, and together hold at most `_MOST_HELD` bytes. Answers are passed on a
 import ssl
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
 from functools import cache, partial
 from random import Random
-from urllib.parse import quote
 
-from wherry.api import kinds
-from wherry.api.dialing import NODE_HEADER, dial_failure
+from wherry.api.dialing import NODE_HEADER
 from wherry.api.errors import (
     BadGatewayError,
-    NotFoundError,
     TooManyRequestsError,
     UnavailableError,
 )
-from wherry.api.objects import Service
-from wherry.api.objects.view import Decoder
 from wherry.apiserver.serving.metrics import Metrics
 from wherry.apiserver.tunnel.agent import (
-    AgentAddress,
     Dialer,
-    refusal,
 )
-from wherry.apiserver.tunnel.agent import request as ask_agent
 from wherry.apiserver.tunnel.door import relay
-from wherry.apiserver.tunnel.pod import decode_node
 from wherry.apiserver.tunnel.proxy.html import Page, is_page
 from wherry.apiserver.tunnel.proxy.rewrite import (
     backend_path,
@@ -47,49 +37,17 @@ from wherry.apiserver.tunnel.proxy.rewrite import (
     split_path,
 )
 from wherry.apiserver.tunnel.proxy.target import (
-    Asked,
-    Candidate,
-    ProxyPod,
-    check_address,
-    decode_endpoints,
-    decode_pod,
-    decode_slice,
-    no_endpoints,
-    of_endpoints,
-    of_slices,
     parse_name,
-    pod_port,
-    port_number,
-    service_port,
     unreachable,
 )
-from wherry.apiserver.verbs import Action, Attributes, Context, ListOptions, User, Verbs
-from wherry.http.client import Answer, Connection, exchange
+from wherry.apiserver.tunnel.routes import Routes, Way
+from wherry.apiserver.verbs import Action, Attributes, Context, User, Verbs
+from wherry.http.client import Answer, exchange
 from wherry.http.message import Reply, Request, Response, Stream, Tunnel, Upgrade
-from wherry.kinds.catalogue import BUILT_IN
 
-_POD, _NODE, _SERVICE = BUILT_IN[kinds.POD], BUILT_IN[kinds.NODE], BUILT_IN[kinds.SERVICE]
-_SLICE, _ENDPOINTS = BUILT_IN[kinds.ENDPOINT_SLICE], BUILT_IN[kinds.ENDPOINTS]
 _MOST_HELD = 64 << 20
-_HANDSHAKE_S = 10.0
 _NO_BODY = (204, 304)
 _ENCODING = "content-encoding"
-_DIAL = [("Connection", "Upgrade"), ("Upgrade", "tcp")]
-_decode_service = Decoder(Service)
-
-
-@dataclass(frozen=True, slots=True)
-class Way:
-    """How to reach what is meant; `pod` (`NAMESPACE/NAME`) is dialled by the agent.
-
-    Without an agent it is dialled from here, with an agent and no pod the agent itself is meant.
-    """
-
-    host: str
-    port: int
-    secure: bool = False
-    agent: AgentAddress | None = None
-    pod: str = ""
 
 
 class Proxies:
@@ -106,11 +64,8 @@ class Proxies:
     def __init__(
         self, verbs: Verbs, dialer: Dialer, direct: Dialer, metrics: Metrics, rng: Random | None
     ) -> None:
-        self._verbs = verbs
-        self._dialer = dialer
-        self._direct = direct
+        self._routes = Routes(verbs, dialer, direct, rng)
         self._metrics = metrics
-        self._shuffle = rng.shuffle if rng is not None else _as_they_are
         self._held = 0
 
     async def connect(self, action: Action, req: Request, user: User) -> Reply:
@@ -122,7 +77,7 @@ class Proxies:
         path, _, query = req.target.partition("?")
         prefix, rest = split_path(path, namespaced=action.resource.kind.namespaced)
         asked = parse_name(action.name, action.resource.singular)
-        way = await self._way(action, asked, user)
+        way = await self._routes.to(Context(user), action, asked)
         if not rest and req.method in ("GET", "HEAD") and not req.upgrade:
             where = f"{prefix}/?{query}" if query else f"{prefix}/"
             return Response(301, content_type="", headers=[("Location", where)])
@@ -156,125 +111,14 @@ class Proxies:
         finally:
             self._held -= size
 
-    # -- where ------------------------------------------------------------------------------
-
-    async def _way(self, action: Action, asked: Asked, user: User) -> Way:
-        ctx = Context(user)
-        if action.resource is _NODE:
-            return await self._to_node(ctx, asked)
-        if action.resource is _SERVICE:
-            return await self._to_service(ctx, action.namespace, asked)
-        pod = decode_pod(
-            await self._verbs.get(ctx, Action("get", _POD, action.namespace, asked.name))
-        )
-        address = next(iter(pod.addresses), "")
-        return await self._to_pod(ctx, pod, address, pod_port(pod, asked), asked)
-
-    async def _to_node(self, ctx: Context, asked: Asked) -> Way:
-        host, port = await self._agent(ctx, asked.name)
-        if asked.port in ("", str(port)):
-            return Way(host, port, agent=AgentAddress(asked.name, host, port))
-        check_address(host)
-        return Way(host, port_number(asked.port), asked.secure)
-
-    async def _agent(self, ctx: Context, node: str) -> tuple[str, int]:
-        host, port = decode_node(await self._verbs.get(ctx, Action("get", _NODE, "", node))).address
-        if not host:
-            raise unreachable(f"node {node} has no address")
-        return host, port
-
-    async def _to_pod(
-        self, ctx: Context, pod: ProxyPod, address: str, port: int, asked: Asked
-    ) -> Way:
-        check_address(address)
-        node = pod.spec.node_name
-        try:
-            agent = AgentAddress(node, *await self._agent(ctx, node))
-        except NotFoundError as error:
-            raise unreachable(f"no such node {node}") from error
-        where = f"{quote(pod.metadata.namespace)}/{quote(pod.metadata.name)}"
-        return Way(address, port, asked.secure, agent, where)
-
-    async def _to_service(self, ctx: Context, namespace: str, asked: Asked) -> Way:
-        service = _decode_service(
-            await self._verbs.get(ctx, Action("get", _SERVICE, namespace, asked.name))
-        )
-        port = service_port(service.spec.ports, asked)
-        found = await self._candidates(ctx, namespace, asked.name, port)
-        self._shuffle(found)
-        for one in found:
-            way = await self._to_endpoint(ctx, namespace, one, asked)
-            if way is not None:
-                return way
-        raise no_endpoints(asked.name)
-
-    async def _candidates(
-        self, ctx: Context, namespace: str, service: str, port: str
-    ) -> list[Candidate]:
-        options = ListOptions(labels=f"kubernetes.io/service-name={service}")
-        page = await self._verbs.list(ctx, Action("list", _SLICE, namespace), options)
-        found = of_slices((decode_slice(raw) for raw in page.items), port, namespace)
-        if found or page.items:
-            return found
-        try:  # a cluster without the controller that makes slices
-            raw = await self._verbs.get(ctx, Action("get", _ENDPOINTS, namespace, service))
-        except NotFoundError:
-            return []
-        return of_endpoints(decode_endpoints(raw), port, namespace)
-
-    async def _to_endpoint(
-        self, ctx: Context, namespace: str, one: Candidate, asked: Asked
-    ) -> Way | None:
-        """Return the way to an endpoint, None where its pod is gone or has another address."""
-        try:
-            pod = decode_pod(await self._verbs.get(ctx, Action("get", _POD, namespace, one.pod)))
-        except NotFoundError:
-            return None
-        if one.address not in pod.addresses:
-            return None
-        return await self._to_pod(ctx, pod, one.address, one.port, asked)
-
-    # -- there and back ---------------------------------------------------------------------
-
     async def _ask(
         self, way: Way, method: str, target: str, headers: Sequence[tuple[str, str]], body: bytes
     ) -> Answer:
         try:
-            connection = await self._open(way)
+            connection = await self._routes.open(way, _trusting(), way.host)
             return await exchange(connection, method, target, headers, body)
         except UnavailableError as error:
             raise unreachable(str(error)) from error
-        except BadGatewayError as error:
-            raise unreachable(error.message.removeprefix("error dialing backend: ")) from error
-
-    async def _open(self, way: Way) -> Connection:
-        """Connect, with TLS where it is asked for.
-
-        Raises:
-            BadGatewayError, UnavailableError: it cannot be.
-        """
-        if way.agent is None:
-            connection = await self._direct.dial(AgentAddress("", way.host, way.port))
-        elif way.pod:
-            target = f"/dial/{way.pod}?port={way.port}"
-            answer = await ask_agent(self._dialer, way.agent, "GET", target, _DIAL)
-            if answer.status != 101:
-                raise UnavailableError(str((await refusal(answer)).get("message", "")))
-            connection = answer.connection
-        else:
-            return await self._dialer.dial(way.agent)
-        if way.secure:
-            try:
-                await connection.writer.start_tls(
-                    _trusting(), server_hostname=way.host, ssl_handshake_timeout=_HANDSHAKE_S
-                )
-            except (OSError, EOFError) as error:
-                connection.writer.transport.abort()
-                raise UnavailableError(dial_failure(error)) from error
-            except BaseException:
-                connection.writer.transport.abort()
-                raise
-        return connection
 
     def _upgraded(self, answer: Answer, asked: Attributes, *, asked_for: bool) -> Reply:
         if not asked_for:
@@ -347,10 +191,6 @@ class Proxies:
 
 async def _nothing() -> AsyncGenerator[bytes, None]:
     yield b""
-
-
-def _as_they_are(_order: list[Candidate]) -> None:
-    """Leave an order alone."""
 
 
 @cache

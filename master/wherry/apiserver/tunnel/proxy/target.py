@@ -7,7 +7,7 @@ ports all have names may be requested without one: the first port is used.
 
 import ipaddress
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
@@ -117,7 +117,7 @@ class ProxyEndpoints(View, frozen=True):
 
 
 class Candidate(msgspec.Struct, frozen=True):
-    """An endpoint to which the request may go, and its pod."""
+    """An endpoint to which the request may go, and its pod, if it has one."""
 
     address: str
     port: int
@@ -216,15 +216,17 @@ def no_endpoints(name: str) -> ServiceUnavailableError:
     return ServiceUnavailableError(f'no endpoints available for service "{name}"')
 
 
-def of_slices(slices: Iterable[EndpointSlice], port: str, namespace: str) -> list[Candidate]:
-    """Return the ready endpoints of pods that have a port of that name."""
+def of_slices(
+    slices: Iterable[EndpointSlice], port: str, namespace: str, *, pods_only: bool = True
+) -> list[Candidate]:
+    """Return the ready endpoints that have a port of that name."""
     return [
         Candidate(endpoint.addresses[0], number, pod)
         for one in slices
         for number in [p.port for p in one.ports if (p.name or "") == port and p.port][:1]
         for endpoint in one.endpoints
         if endpoint.addresses and endpoint.conditions.ready is not False
-        for pod in _pod(endpoint.target_ref, namespace)
+        if (pod := _pod(endpoint.target_ref, namespace)) or not pods_only
     ]
 
 
@@ -235,17 +237,16 @@ def of_endpoints(endpoints: ProxyEndpoints, port: str, namespace: str) -> list[C
         for subset in endpoints.subsets
         for number in [p.port for p in subset.ports if p.name == port and p.port][:1]
         for address in subset.addresses
-        for pod in _pod(address.target_ref, namespace)
+        if (pod := _pod(address.target_ref, namespace))
     ]
 
 
-def _pod(ref: ObjectReference | None, namespace: str) -> Iterator[str]:
-    """Yield the pod that an address is of, nothing where it is of no pod in the namespace.
+def _pod(ref: ObjectReference | None, namespace: str) -> str:
+    """Return the pod that an address is of, "" where it is of no pod in the namespace.
 
     Whoever writes endpoints must not reach by them what the API server can reach.
     """
-    if ref is not None and ref.kind == "Pod" and ref.namespace == namespace and ref.name:
-        yield ref.name
+    return ref.name if ref is not None and (ref.kind, ref.namespace) == ("Pod", namespace) else ""
 
 
 def check_address(address: str) -> None:

@@ -1,0 +1,91 @@
+"""The flags that switch admission plugins, and the file that configures them."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal, TypeVar
+
+import msgspec
+
+from wherry.api import yaml_text
+from wherry.api.errors import ConfigError, StatusError
+from wherry.process.flags import FILE, Flag
+from wherry.process.text import read_text
+
+T = TypeVar("T")
+_NAMES: Final = Flag(metavar="NAME[,NAME...]")
+
+
+@dataclass(frozen=True, slots=True)
+class AdmissionConfig:
+    """How the plugins differ from the default ones; `configurations` are by a plugin's name."""
+
+    enable: frozenset[str] = frozenset()
+    disable: frozenset[str] = frozenset()
+    configurations: Mapping[str, dict[str, Any]] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AdmissionFlags:
+    """Named as kube-apiserver's."""
+
+    enable_admission_plugins: Annotated[
+        tuple[str, ...], "Admission plugins to run besides the default ones.", _NAMES
+    ] = ()
+    disable_admission_plugins: Annotated[
+        tuple[str, ...], "Default admission plugins not to run.", _NAMES
+    ] = ()
+    admission_control_config_file: Annotated[
+        Path | None, FILE, "An AdmissionConfiguration, for PodSecurity and EventRateLimit."
+    ] = None
+
+    def config(self) -> AdmissionConfig:
+        """Return what the flags and their file say.
+
+        Raises:
+            ConfigError: the file cannot be used.
+        """
+        path = self.admission_control_config_file
+        return AdmissionConfig(
+            _names(self.enable_admission_plugins),
+            _names(self.disable_admission_plugins),
+            _configurations(path) if path else {},
+        )
+
+
+class _PluginEntry(msgspec.Struct, forbid_unknown_fields=True):
+    name: str
+    path: str = ""
+    configuration: dict[str, Any] | None = None
+
+
+class _File(msgspec.Struct, forbid_unknown_fields=True, rename="camel"):
+    api_version: Literal["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"]
+    kind: Literal["AdmissionConfiguration"]
+    plugins: list[_PluginEntry] | None = None
+
+
+def _names(values: Iterable[str]) -> frozenset[str]:
+    return frozenset(name.strip() for value in values for name in value.split(",")) - {""}
+
+
+def _configurations(path: Path) -> dict[str, dict[str, Any]]:
+    found: dict[str, dict[str, Any]] = {}
+    for entry in _read(path, _File).plugins or ():
+        if entry.name in found:
+            raise ConfigError(f"{path}: plugin {entry.name!r} is configured twice")
+        if entry.configuration is not None:
+            found[entry.name] = entry.configuration
+        elif entry.path:
+            found[entry.name] = _read(path.parent / entry.path, dict[str, Any])
+    return found
+
+
+def _read(path: Path, form: type[T]) -> T:
+    try:
+        value, duplicates = yaml_text.decode(read_text(path).encode())
+        if duplicates:
+            raise ConfigError(f"{path}: {duplicates[0]}")
+        return msgspec.convert(value, form)
+    except (StatusError, msgspec.ValidationError) as error:
+        raise ConfigError(f"{path}: {error}") from error

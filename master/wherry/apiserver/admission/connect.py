@@ -1,0 +1,31 @@
+"""The object that admission sees of exec, attach, port-forward and proxy: the request's options."""
+
+from urllib.parse import unquote
+
+from wherry.apiserver.admission.chain import Object
+from wherry.apiserver.tunnel.proxy.rewrite import backend_path, split_path
+from wherry.apiserver.verbs import Action
+from wherry.http.message import Query
+
+
+def connect_options(action: Action, target: str) -> Object:
+    """Return the PodExecOptions, or their like, that a request's path and query stand for."""
+    path, _, raw = target.partition("?")
+    query, kind = Query(raw), action.resource.kind
+    options: Object
+    match action.subresource:
+        case "proxy":
+            rest = backend_path(split_path(path, namespaced=kind.namespaced)[1])
+            options = {"kind": f"{kind.kind}ProxyOptions", "path": unquote(rest)}
+        case "portforward":
+            ports = ",".join(query.texts("ports")).split(",")
+            numbers = [int(port) for port in ports if port.isdecimal() and len(port) < 10]
+            options = {"kind": "PodPortForwardOptions", "ports": numbers}
+        case stream:
+            options = {
+                "kind": f"Pod{stream.title()}Options",
+                **{name: query.flag(name) for name in ("stdin", "stdout", "stderr", "tty")},
+                "container": query.text("container"),
+                "command": list(query.texts("command")) if stream == "exec" else None,
+            }
+    return {"apiVersion": "v1"} | {name: value for name, value in options.items() if value}

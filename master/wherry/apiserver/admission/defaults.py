@@ -1,0 +1,86 @@
+"""Plugins that only fill in a default: tolerations, a new Node's taint, an Ingress's class."""
+
+from typing import Any
+
+import orjson
+
+from wherry.api import kinds
+from wherry.api.kinds import Kind
+from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.kinds.catalogue import BUILT_IN
+
+_NOT_READY = ("node.kubernetes.io/not-ready", "NoSchedule")
+_INGRESS_CLASS = BUILT_IN[kinds.INGRESS_CLASS]
+_IS_DEFAULT_CLASS = "ingressclass.kubernetes.io/is-default-class"
+_OLD_CLASS = "kubernetes.io/ingress.class"
+
+
+class DefaultTolerationSeconds(Plugin):
+    """A pod stays five minutes on a node that stopped answering, unless it says otherwise."""
+
+    seconds = 300
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select new pods."""
+        return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Add tolerations of not-ready and unreachable to a new pod that has none."""
+        spec = request.object.setdefault("spec", {})
+        tolerations = spec.get("tolerations", [])
+        for key in ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"):
+            if not any(_tolerates(t, key) for t in tolerations):
+                added = {
+                    "key": key,
+                    "operator": "Exists",
+                    "effect": "NoExecute",
+                    "tolerationSeconds": self.seconds,
+                }
+                tolerations = [*tolerations, added]
+        spec["tolerations"] = tolerations
+
+
+def _tolerates(toleration: dict[str, Any], key: str) -> bool:
+    return toleration.get("key", "") in ("", key) and toleration.get("effect", "") in (
+        "",
+        "NoExecute",
+    )
+
+
+class TaintNodesByCondition(Plugin):
+    """A new Node gets no pods until the node lifecycle controller has seen that it is ready.
+
+    Source: kubernetes `plugin/pkg/admission/nodetaint`.
+    """
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select new Nodes."""
+        return (operation, kind, subresource) == (Operation.CREATE, kinds.NODE, "")
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Add the taint not-ready:NoSchedule to a new Node."""
+        spec = request.object.setdefault("spec", {})
+        taints = spec.get("taints") or []
+        if not any((t.get("key"), t.get("effect")) == _NOT_READY for t in taints):
+            key, effect = _NOT_READY
+            spec["taints"] = [*taints, {"key": key, "effect": effect}]
+
+
+class DefaultIngressClass(Plugin):
+    """An Ingress that names no class gets the default one; of several, the newest."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select new Ingresses."""
+        return (operation, kind, subresource) == (Operation.CREATE, kinds.INGRESS, "")
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Set `spec.ingressClassName`."""
+        obj = request.object
+        annotations = obj["metadata"].get("annotations", {})
+        if "ingressClassName" in obj.get("spec", {}) or _OLD_CLASS in annotations:
+            return
+        classes = (orjson.loads(entry.object)["metadata"] for entry in view.known(_INGRESS_CLASS))
+        marked = [c for c in classes if c.get("annotations", {}).get(_IS_DEFAULT_CLASS) == "true"]
+        if marked:
+            newest = max(marked, key=lambda meta: meta["creationTimestamp"])
+            obj.setdefault("spec", {})["ingressClassName"] = newest["name"]

@@ -1,0 +1,95 @@
+"""EventRateLimit: token buckets that bound how fast Events are written through this process.
+
+Source: kubernetes `plugin/pkg/admission/eventratelimit`.
+"""
+
+from collections import OrderedDict
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from wherry.api import kinds
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError, TooManyRequestsError
+from wherry.api.kinds import Kind
+from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+
+_CACHE_SIZE: Final = 4096
+_SOURCE_AND_OBJECT: Final = {
+    "source": ("component", "host"),
+    "involvedObject": ("kind", "namespace", "name", "uid", "apiVersion"),
+}
+
+
+class _Limit(msgspec.Struct, forbid_unknown_fields=True, rename="camel"):
+    type: Literal["Server", "Namespace", "User", "SourceAndObject"]
+    qps: Annotated[int, msgspec.Meta(gt=0)]
+    burst: Annotated[int, msgspec.Meta(gt=0)]
+    cache_size: Annotated[int, msgspec.Meta(ge=0)] = 0
+
+
+class _Configuration(msgspec.Struct, forbid_unknown_fields=True, rename="camel"):
+    api_version: Literal["eventratelimit.admission.k8s.io/v1alpha1"]
+    kind: Literal["Configuration"]
+    limits: Annotated[list[_Limit], msgspec.Meta(min_length=1)]
+
+
+class _Buckets:
+    """The buckets of one limit; the least recently used one makes room for a new one."""
+
+    def __init__(self, limit: _Limit) -> None:
+        self._limit = limit
+        self._levels: OrderedDict[str, tuple[float, float]] = OrderedDict()
+
+    def take(self, request: Request, now: float) -> str:
+        """Take a token; return why there is none, or ""."""
+        limit, key = self._limit, self._key(request)
+        tokens, counted_at = self._levels.pop(key, (limit.burst, now))
+        tokens = min(limit.burst, tokens + (now - counted_at) * limit.qps)
+        self._levels[key] = (tokens - 1 if tokens >= 1 else tokens, now)
+        if len(self._levels) > (limit.cache_size or _CACHE_SIZE):
+            self._levels.popitem(last=False)
+        return "" if tokens >= 1 else f"limit reached on type {limit.type} for key {key}"
+
+    def _key(self, request: Request) -> str:
+        match self._limit.type:
+            case "Server":
+                return ""
+            case "Namespace":
+                return request.action.namespace
+            case "User":
+                return request.user.name
+            case "SourceAndObject":
+                return "".join(
+                    request.object.get(part, {}).get(name, "")
+                    for part, names in _SOURCE_AND_OBJECT.items()
+                    for name in names
+                )
+
+
+class EventRateLimit(Plugin):
+    """See the module. Raises `ConfigError` if the configuration is missing or wrong."""
+
+    def __init__(self, configuration: Object | None, clock: Clock) -> None:
+        if configuration is None:
+            raise ConfigError("EventRateLimit needs its limits in --admission-control-config-file")
+        try:
+            limits = msgspec.convert(configuration, _Configuration).limits
+        except msgspec.ValidationError as error:
+            raise ConfigError(f"the configuration of EventRateLimit: {error}") from error
+        self._buckets = [_Buckets(limit) for limit in limits]
+        self._clock = clock
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select writes of Events."""
+        return kind == kinds.EVENT and operation is not Operation.DELETE
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Take a token for each limit, once for all attempts."""
+        if request.ctx.dry_run:
+            return
+        if self not in request.memory:
+            now = self._clock.monotonic()
+            request.memory[self] = [why for b in self._buckets if (why := b.take(request, now))]
+        if reached := request.memory[self]:
+            raise TooManyRequestsError(f"Too many requests: {', '.join(reached)}")

@@ -1,0 +1,64 @@
+"""NamespaceLifecycle: objects need a namespace that exists and is not terminating."""
+
+from wherry.api import kinds
+from wherry.api.errors import Cause, ForbiddenError
+from wherry.api.kinds import Kind
+from wherry.apiserver import refusal
+from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.registry.plan import Guard
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.store.kv import Compare, Put, Target
+
+IMMORTAL = ("default", "kube-system", "kube-public")
+"""Namespaces that may not be deleted (kube-apiserver's NamespaceLifecycle)."""
+_NAMESPACE = BUILT_IN[kinds.NAMESPACE]
+
+
+class NamespaceLifecycle(Plugin):
+    """Nothing is created in a namespace that does not exist or is terminating."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select creations in namespaces, and deletions of namespaces."""
+        if operation is Operation.DELETE:
+            return kind == kinds.NAMESPACE
+        return operation is Operation.CREATE and kind.namespaced and not subresource
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Check the namespace of a creation, before anything else is said about the object."""
+        if request.operation is not Operation.CREATE:
+            return
+        name = request.action.namespace
+        found = None if request.fresh else view.cached(_NAMESPACE, "", name)
+        if found is None or found.index.metadata.deletion_timestamp:
+            await view.catch_up()
+            found = view.cached(_NAMESPACE, "", name)
+        if found is None:
+            raise refusal.not_found(_NAMESPACE, name)
+        if found.index.metadata.deletion_timestamp:
+            raise _terminating(request)
+        same = Compare(found.key, Target.MOD, "=", found.revision)
+        limits = request.action.resource.kind in (kinds.LIMIT_RANGE, kinds.RESOURCE_QUOTA)
+        # The caches have one revision: whoever's namespace is current has seen all of its limits,
+        # since these are written together with it.
+        request.guards.append(Guard(same, put=Put(found.key, found.value) if limits else None))
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Check that a namespace may be deleted."""
+        if request.operation is Operation.DELETE and request.action.name in IMMORTAL:
+            raise request.forbidden("this namespace may not be deleted")
+
+
+def _terminating(request: Request) -> ForbiddenError:
+    why = (
+        f"unable to create new content in namespace {request.action.namespace} because it is being "
+        "terminated"
+    )
+    error = request.forbidden(why)
+    error.causes = (
+        Cause(
+            "NamespaceTerminating",
+            f"namespace {request.action.namespace} is being terminated",
+            "metadata.namespace",
+        ),
+    )
+    return error

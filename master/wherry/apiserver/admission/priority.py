@@ -1,0 +1,95 @@
+"""Priority: resolves a pod's PriorityClass."""
+
+from collections.abc import Iterable
+from typing import Any
+
+import orjson
+
+from wherry.api import kinds
+from wherry.api.kinds import Kind
+from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.kinds.catalogue import BUILT_IN
+
+_PRIORITY_CLASS = BUILT_IN[kinds.PRIORITY_CLASS]
+_IS_DEFAULT = b'"globalDefault":true'  # inside of a string its quotes would be escaped
+_NO_CLASS: Object = {"value": 0, "preemptionPolicy": "PreemptLowerPriority"}
+
+
+class Priority(Plugin):
+    """Sets a pod's priority from its PriorityClass; at most one class is for pods that name none.
+
+    Source: kubernetes `plugin/pkg/admission/priority`.
+    """
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select writes of pods and classes."""
+        writes = operation is not Operation.DELETE and not subresource
+        return writes and kind in (kinds.POD, kinds.PRIORITY_CLASS)
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Give a pod its priority."""
+        if request.action.resource.kind != kinds.POD:
+            return
+        spec = request.object.setdefault("spec", {})
+        if request.operation is Operation.UPDATE:
+            _keep_priority(spec, (request.old or {}).get("spec", {}))
+            return
+        why = prioritize(spec, await self._class(request, spec, view))
+        if why:
+            raise request.forbidden(why)
+
+    async def _class(self, request: Request, spec: dict[str, Any], view: View) -> Any:
+        name = spec.get("priorityClassName")
+        if not name:
+            return default_class(one.object for one in view.known(_PRIORITY_CLASS))
+        found = await view.find(_PRIORITY_CLASS, "", name)
+        if found is None:
+            why = f"no PriorityClass with name {name} was found"
+            raise request.forbidden(why)
+        return orjson.loads(found.object)
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Refuse a second class for pods that name none."""
+        if request.action.resource is not _PRIORITY_CLASS:
+            return
+        if not request.object.get("globalDefault"):
+            return
+        known = default_class(one.object for one in view.known(_PRIORITY_CLASS))
+        name = known["metadata"]["name"] if known is not None else request.action.name
+        if name != request.action.name or (
+            known is not None and request.operation is Operation.CREATE
+        ):
+            why = f"PriorityClass {name} is already marked as default. Only one default can exist"
+            raise request.forbidden(why)
+
+
+def default_class(classes: Iterable[bytes]) -> Object | None:
+    """Return the class of pods that name none: of several the one with the lowest value."""
+    defaults = [orjson.loads(raw) for raw in classes if _IS_DEFAULT in raw]
+    return min(defaults, key=lambda one: (one["value"], one["metadata"]["name"]), default=None)
+
+
+def prioritize(spec: Object, chosen: Object | None) -> str:
+    """Write the class into a new pod's spec; return why the pod is refused, or ""."""
+    if chosen is not None:
+        spec["priorityClassName"] = chosen["metadata"]["name"]
+    source = chosen or _NO_CLASS
+    for field, said, kind in (
+        ("priority", "value", "integer value of priority"),
+        ("preemptionPolicy", "preemptionPolicy", "string value of PreemptionPolicy"),
+    ):
+        computed = source.get(said, _NO_CLASS[said])
+        asked = spec.setdefault(field, computed)
+        if asked != computed:
+            return (
+                f"the {kind} ({asked}) must not be provided in pod spec; priority admission "
+                f"controller computed {computed} from the given PriorityClass name"
+            )
+    return ""
+
+
+def _keep_priority(spec: Object, old: Object) -> None:
+    """Let an update that says nothing of them leave number and policy as they are."""
+    for field in ("priority", "preemptionPolicy"):
+        if spec.get(field) is None and old.get(field) is not None:
+            spec[field] = old[field]

@@ -1,0 +1,52 @@
+"""AlwaysPullImages: a pod cannot use a private image just because its node has it already.
+
+Source: kubernetes `plugin/pkg/admission/alwayspullimages`.
+"""
+
+from collections.abc import Iterator
+
+from wherry.api import kinds
+from wherry.api.kinds import Kind
+from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.apiserver.bodies.patch import copy_json
+from wherry.kinds.rules import fields
+
+
+class AlwaysPullImages(Plugin):
+    """Sets every pull policy to Always in a pod that is new or gets a new image."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select writes of pods."""
+        return kind == kinds.POD and not subresource and operation is not Operation.DELETE
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Set the policies."""
+        if _has_new_image(request):
+            request.object["spec"] = copy_json(request.object["spec"])
+            for _, holder, field in _policies(request.object):
+                holder[field] = "Always"
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Refuse a policy that a webhook has changed afterwards."""
+        for path, holder, field in _policies(request.object) if _has_new_image(request) else ():
+            if holder.get(field) != "Always":
+                cause = fields.unsupported(f"{path}.{field}", holder.get(field, ""), ["Always"])
+                raise request.forbidden(f"{cause.field}: {cause.message}")
+
+
+def _policies(pod: Object) -> Iterator[tuple[str, Object, str]]:
+    """Yield each container and image volume: its path, itself, and the field of its policy."""
+    for field in ("initContainers", "containers", "ephemeralContainers"):
+        for index, container in enumerate(pod["spec"].get(field, ())):
+            yield f"spec.{field}[{index}]", container, "imagePullPolicy"
+    for index, volume in enumerate(pod["spec"].get("volumes", ())):
+        if "image" in volume:
+            yield f"spec.volumes[{index}].image", volume["image"], "pullPolicy"
+
+
+def _has_new_image(request: Request) -> bool:
+    return request.old is None or not _images(request.object) <= _images(request.old)
+
+
+def _images(pod: Object) -> set[str]:
+    return {holder.get("image", "") for _, holder, _ in _policies(pod)}

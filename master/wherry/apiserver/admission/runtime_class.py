@@ -1,0 +1,67 @@
+"""RuntimeClass: a new pod gets the overhead, node selector and tolerations of the class it names.
+
+Source: kubernetes `plugin/pkg/admission/runtimeclass`.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+import orjson
+
+from wherry.api import kinds
+from wherry.api.kinds import Kind
+from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.rules.formats import amount_of
+
+_RUNTIME_CLASS: Final = BUILT_IN[kinds.RUNTIME_CLASS]
+
+
+class RuntimeClass(Plugin):
+    """See the module."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select new pods."""
+        return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Copy what the class says into the pod."""
+        spec, chosen = request.object["spec"], await _class_of(request, view)
+        if not spec.get("overhead") and (overhead := chosen.get("overhead", {}).get("podFixed")):
+            spec["overhead"] = overhead
+        scheduling = chosen.get("scheduling", {})
+        for key, value in scheduling.get("nodeSelector", {}).items():
+            if (own := spec.setdefault("nodeSelector", {}).setdefault(key, value)) != value:
+                raise request.forbidden(
+                    f"conflict: runtimeClass.scheduling.nodeSelector[{key}] = {value}; "
+                    f"pod.spec.nodeSelector[{key}] = {own}"
+                )
+        for toleration in scheduling.get("tolerations", ()):
+            if toleration not in spec.setdefault("tolerations", []):
+                spec["tolerations"].append(toleration)
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Refuse an overhead that is not the class's."""
+        own, chosen = request.object["spec"].get("overhead", {}), await _class_of(request, view)
+        if "overhead" in chosen:
+            if _amounts(own) != _amounts(chosen["overhead"].get("podFixed", {})):
+                why = "Pod's Overhead doesn't match RuntimeClass's defined Overhead"
+                raise request.forbidden(f"pod rejected: {why}")
+        elif own:
+            why = "Pod Overhead set without corresponding RuntimeClass defined Overhead"
+            raise request.forbidden(f"pod rejected: {why}")
+
+
+async def _class_of(request: Request, view: View) -> Object:
+    """Return the pod's class, {} if it names none."""
+    name = request.object["spec"].get("runtimeClassName")
+    if not name:
+        return {}
+    found = await view.find(_RUNTIME_CLASS, "", name)
+    if found is None:
+        raise request.forbidden(f'pod rejected: RuntimeClass "{name}" not found')
+    return dict(orjson.loads(found.object))
+
+
+def _amounts(quantities: Mapping[str, str]) -> Object:
+    return {name: amount_of(text) for name, text in quantities.items()}

@@ -1,0 +1,131 @@
+"""ServiceAccount: gives a new pod its account, the token and the image pull secrets."""
+
+import asyncio
+import random
+from typing import Any, Final
+
+import orjson
+
+from wherry.api import kinds
+from wherry.api.kinds import Kind
+from wherry.api.namespace_content import CA_KEY, DEFAULT_ACCOUNT, ROOT_CA
+from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.pod import MIRROR
+from wherry.process.name import generate_name
+
+_ACCOUNT = BUILT_IN[kinds.SERVICE_ACCOUNT]
+_ATTEMPTS = 10
+_RETRY_S = (0.1, 0.2)
+"""How often, and how long apart, upstream looks for an account `default` that is not there yet."""
+MOUNT_PATH: Final = "/var/run/secrets/kubernetes.io/serviceaccount"
+VOLUME_PREFIX: Final = "kube-api-access-"
+LIFETIME_S: Final = 3607
+"""An hour and a bit: by the bit others know that nobody chose it (`tokens.EXTENDED_S`)."""
+_MODE: Final = 0o644
+
+
+class ServiceAccount(Plugin):
+    """Every pod runs as somebody: `default` where it names nobody; and has that account's token.
+
+    Source: kubernetes `plugin/pkg/admission/serviceaccount`.
+    """
+
+    def __init__(self, rng: random.Random) -> None:
+        self._rng = rng
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select new pods."""
+        return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Give a new pod its account, the token, and the logins for its images."""
+        if _is_mirror(request.object):
+            return
+        spec = request.object.setdefault("spec", {})
+        name = spec.get("serviceAccountName") or DEFAULT_ACCOUNT
+        spec["serviceAccountName"] = spec["serviceAccount"] = name
+        account = await self._account(request, name, view)
+        if account is None:
+            where = f"{request.action.namespace}/{name}"
+            why = f'error looking up service account {where}: serviceaccount "{name}" not found'
+            raise request.forbidden(why)
+        if wants_token(spec, account):
+            mount_token(spec, generate_name(VOLUME_PREFIX, self._rng))
+        if not spec.get("imagePullSecrets") and account.get("imagePullSecrets"):
+            spec["imagePullSecrets"] = account["imagePullSecrets"]
+
+    async def _account(self, request: Request, name: str, view: View) -> dict[str, Any] | None:
+        """Return the account; `default` is waited for, since a controller brings it back."""
+        for attempt in range(_ATTEMPTS if name == DEFAULT_ACCOUNT else 1):
+            if attempt:
+                await asyncio.sleep(self._rng.uniform(*_RETRY_S))
+            found = await view.find(_ACCOUNT, request.action.namespace, name)
+            if found is not None:
+                account: dict[str, Any] = orjson.loads(found.object)
+                return account
+        return None
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Let no mirror of a static pod have what its node may not give away."""
+        if not _is_mirror(request.object):
+            return
+        spec = request.object["spec"]
+        why = ""
+        if spec.get("serviceAccountName"):
+            why = "a mirror pod may not reference service accounts"
+        elif any("secret" in volume for volume in spec.get("volumes", ())):
+            why = "a mirror pod may not reference secrets"
+        if why:
+            raise request.forbidden(why)
+
+
+def wants_token(spec: Object, account: Object) -> bool:
+    """Tell whether the pod is given the token; the pod's own word counts before the account's."""
+    field = "automountServiceAccountToken"
+    return bool(spec.get(field, account.get(field, True)))
+
+
+def mount_token(spec: Object, new_name: str) -> None:
+    """Mount the account's token in every container that has nothing else at its place.
+
+    A client library looks for `token`, `ca.crt` and `namespace` in `MOUNT_PATH`. The agent fills the
+    volume, and puts a fresh token there before the old one ends.
+
+    Args:
+        spec: Of a pod; changed in place.
+        new_name: The volume's, where the pod brings none that begins with `VOLUME_PREFIX`.
+    """
+    volumes = spec.get("volumes", [])
+    there = next((v["name"] for v in volumes if _is_token(v)), None)
+    needed = False
+    for field in ("initContainers", "containers"):
+        for container in spec.get(field, ()):
+            mounts = container.get("volumeMounts", [])
+            if all(m.get("mountPath") != MOUNT_PATH for m in mounts):
+                mount = {"name": there or new_name, "readOnly": True, "mountPath": MOUNT_PATH}
+                container["volumeMounts"] = [*mounts, mount]
+                needed = True
+    if needed and there is None:
+        spec["volumes"] = [*volumes, _volume(new_name)]
+
+
+def _is_token(volume: Object) -> bool:
+    return volume.get("name", "").startswith(VOLUME_PREFIX) and "projected" in volume
+
+
+def _volume(name: str) -> Object:
+    namespace = {
+        "path": "namespace",
+        "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"},
+    }
+    sources = [
+        {"serviceAccountToken": {"expirationSeconds": LIFETIME_S, "path": "token"}},
+        {"configMap": {"name": ROOT_CA, "items": [{"key": CA_KEY, "path": CA_KEY}]}},
+        {"downwardAPI": {"items": [namespace]}},
+    ]
+    return {"name": name, "projected": {"sources": sources, "defaultMode": _MODE}}
+
+
+def _is_mirror(pod: dict[str, Any]) -> bool:
+    return MIRROR in pod["metadata"].get("annotations", {})

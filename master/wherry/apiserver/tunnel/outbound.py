@@ -1,0 +1,217 @@
+"""HTTPS from the API server to webhooks and aggregated API servers, by Service or by URL.
+
+Each call chooses a ready endpoint from the caches, and takes an idle connection to it if there is
+one: a new connection to a pod costs two TLS handshakes, with the agent and with the pod.
+"""
+
+import asyncio
+import base64
+import re
+import ssl
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import lru_cache, partial
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+from urllib.parse import quote, urlsplit
+
+from wherry.api.errors import BadGatewayError, StatusError, UnavailableError
+from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
+from wherry.apiserver.tunnel.proxy.target import Asked
+from wherry.apiserver.tunnel.routes import Routes, Way
+from wherry.apiserver.verbs import Context, User, Verbs
+from wherry.http.client import Answer, Connection, exchange
+from wherry.http.message import JSON
+
+Headers = Sequence[tuple[str, str]]
+API_SERVER: Final = User("system:apiserver", ("system:masters",))
+_MOST_BYTES: Final = 64 << 20
+_MOST_IDLE: Final = 25
+"""Connections to one endpoint, as in client-go."""
+_IDLE_S: Final = 60.0
+_PEM: Final = re.compile(rb"-----BEGIN CERTIFICATE-----[\sA-Za-z0-9+/=]+-----END CERTIFICATE-----")
+
+
+@dataclass(frozen=True, slots=True)
+class Backend:
+    """A server, and how both sides are authenticated.
+
+    Attributes:
+        host: The name that its certificate must have.
+        port: Of the host or Service.
+        path: Of a webhook, percent-encoded.
+        service: Namespace and name; None: `host` is dialled.
+        ca_bundle: Its authorities, PEM in base64; "": those of the system.
+        insecure: Accept every certificate.
+        identity: Our client certificate and its key.
+    """
+
+    host: str
+    port: int
+    path: str = "/"
+    service: tuple[str, str] | None = None
+    ca_bundle: str = ""
+    insecure: bool = False
+    identity: tuple[Path, Path] | None = None
+
+    @classmethod
+    def of(cls, config: Mapping[str, Any]) -> "Backend":
+        """Read a webhook's `clientConfig` or an APIService's `spec`.
+
+        Raises:
+            UnavailableError: it names no server.
+        """
+        service, named = config.get("service"), None
+        try:
+            if service is None:
+                url = urlsplit(config.get("url", ""))
+                host = url.hostname or "" if url.scheme == "https" else ""
+                port, path = url.port or 443, url.path
+            else:
+                named = (service.get("namespace", ""), service.get("name", ""))
+                host = f"{named[1]}.{named[0]}.svc"
+                port, path = service.get("port", 443), service.get("path", "")
+            host = host.encode("idna").decode()
+        except ValueError as error:
+            raise UnavailableError(f"invalid address: {error}") from error
+        if not re.fullmatch(r"[-\w.:]+", host):
+            raise UnavailableError(f"invalid address: {host!r} is no host of an https URL")
+        path = quote("/" + path.removeprefix("/"), safe="/%$&+,:;=@")
+        insecure = config.get("insecureSkipTLSVerify", False)
+        return cls(host, port, path, named, config.get("caBundle", ""), insecure)
+
+    @property
+    def authority(self) -> str:
+        """`HOST:PORT`, as in a URL."""
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+class Outbound:
+    """See the module. Every failure is an `UnavailableError` whose text says why."""
+
+    def __init__(self, verbs: Verbs, rng: Random) -> None:
+        self._routes_by = partial(Routes, verbs, direct=TcpDialer(), rng=rng, revision="0")
+        self._routes = self._routes_by(TcpDialer())
+        self._idle: dict[tuple[Way, str, ssl.SSLContext], list[Connection]] = {}
+
+    def use_agents(self, dialer: Dialer) -> None:
+        """Connect to agents by `dialer`, which has the certificate that they require."""
+        self._routes = self._routes_by(dialer)
+
+    async def run(self) -> None:
+        """Close the idle connections now and then, and when cancelled."""
+        while True:
+            try:
+                await asyncio.sleep(_IDLE_S)
+            finally:
+                while self._idle:
+                    for connection in self._idle.popitem()[1]:
+                        connection.writer.transport.abort()
+
+    async def post(self, client_config: Mapping[str, Any], body: bytes, *, timeout_s: int) -> bytes:
+        """Send JSON to a webhook and return the body of its successful answer."""
+        backend = Backend.of(client_config)
+        target = f"{backend.path}?timeout={timeout_s}s"
+        headers = [("Accept", JSON), ("Content-Type", JSON), ("Content-Length", str(len(body)))]
+        status, answer = await self.fetch(
+            backend, "POST", target, headers, body, timeout_s=timeout_s
+        )
+        if not 200 <= status <= 206:
+            text = answer[:200].decode(errors="replace").strip()
+            raise UnavailableError(f"the server responded with the status code {status}: {text!r}")
+        return answer
+
+    async def fetch(
+        self,
+        backend: Backend,
+        method: str,
+        target: str,
+        headers: Headers,
+        body: bytes = b"",
+        *,
+        timeout_s: float,
+    ) -> tuple[int, bytes]:
+        """Send a request that may be repeated; return the status and the body of the answer."""
+        headers = [("Host", backend.authority), ("User-Agent", "kube-apiserver"), *headers]
+        try:
+            async with asyncio.timeout(timeout_s):
+                way, tls = await self._way(backend), _tls(backend)
+                key, answer = (way, backend.host, tls), None
+                if (idle := self._take(key)) is not None:
+                    with suppress(UnavailableError):  # the server has just closed it
+                        answer = await exchange(idle, method, target, headers, body)
+                if answer is None:
+                    connection = await self._routes.open(way, tls, backend.host)
+                    answer = await exchange(connection, method, target, headers, body)
+                return answer.status, await self._read(key, answer)
+        except (UnavailableError, BadGatewayError, TimeoutError) as error:
+            why = "context deadline exceeded" if isinstance(error, TimeoutError) else error
+            url = f"https://{backend.authority}{target}"
+            raise UnavailableError(f'{method.title()} "{url}": {why}') from error
+
+    async def connect(self, backend: Backend) -> Connection:
+        """Open a connection that belongs to the caller."""
+        return await self._routes.open(await self._way(backend), _tls(backend), backend.host)
+
+    async def _way(self, backend: Backend) -> Way:
+        if backend.service is None:
+            return Way(backend.host, backend.port, secure=True)
+        namespace, name = backend.service
+        asked = Asked(name, str(backend.port), "https")
+        try:
+            return await self._routes.to_service(
+                Context(API_SERVER), namespace, asked, pods_only=False
+            )
+        except StatusError as error:
+            raise UnavailableError(error.message) from error
+
+    def _take(self, key: tuple[Way, str, ssl.SSLContext]) -> Connection | None:
+        while self._idle.get(key):
+            connection = self._idle[key].pop()
+            if not (connection.reader.at_eof() or connection.writer.is_closing()):
+                return connection
+            connection.writer.transport.abort()
+        return None
+
+    async def _read(self, key: tuple[Way, str, ssl.SSLContext], answer: Answer) -> bytes:
+        try:
+            return b"" if answer.status == 101 else await answer.read(_MOST_BYTES)
+        finally:
+            if answer.keep_alive and len(idle := self._idle.setdefault(key, [])) < _MOST_IDLE:
+                idle.append(answer.connection)
+            else:
+                answer.connection.writer.transport.abort()
+
+
+def _tls(backend: Backend) -> ssl.SSLContext:
+    try:
+        written = tuple(path.stat().st_mtime_ns for path in backend.identity or ())
+        return _context(backend.ca_bundle, backend.identity, written, insecure=backend.insecure)
+    except OSError as error:
+        raise UnavailableError(f"unable to load the client certificate: {error}") from error
+
+
+@lru_cache(256)
+def _context(
+    ca_bundle: str, identity: tuple[Path, Path] | None, _written: object, *, insecure: bool
+) -> ssl.SSLContext:
+    """Return a context that verifies as Go does: every certificate of the bundle is an anchor."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.hostname_checks_common_name = False
+    if insecure:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    elif not ca_bundle:
+        context.load_default_certs()
+    else:
+        try:
+            blocks = _PEM.findall(base64.b64decode(ca_bundle))
+            context.load_verify_locations(cadata=b"\n".join(blocks).decode())
+        except (ssl.SSLError, ValueError) as error:
+            why = "unable to load root certificates: unable to parse bytes as PEM block"
+            raise UnavailableError(why) from error
+    if identity is not None:
+        context.load_cert_chain(*identity)
+    return context

@@ -1,0 +1,213 @@
+"""Finds the way to a pod, Service or node, and connects: to a pod through its node's agent (ADR 22)."""
+
+import ssl
+from dataclasses import dataclass
+from random import Random
+from urllib.parse import quote
+
+from wherry.api import kinds
+from wherry.api.dialing import dial_failure
+from wherry.api.errors import (
+    BadGatewayError,
+    NotFoundError,
+    UnavailableError,
+)
+from wherry.api.kinds import Kind
+from wherry.api.objects import Service
+from wherry.api.objects.view import Decoder
+from wherry.apiserver.tunnel.agent import (
+    AgentAddress,
+    Dialer,
+    refusal,
+)
+from wherry.apiserver.tunnel.agent import request as ask_agent
+from wherry.apiserver.tunnel.pod import decode_node
+from wherry.apiserver.tunnel.proxy.target import (
+    Asked,
+    Candidate,
+    ProxyPod,
+    check_address,
+    decode_endpoints,
+    decode_pod,
+    decode_slice,
+    no_endpoints,
+    of_endpoints,
+    of_slices,
+    pod_port,
+    port_number,
+    service_port,
+    unreachable,
+)
+from wherry.apiserver.verbs import Action, Context, ListOptions, Verbs
+from wherry.http.client import Connection
+from wherry.kinds.catalogue import BUILT_IN
+
+_HANDSHAKE_S = 10.0
+_DIAL = [("Connection", "Upgrade"), ("Upgrade", "tcp")]
+_decode_service = Decoder(Service)
+
+
+@dataclass(frozen=True, slots=True)
+class Way:
+    """How to reach what is meant; `pod` (`NAMESPACE/NAME`) is dialled by the agent.
+
+    Without an agent it is dialled from here, with an agent and no pod the agent itself is meant.
+    """
+
+    host: str
+    port: int
+    secure: bool = False
+    agent: AgentAddress | None = None
+    pod: str = ""
+
+
+class Routes:
+    """See the module.
+
+    Args:
+        verbs: Where the objects are.
+        dialer: Connects to agents.
+        direct: Connects to what is no agent.
+        rng: Chooses among endpoints; without one, they are asked in order.
+        revision: "0" reads the objects from the caches.
+    """
+
+    def __init__(
+        self, verbs: Verbs, dialer: Dialer, direct: Dialer, rng: Random | None, revision: str = ""
+    ) -> None:
+        self._verbs = verbs
+        self._dialer = dialer
+        self._direct = direct
+        self._rng = rng
+        self._revision = revision
+
+    async def to(self, ctx: Context, action: Action, asked: Asked) -> Way:
+        """Return the way to the target of a `proxy` subresource.
+
+        Raises:
+            StatusError: there is none.
+        """
+        if action.resource.kind == kinds.NODE:
+            return await self._to_node(ctx, asked)
+        if action.resource.kind == kinds.SERVICE:
+            return await self.to_service(ctx, action.namespace, asked, pods_only=True)
+        pod = decode_pod(await self._get(ctx, kinds.POD, action.namespace, asked.name))
+        address = next(iter(pod.addresses), "")
+        return await self._to_pod(ctx, pod, address, pod_port(pod, asked), asked)
+
+    async def to_service(
+        self, ctx: Context, namespace: str, asked: Asked, *, pods_only: bool
+    ) -> Way:
+        """Return the way to a ready endpoint; without `pods_only` also to an external name or address.
+
+        Raises:
+            StatusError: there is none.
+        """
+        spec = _decode_service(await self._get(ctx, kinds.SERVICE, namespace, asked.name)).spec
+        if spec.type == "ExternalName" and not pods_only:
+            return Way(spec.external_name, port_number(asked.port), asked.secure)
+        port = service_port(spec.ports, asked)
+        found = await self._candidates(ctx, namespace, asked.name, port, pods_only=pods_only)
+        if self._rng is not None:
+            self._rng.shuffle(found)
+        for one in found:
+            way = await self._to_endpoint(ctx, namespace, one, asked)
+            if way is not None:
+                return way
+        raise no_endpoints(asked.name)
+
+    async def open(self, way: Way, tls: ssl.SSLContext, server_name: str) -> Connection:
+        """Connect, with TLS if the way is `secure`.
+
+        Raises:
+            UnavailableError: the connection or the handshake failed.
+        """
+        try:
+            connection = await self._dial(way)
+        except BadGatewayError as error:
+            raise UnavailableError(error.message.removeprefix("error dialing backend: ")) from error
+        if not way.secure:
+            return connection
+        transport = connection.writer.transport
+        try:
+            await connection.writer.start_tls(
+                tls, server_hostname=server_name, ssl_handshake_timeout=_HANDSHAKE_S
+            )
+        except BaseException as error:
+            transport.abort()
+            if isinstance(error, ssl.SSLCertVerificationError):
+                why = f"tls: failed to verify certificate: {error.verify_message}"
+                raise UnavailableError(why) from error
+            if isinstance(error, OSError | EOFError):
+                raise UnavailableError(dial_failure(error)) from error
+            raise
+        return connection
+
+    async def _dial(self, way: Way) -> Connection:
+        if way.agent is None:
+            return await self._direct.dial(AgentAddress("", way.host, way.port))
+        if not way.pod:
+            return await self._dialer.dial(way.agent)
+        target = f"/dial/{way.pod}?port={way.port}"
+        answer = await ask_agent(self._dialer, way.agent, "GET", target, _DIAL)
+        if answer.status != 101:
+            raise UnavailableError(str((await refusal(answer)).get("message", "")))
+        return answer.connection
+
+    async def _get(self, ctx: Context, kind: Kind, namespace: str, name: str) -> bytes:
+        action = Action("get", BUILT_IN[kind], namespace, name)
+        return await self._verbs.get(ctx, action, self._revision)
+
+    async def _to_node(self, ctx: Context, asked: Asked) -> Way:
+        host, port = await self._agent(ctx, asked.name)
+        if asked.port in ("", str(port)):
+            return Way(host, port, agent=AgentAddress(asked.name, host, port))
+        check_address(host)
+        return Way(host, port_number(asked.port), asked.secure)
+
+    async def _agent(self, ctx: Context, node: str) -> tuple[str, int]:
+        host, port = decode_node(await self._get(ctx, kinds.NODE, "", node)).address
+        if not host:
+            raise unreachable(f"node {node} has no address")
+        return host, port
+
+    async def _to_pod(
+        self, ctx: Context, pod: ProxyPod, address: str, port: int, asked: Asked
+    ) -> Way:
+        check_address(address)
+        node = pod.spec.node_name
+        try:
+            agent = AgentAddress(node, *await self._agent(ctx, node))
+        except NotFoundError as error:
+            raise unreachable(f"no such node {node}") from error
+        where = f"{quote(pod.metadata.namespace)}/{quote(pod.metadata.name)}"
+        return Way(address, port, asked.secure, agent, where)
+
+    async def _candidates(
+        self, ctx: Context, namespace: str, service: str, port: str, *, pods_only: bool
+    ) -> list[Candidate]:
+        options = ListOptions(f"kubernetes.io/service-name={service}", revision=self._revision)
+        slices = Action("list", BUILT_IN[kinds.ENDPOINT_SLICE], namespace)
+        page = await self._verbs.list(ctx, slices, options)
+        if page.items:
+            return of_slices(map(decode_slice, page.items), port, namespace, pods_only=pods_only)
+        try:  # a cluster without the controller that makes slices
+            raw = await self._get(ctx, kinds.ENDPOINTS, namespace, service)
+        except NotFoundError:
+            return []
+        return of_endpoints(decode_endpoints(raw), port, namespace)
+
+    async def _to_endpoint(
+        self, ctx: Context, namespace: str, one: Candidate, asked: Asked
+    ) -> Way | None:
+        """Return the way to an endpoint, None where its pod is gone or has another address."""
+        if not one.pod:
+            check_address(one.address)
+            return Way(one.address, one.port, asked.secure)
+        try:
+            pod = decode_pod(await self._get(ctx, kinds.POD, namespace, one.pod))
+        except NotFoundError:
+            return None
+        if one.address not in pod.addresses:
+            return None
+        return await self._to_pod(ctx, pod, one.address, one.port, asked)
