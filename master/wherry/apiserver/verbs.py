@@ -110,6 +110,8 @@ class Context:
     force: bool = False
     applies: bool = False
     may_create: Callable[[], object] | None = None
+    requested: Resource | None = None
+    """The version that the client used, where the registry gets the request in another one."""
     warnings: list[str] = field(default_factory=list)
     advice: list[str] = field(default_factory=list)
     """Warnings that are no errors in the body, so strict validation does not refuse them."""
