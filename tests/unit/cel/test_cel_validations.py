@@ -95,6 +95,18 @@ def test_a_rule_without_a_value_refuses():
     ]
 
 
+def test_each_of_several_rules_is_reported():
+    rules = [
+        {"rule": "self > 0 // a comment", "message": "a"},
+        {"rule": "self > 1 || self == -5", "message": "b"},
+        {"rule": "self >= oldSelf", "message": "c"},
+        {"rule": "self != oldSelf.orValue(7)", "message": "d", "optionalOldSelf": True},
+    ]
+    schema = INT | {"x-kubernetes-validations": rules}
+    steps = {(2, None): "", (-5, None): "a", (0, 1): "abc", (2, 3): "c", (7, None): "d"}
+    assert {step: "".join(c[-1] for c in broken(schema, *step)) for step in steps} == steps
+
+
 def test_the_root_has_a_name():
     validator = Validator(ruled(obj(), "self.metadata.name == 'one'"))
     assert validator({"metadata": {"name": "one"}}) == []

@@ -143,5 +143,5 @@ def _sizes(function: str, operands: list[Expr], types: list[Type]) -> str:
         known = tree.literal_size(operand) if typ.name in (*_SIZED, "dyn") else 0
         measure = f"type(__{index}) in [{sized}] ? size(__{index}) : 0"
         texts.append(measure if known is None else str(known))
-        most.append(cost.REQUEST_BYTES if known is None else known)
+        most.append((cost.declared_size(typ) or cost.REQUEST_BYTES) if known is None else known)
     return ", ".join(texts) if cost.price(function, most) > _CHEAP else ""

@@ -4,6 +4,7 @@ Source: apiextensions-apiserver `pkg/apiserver/schema/cel/compilation.go` and `v
 """
 
 import re
+from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
 
@@ -31,10 +32,11 @@ class Rule:
     def __init__(self, source: dict[str, Any], typ: Type) -> None:
         self.source = source
         self.type = typ
+        self.text: str = source.get("rule", "")
         self.optional = bool(source.get("optionalOldSelf"))
 
     def __str__(self) -> str:
-        return str(self.source.get("message") or self.source.get("rule", "")).strip()
+        return str(self.source.get("message") or self.text).strip()
 
     def compile(self, field: str) -> tuple[Checked, Program]:
         """Compile the `rule` or the `messageExpression`."""
@@ -50,10 +52,20 @@ class Rule:
         return checked, Program(checked, {"oldSelf": first})
 
     @cached_property
-    def compiled(self) -> tuple[Program, bool]:
-        """Return the rule's program, and whether it is a transition rule."""
-        checked, program = self.compile("rule")
-        return program, checked.uses("oldSelf")
+    def _program(self) -> Program:
+        return self.compile("rule")[1]
+
+    @cached_property
+    def is_transition(self) -> bool:
+        """Tell whether the rule compares with the old value."""
+        try:
+            return "oldSelf" in self.text and self.compile("rule")[0].uses("oldSelf")
+        except CompileError:
+            return False  # `holds` reports it
+
+    def holds(self, activation: Activation, budget: Budget) -> bool:
+        """Evaluate the rule; raises `ExpressionError` where it has no value."""
+        return self._program.evaluate(activation, budget) is True
 
     @cached_property
     def _message_program(self) -> Program:
@@ -116,6 +128,32 @@ class Rule:
         else:
             detail = f"{error} evaluating rule: {self}"
         return fields.invalid(_shown(path), self.type.schema.get("type", ""), detail)
+
+
+class RuleSet:
+    """Rules for the same value.
+
+    Entering the engine costs more than a typical rule does, and nearly every object is valid. So
+    the rules are first evaluated as one conjunction, and singly only where that is not true.
+    """
+
+    def __init__(self, rules: list[Rule]) -> None:
+        self.rules = rules
+        self._apart = [rule for rule in rules if rule.optional]  # their oldSelf has another type
+        self._conjunction: Program | None = None
+        texts = [f"({rule.text}\n)" for rule in rules if not rule.optional]
+        if len(texts) > 1:
+            with suppress(CompileError):
+                self._conjunction = Rule({"rule": "&&".join(texts)}, rules[0].type).compile("rule")[
+                    1
+                ]
+
+    def in_doubt(self, activation: Activation, budget: Budget) -> list[Rule]:
+        """Return the rules that have to be evaluated singly."""
+        with suppress(ExpressionError):
+            if self._conjunction and self._conjunction.evaluate(activation, budget) is True:
+                return self._apart
+        return self.rules
 
 
 def _shown(path: str) -> str:

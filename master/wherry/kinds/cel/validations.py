@@ -14,7 +14,7 @@ from typing import Any
 from wherry.api.errors import Cause
 from wherry.kinds.cel.cost import Budget
 from wherry.kinds.cel.errors import BudgetError, CostError, ExpressionError
-from wherry.kinds.cel.rule import KEYWORD, Rule, activation_of
+from wherry.kinds.cel.rule import KEYWORD, Rule, RuleSet, activation_of
 from wherry.kinds.cel.rule_check import check
 from wherry.kinds.cel.types import Schema, Type, type_of
 from wherry.kinds.cel.values import Encoder, encoder_of
@@ -51,6 +51,7 @@ class _Node:
     def __init__(self, typ: Type) -> None:
         self._type = typ
         self._rules = [Rule(source, typ) for source in typ.schema.get(KEYWORD, ())]
+        self._sets: dict[tuple[bool, bool], RuleSet] = {}
         self._needs_old = any("oldSelf" in str(rule.source) for rule in self._rules)
         self._properties = {k: node for k, each in typ.properties.items() if (node := _Node(each))}
         self._element = _Node(typ.element) if typ.params else None
@@ -93,14 +94,25 @@ class _Node:
                     olds.get(_key(item, keys)) if olds else None,
                 )
 
+    def _applying(self, *, paired: bool, unchanged: bool) -> RuleSet:
+        if (paired, unchanged) not in self._sets:
+            rules = [
+                rule
+                for rule in self._rules
+                if ((paired or rule.optional) if rule.is_transition else not unchanged)
+            ]
+            self._sets[paired, unchanged] = RuleSet(rules)
+        return self._sets[paired, unchanged]
+
     def _evaluate(self, path: str, value: Any, old: Any, run: _Run, *, unchanged: bool) -> None:
+        applying = self._applying(paired=old is not None, unchanged=unchanged)
+        if not applying.rules:
+            return
         before = self._encode(old) if self._needs_old and old is not None else None
         activation = activation_of(self._encode(value), before)
-        for rule in self._rules:
+        for rule in applying.in_doubt(activation, run.budget):
             try:
-                program, transition = rule.compiled
-                applies = old is not None or rule.optional if transition else not unchanged
-                if applies and program.evaluate(activation, run.budget) is not True:
+                if not rule.holds(activation, run.budget):
                     message = rule.message(activation, run.budget)
                     run.wrong.append(rule.violation(path, value, message))
             except ExpressionError as error:
