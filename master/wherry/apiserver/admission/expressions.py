@@ -1,0 +1,123 @@
+"""Evaluates the CEL expressions of a policy or webhook for one request."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import cached_property, lru_cache, partial
+from typing import Any
+
+import orjson
+
+from wherry.apiserver.admission.chain import Object, Request, View
+from wherry.apiserver.verbs import Attributes, User
+from wherry.kinds.cel.admission import CONDITION, Compiler, Purpose
+from wherry.kinds.cel.cost import PER_MATCH, Budget
+from wherry.kinds.cel.errors import BudgetError, CompileError, ExpressionError
+from wherry.kinds.cel.library.authorizer import Check
+from wherry.kinds.cel.library.function import Opaque
+from wherry.kinds.cel.program import Activation, Program
+from wherry.kinds.cel.values import encode_json
+
+
+class Expressions:
+    """The expressions of one policy or webhook, each compiled at its first use."""
+
+    def __init__(self, spec: Object) -> None:
+        self._spec = spec
+        self._programs: dict[tuple[str, Purpose], Program] = {}
+
+    @cached_property
+    def _compiler(self) -> Compiler:
+        return Compiler(self._spec)
+
+    def evaluate(self, text: str, purpose: Purpose, activation: Activation, budget: Budget) -> Any:
+        """Return the value of an expression.
+
+        Raises:
+            ExpressionError: it has none, or it does not compile (an earlier release stored it).
+        """
+        try:
+            if (text, purpose) not in self._programs:
+                self._programs[text, purpose] = self._compiler.compile(text, purpose)
+            return self._programs[text, purpose].evaluate(activation, budget)
+        except BudgetError:
+            raise
+        except CompileError as error:
+            raise ExpressionError(f"compilation error: {error}") from error
+        except ExpressionError as error:
+            raise ExpressionError(f"expression '{text}' resulted in error: {error}") from error
+
+    def matches(self, activation: Activation) -> bool:
+        """Tell whether all match conditions hold.
+
+        Raises:
+            ExpressionError: none is false, and one has no value.
+        """
+        budget, errors = Budget(PER_MATCH), []
+        for condition in self._spec.get("matchConditions", ()):
+            try:
+                text = condition.get("expression", "")
+                if self.evaluate(text, CONDITION, activation, budget) is False:
+                    return False
+            except ExpressionError as error:
+                errors.append(str(error))
+        if errors:
+            raise ExpressionError(errors[0] if len(errors) == 1 else f"[{', '.join(errors)}]")
+        return True
+
+
+def expressions_of(spec: Object) -> Expressions:
+    """Return the expressions of a spec; those of an equal spec are not compiled again."""
+    return _remembered(orjson.dumps(spec))
+
+
+@lru_cache(maxsize=512)
+def _remembered(spec: bytes) -> Expressions:
+    return Expressions(orjson.loads(spec))
+
+
+def activation_of(asked: Object, request: Request, view: View, **more: Object | None) -> Activation:
+    """Return the variables for an AdmissionRequest; `more` are `params` and `namespaceObject`."""
+    rest = dict(asked)
+    objects = {name: rest.pop(name) for name in ("object", "oldObject")}
+    values = encode_json({"request": rest, "namespaceObject": None, **objects, **more})
+    anything = Check(partial(_decide, request.user, view))
+    this = replace(
+        anything,
+        group=asked["requestResource"]["group"],
+        resource=asked["requestResource"]["resource"],
+        subresource=asked.get("subResource", ""),
+        namespace=asked.get("namespace", ""),
+        name=asked.get("name", ""),
+    )
+    values["authorizer"] = Opaque("Authorizer", anything)
+    values["authorizer.requestResource"] = Opaque("ResourceCheck", this)
+    return Activation(values)
+
+
+def _decide(user: User, view: View, check: Check, verb: str) -> tuple[bool, str]:
+    if check.account is not None:
+        namespace, name = check.account
+        groups = ("system:serviceaccounts", f"system:serviceaccounts:{namespace}")
+        user = User(f"system:serviceaccount:{namespace}:{name}", groups)
+    attributes = Attributes(
+        verb,
+        group=check.group,
+        resource=check.resource,
+        subresource=check.subresource,
+        namespace=check.namespace,
+        name=check.name,
+        path=check.path,
+        fields=check.field_selector,
+    )
+    decision = view.authorizer.decide(user, attributes)
+    return decision.allowed, decision.reason
+
+
+def match_conditions(
+    conditions: Sequence[Object], asked: Object, request: Request, view: View
+) -> bool:
+    """Tell whether a webhook's conditions hold; raises as `Expressions.matches` does."""
+    if not conditions:
+        return True
+    expressions = expressions_of({"matchConditions": conditions})
+    return expressions.matches(activation_of(asked, request, view))
