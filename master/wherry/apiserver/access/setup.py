@@ -12,7 +12,6 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.apiserver.access.access import Access
 from wherry.apiserver.access.authn import Authenticator, read_token_file
-from wherry.apiserver.access.authz import Authorizer
 from wherry.apiserver.access.bootstrap_roles import BootstrapRoles
 from wherry.apiserver.access.oidc import ALGORITHMS, Oidc, OidcConfig, fetch
 from wherry.apiserver.registry.registry import Registry
@@ -84,7 +83,7 @@ def set_up(
     )
     roles = BootstrapRoles(registry, store, clock=clock, rng=rng)
     return Access(
-        who, Authorizer(registry.caches), ready=roles.done.is_set, tasks=(roles.run, trusting.run)
+        who, registry.authorizer, ready=roles.done.is_set, tasks=(roles.run, trusting.run)
     )
 
 

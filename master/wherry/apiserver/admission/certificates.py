@@ -1,23 +1,22 @@
-"""Admission of CertificateSigningRequests."""
+"""Admission of CertificateSigningRequests: who asks, for what, and who may approve and sign.
 
-from wherry.api import kinds
+Source: kubernetes `plugin/pkg/admission/certificates`.
+"""
+
+from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.api.kinds import Kind
-from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.verbs import Attributes
 from wherry.kinds.certificate import requested_groups
 from wherry.pki.node import API_CLIENT, MASTERS
 
 
 class CertificateRequests(Plugin):
-    """A certificate request says who made it, and nobody becomes an administrator by one."""
+    """Records who makes a request. Approvers rely on it, so it runs after mutating webhooks."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
         """Select new requests."""
-        return (operation, kind, subresource) == (
-            Operation.CREATE,
-            kinds.CERTIFICATE_SIGNING_REQUEST,
-            "",
-        )
+        return (operation, kind, subresource) == (Operation.CREATE, CSR, "")
 
     async def mutate(self, request: Request, view: View) -> None:
         """Write down who asks, whatever the client says."""
@@ -33,12 +32,53 @@ class CertificateRequests(Plugin):
             if value:
                 spec[field_name] = value
 
+
+class CertificateSubjectRestriction(Plugin):
+    """Refuses client certificates of system:masters, whose rights cannot be taken away."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select new requests."""
+        return (operation, kind, subresource) == (Operation.CREATE, CSR, "")
+
     async def validate(self, request: Request, view: View) -> None:
-        """Refuse a client certificate of system:masters (upstream's CertificateSubjectRestriction)."""
+        """Check the requested groups."""
         spec = request.object["spec"]
         if spec["signerName"] == API_CLIENT and MASTERS in requested_groups(spec["request"]):
-            raise refusal.forbidden(
-                request.action.resource,
-                request.action.name,
-                f"use of {API_CLIENT} signer with {MASTERS} group is not allowed",
+            raise request.forbidden(
+                f"use of {API_CLIENT} signer with {MASTERS} group is not allowed"
             )
+
+
+class CertificateApproval(Plugin):
+    """Requires the verb `approve` on the request's signer."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select approvals and denials."""
+        return (operation, kind, subresource) == (Operation.UPDATE, CSR, "approval")
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Ask the authorizer."""
+        _require("approve", request, view)
+
+
+class CertificateSigning(Plugin):
+    """Requires the verb `sign` on the request's signer."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select writes of the status."""
+        return (operation, kind, subresource) == (Operation.UPDATE, CSR, "status")
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Ask the authorizer if the certificate or a condition changes."""
+        if request.object.get("status", {}) != (request.old or {}).get("status", {}):
+            _require("sign", request, view)
+
+
+def _require(verb: str, request: Request, view: View) -> None:
+    """Refuse unless the user has the verb on the signer, or on `DOMAIN/*`."""
+    signer = (request.old or {})["spec"]["signerName"]
+    for name in (signer, f"{signer.partition('/')[0]}/*"):
+        asked = Attributes(verb, CSR.group, "*", "signers", name=name)
+        if view.authorizer.decide(request.user, asked).allowed:
+            return
+    raise request.forbidden(f'user not permitted to {verb} requests with signerName "{signer}"')

@@ -10,9 +10,11 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.admission import certificates, defaults
 from wherry.apiserver.admission.chain import Chain, Object, Plugin
 from wherry.apiserver.admission.config import AdmissionConfig
+from wherry.apiserver.admission.escalation import PrivilegeEscalation
 from wherry.apiserver.admission.event_rate import EventRateLimit
 from wherry.apiserver.admission.limits import LimitRanger
 from wherry.apiserver.admission.namespace_lifecycle import NamespaceLifecycle
+from wherry.apiserver.admission.node_restriction import NodeRestriction
 from wherry.apiserver.admission.priority import Priority
 from wherry.apiserver.admission.pull_images import AlwaysPullImages
 from wherry.apiserver.admission.quota import ResourceQuota
@@ -42,9 +44,11 @@ class Row:
 
 
 ROWS: Final = (
+    Row("PrivilegeEscalation", lambda _: PrivilegeEscalation(), "always"),
     Row("NamespaceLifecycle", lambda _: NamespaceLifecycle()),
     Row("LimitRanger", lambda _: LimitRanger()),
     Row("ServiceAccount", lambda s: ServiceAccount(s.rng)),
+    Row("NodeRestriction", lambda _: NodeRestriction()),
     Row("TaintNodesByCondition", lambda _: defaults.TaintNodesByCondition()),
     Row("AlwaysPullImages", lambda _: AlwaysPullImages(), "off"),
     Row("Priority", lambda _: Priority()),
@@ -56,6 +60,9 @@ ROWS: Final = (
         configurable=True,
     ),
     Row("RuntimeClass", lambda _: RuntimeClass()),
+    Row("CertificateApproval", lambda _: certificates.CertificateApproval()),
+    Row("CertificateSigning", lambda _: certificates.CertificateSigning()),
+    Row("CertificateSubjectRestriction", lambda _: certificates.CertificateSubjectRestriction()),
     Row("DefaultIngressClass", lambda _: defaults.DefaultIngressClass()),
     Row("CertificateRequests", lambda _: certificates.CertificateRequests(), "always"),
     Row("ResourceQuota", lambda s: ResourceQuota(s.clock)),

@@ -1,0 +1,83 @@
+"""Prevents privilege escalation: a user can grant only the rights that they hold.
+
+The verb `escalate` on a role allows any rules in it, and the verb `bind` allows binding it. No flag
+turns this off; upstream has it in the registry.
+Source: kubernetes `pkg/registry/rbac/*/policybased`.
+"""
+
+from collections.abc import Iterable, Iterator
+from itertools import islice, product
+from typing import Any, Final
+
+import orjson
+
+from wherry.api import kinds
+from wherry.apiserver import refusal
+from wherry.apiserver.access.authz import RBAC_KINDS
+from wherry.apiserver.access.rule import EVERYTHING, Rule, rules_of, uncovered
+from wherry.apiserver.access.tokens import quoted
+from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.verbs import Attributes
+from wherry.kinds.catalogue import BUILT_IN
+
+Object = dict[str, Any]
+_MOST_LINES: Final = 100
+
+
+class PrivilegeEscalation(Plugin):
+    """See the module."""
+
+    def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
+        """Select writes of roles and bindings."""
+        return kind in RBAC_KINDS and operation is not Operation.DELETE
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Refuse a role or binding that grants more than its writer holds."""
+        new, old, action = request.object, request.old or {}, request.action
+        if old and _content(new) == _content(old):
+            return
+        verb, kind, name = "escalate", action.resource.kind, new["metadata"]["name"]
+        if (ref := new.get("roleRef")) is not None:
+            kind = kinds.ROLE if ref["kind"] == "Role" else kinds.CLUSTER_ROLE
+            verb, name = "bind", ref["name"]
+        special = Attributes(verb, kind.group, "*", kind.plural, "", action.namespace, name)
+        if view.authorizer.decide(request.user, special).allowed:
+            return
+        role = new if ref is None else await _role(view, kind, action.namespace, name)
+        held = view.authorizer.held(request.user, action.namespace)
+        if lines := sorted(set(islice(_lines(uncovered(rules_of(role), held)), _MOST_LINES))):
+            who = f'user "{request.user.name}" (groups={quoted(request.user.groups)})'
+            why = f"{who} is attempting to grant RBAC permissions not currently held:"
+            raise request.forbidden("\n".join((why, *lines)))
+        # An aggregationRule can select any role.
+        if "aggregationRule" in new | old and any(uncovered(EVERYTHING, held)):
+            why = "must have cluster-admin privileges to use the aggregationRule"
+            raise request.forbidden(why)
+
+
+def _content(obj: Object) -> Object:
+    """Leave out owners and finalizers, which the garbage collector changes in any role."""
+    return obj | {"metadata": [obj["metadata"].get(each) for each in ("labels", "annotations")]}
+
+
+async def _role(view: View, kind: kinds.Kind, namespace: str, name: str) -> Object:
+    found = await view.find(BUILT_IN[kind], namespace, name, fresh=True)
+    if found is None:
+        raise refusal.not_found(BUILT_IN[kind], name)
+    role: Object = orjson.loads(found.object)
+    return role
+
+
+def _lines(missing: Iterable[Rule]) -> Iterator[str]:
+    """Yield a line for each resource, name and path, as upstream's `CompactString`."""
+    for rule in missing:
+        verbs = f"Verbs:{quoted(rule.verbs[:_MOST_LINES])}"
+        fields = {
+            "APIGroups": rule.api_groups,
+            "Resources": rule.resources,
+            "NonResourceURLs": rule.paths,
+            "ResourceNames": rule.resource_names,
+        }
+        columns = [[f"{label}:{quoted([v])}" for v in of] for label, of in fields.items() if of]
+        for cells in product(*columns):
+            yield f"{{{', '.join((*cells, verbs))}}}"

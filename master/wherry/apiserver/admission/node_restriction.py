@@ -1,0 +1,152 @@
+"""NodeRestriction: an agent writes only its own Node, its Lease and the status of its pods.
+
+Every node also has a certificate of the overlay, which may patch Nodes. That user is therefore held
+to `spec.podCIDR`. The rules for tokens are in `registry/token_request.py`.
+Source: kubernetes `plugin/pkg/admission/noderestriction`.
+"""
+
+from typing import Any, Final
+
+import orjson
+
+from wherry.api import kinds
+from wherry.apiserver import refusal
+from wherry.apiserver.access.node import OWN_LEASE, node_of
+from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.kinds.certificate import decode
+from wherry.pki.node import HELPERS, NODE_PREFIX
+from wherry.pki.request import parse_request
+
+Object = dict[str, Any]
+_OVERLAY: Final = HELPERS["overlay"].user
+_ROLE: Final = "node-role.kubernetes.io/"
+_MASTER_ROLES: Final = (f"{_ROLE}control-plane", f"{_ROLE}master")
+_KUBELET_SIGNERS: Final = (
+    "kubernetes.io/kube-apiserver-client-kubelet",
+    "kubernetes.io/kubelet-serving",
+)
+_KUBELET_LABELS: Final = (
+    "beta.kubernetes.io/arch",
+    "beta.kubernetes.io/instance-type",
+    "beta.kubernetes.io/os",
+    "failure-domain.beta.kubernetes.io/region",
+    "failure-domain.beta.kubernetes.io/zone",
+    "kubernetes.io/arch",
+    "kubernetes.io/hostname",
+    "kubernetes.io/os",
+    "topology.kubernetes.io/region",
+    "topology.kubernetes.io/zone",
+)
+
+
+class NodeRestriction(Plugin):
+    """See the module."""
+
+    def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
+        """Select the kinds of which the Node authorizer lets a node write any object."""
+        return kind in (kinds.NODE, kinds.POD, kinds.LEASE, kinds.CERTIFICATE_SIGNING_REQUEST)
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Refuse what a node writes beyond its own."""
+        action = request.action
+        if node := node_of(request.user):
+            why = await _why_not(node, request, view)
+        elif request.user.name == _OVERLAY and action.resource.kind == kinds.NODE:
+            same = _without_cidr(request.object) == _without_cidr(request.old or {})
+            why = "" if same else "the overlay may only set spec.podCIDR and spec.podCIDRs"
+        else:
+            return
+        if why:
+            raise request.forbidden(why)
+
+
+async def _why_not(node: str, request: Request, view: View) -> str:
+    action = request.action
+    # With generateName, the action has only the prefix of the name.
+    name = request.object.get("metadata", {}).get("name", action.name)
+    match action.resource.kind:
+        case kinds.POD:
+            return await _pod(node, request, view)
+        case kinds.LEASE if name != node:
+            return OWN_LEASE
+        case kinds.NODE if name != node:
+            return f'node "{node}" is not allowed to modify node "{name}"'
+        case kinds.NODE if request.operation is Operation.CREATE:
+            why = _new_node(node, request.object)
+            if why and await view.find(action.resource, "", node) is not None:
+                # An agent registers at each start, also with labels that its Node has had for long.
+                raise refusal.already_exists(action.resource, node)
+            return why
+        case kinds.NODE if request.operation is Operation.UPDATE:
+            return _changed_node(node, request.object, request.old or {})
+    asks = action.resource.kind == kinds.CERTIFICATE_SIGNING_REQUEST and request.old is None
+    return _signing_request(node, request.object["spec"]) if asks else ""
+
+
+async def _pod(node: str, request: Request, view: View) -> str:
+    action, new, old = request.action, request.object, request.old
+    if old is None and action.subresource == "eviction":
+        found = await view.find(action.resource, action.namespace, action.name, fresh=True)
+        if found is None:
+            raise refusal.not_found(action.resource, action.name)
+        old = orjson.loads(found.object)
+    does = {"status": "update pod status for", "eviction": "evict"}.get(action.subresource)
+    if old is None or not (does or request.operation is Operation.DELETE):
+        return f'node "{node}" can only delete and evict pods, and update their status'
+    if old["spec"].get("nodeName") != node:
+        return f'node "{node}" can only {does or "delete"} pods with spec.nodeName set to itself'
+    if action.subresource == "status" and _differ(new, old, "metadata", "labels"):
+        return f'node "{node}" cannot update labels through pod status'
+    if action.subresource == "status" and _differ(new, old, "status", "resourceClaimStatuses"):
+        return f'node "{node}" cannot update resource claim statuses'
+    return ""
+
+
+def _new_node(node: str, new: Object) -> str:
+    """Check a registration; unlike upstream it may name a role, for `wherry agent --node-role`."""
+    labels = [k for k in _reserved(new, {}) if not k.startswith(_ROLE) or k in _MASTER_ROLES]
+    why = f'node "{node}" is not allowed to set the following labels: {", ".join(labels)}'
+    return why if labels else ""
+
+
+def _changed_node(node: str, new: Object, old: Object) -> str:
+    # With an owner that is gone, a Node would be deleted, and could register without its taints.
+    for part, field in (("spec", "taints"), ("metadata", "ownerReferences")):
+        if _differ(new, old, part, field):
+            return f'node "{node}" is not allowed to modify {field}'
+    labels = _reserved(new, old["metadata"].get("labels", {}))
+    return f"is not allowed to modify labels: {', '.join(labels)}" if labels else ""
+
+
+def _reserved(new: Object, before: dict[str, str]) -> list[str]:
+    """Return the changed labels that are an administrator's to set."""
+    changed = new["metadata"].get("labels", {}).items() ^ before.items()
+    return sorted({key for key, _ in changed if _is_reserved(key)})
+
+
+def _is_reserved(label: str) -> bool:
+    domain = "." + label.rpartition("/")[0]
+    free = domain.endswith((".kubelet.kubernetes.io", ".node.kubernetes.io"))
+    return domain.endswith((".kubernetes.io", ".k8s.io")) and not (free or label in _KUBELET_LABELS)
+
+
+def _signing_request(node: str, spec: Object) -> str:
+    """Check a request to the kubelet's signers; the controller manager judges those to Wherry's."""
+    if spec["signerName"] not in _KUBELET_SIGNERS:
+        return ""
+    try:
+        user = parse_request(decode(spec["request"])).user
+    except ValueError as error:
+        return f"unable to parse csr: {error}"
+    own = NODE_PREFIX + node
+    return "" if user == own else f"can only create a node CSR with CN={own}"
+
+
+def _differ(new: Object, old: Object, part: str, field: str) -> bool:
+    return (new.get(part, {}).get(field) or None) != (old.get(part, {}).get(field) or None)
+
+
+def _without_cidr(node: Object) -> list[Object]:
+    free = ("podCIDR", "podCIDRs", "managedFields", "resourceVersion", "generation")
+    parts = (node.get(part, {}) for part in ("metadata", "spec"))
+    return [{k: v for k, v in part.items() if v and k not in free} for part in parts]
