@@ -18,6 +18,8 @@ from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
 from wherry.apiserver.access.setup import AccessFlags, set_up
 from wherry.apiserver.access.tokens import DEFAULT_ISSUER, TokenConfig
+from wherry.apiserver.admission.config import AdmissionFlags
+from wherry.apiserver.audit.log import AuditFlags, AuditLog, open_audit_log
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.rest.cors import parse_origins
@@ -98,6 +100,8 @@ class Flags:
     ] = None
     kubelet_client_key: Annotated[Path | None, FILE, "Its key."] = None
     access: AccessFlags
+    admission: AdmissionFlags
+    audit: AuditFlags
     service_account_signing_key_file: Annotated[
         Path | None,
         FILE,
@@ -119,6 +123,11 @@ class Flags:
     max_mutating_requests_inflight: Annotated[
         int, _COUNT, "Writes answered at once; then 429. 0: no limit."
     ] = DEFAULT_LIMITS.mutating_in_flight
+    enable_priority_and_fairness: Annotated[
+        bool,
+        "Share the sum of these two limits among priority levels, unless one of them is 0.",
+        Flag(is_flag=False, flag_value=True, type=click.BOOL, metavar="[true|false]"),
+    ] = True
     request_timeout: Annotated[
         float,
         "How long a request may take that is no watch, log, exec or port-forward; then 504 "
@@ -150,10 +159,11 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     gc.set_threshold(*_GC_THRESHOLDS)
 
     async def main(runtime: Runtime) -> None:
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(serve(flags, runtime))
-            if flags.workers > 1 and not flags.sibling:
-                tasks.create_task(_siblings(flags.workers - 1, runtime.rng).run())
+        with open_audit_log(flags.audit, clock=runtime.clock, rng=runtime.rng) as audit:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(serve(flags, runtime, audit))
+                if flags.workers > 1 and not flags.sibling:
+                    tasks.create_task(_siblings(flags.workers - 1, runtime.rng).run())
 
     run(main, process)
 
@@ -171,7 +181,7 @@ def _siblings(count: int, rng: Random) -> Supervisor:
     )
 
 
-async def serve(flags: Flags, runtime: Runtime) -> None:
+async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -> None:
     """Build an API server from flags and run it.
 
     Raises:
@@ -215,6 +225,7 @@ async def serve(flags: Flags, runtime: Runtime) -> None:
             min_request_timeout_s=float(flags.min_request_timeout),
             tls_min_version=_TLS_VERSIONS[flags.tls_min_version],
             origins=parse_origins(flags.cors_allowed_origins),
+            fairness=flags.enable_priority_and_fairness,
         ),
         store,
         registry,
@@ -222,6 +233,7 @@ async def serve(flags: Flags, runtime: Runtime) -> None:
         clock=clock,
         bootstrap=Bootstrap(registry, store, bootstrap_config, rng=rng).run,
         rng=rng,
+        audit=audit,
     )
     for name in server.checks():
         runtime.health.add_check(name, partial(_check, server, name))
@@ -269,6 +281,7 @@ def registry_config(flags: Flags) -> RegistryConfig:
         )
     key_file = flags.service_account_signing_key_file
     return RegistryConfig(
+        admission=flags.admission.config(),
         service_cidr=str(network),
         node_ports=(int(first), int(last)),
         dns_ip=str(network[_DNS_ADDRESS]),

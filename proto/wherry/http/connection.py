@@ -497,15 +497,20 @@ class Connection(asyncio.Protocol):
 
     async def _answer(self, request: Request) -> bool:
         """Handle one request; False ends the connection."""
+        request.audit_id = request.headers.get("audit-id") or new_uid(self._host.rng)
         reply = await self._handling.reply(request)
-        if isinstance(reply, Upgrade):
-            await self._tunnel(reply)
-            return False
-        if isinstance(reply, Stream):
-            return await self._stream(request, reply)
+        if not isinstance(reply, Response):
+            try:
+                if isinstance(reply, Stream):
+                    return await self._stream(request, reply)
+                await self._tunnel(reply)
+                return False
+            finally:
+                if reply.ended is not None:
+                    reply.ended()
         close = reply.close or request.upgrade or self._closing(request)
         body = reply.body
-        extra: encode.Headers = (self._audit_id(request),)
+        extra: encode.Headers = (("Audit-Id", request.audit_id),)
         if len(body) > self._limits.gzip_bytes and encode.wants_gzip(request, reply):
             body = await _compress(bytes(body))
             extra = (*extra, *encode.GZIPPED)
@@ -522,14 +527,6 @@ class Connection(asyncio.Protocol):
             self._hold()
         return not close
 
-    def _audit_id(self, request: Request) -> tuple[str, str]:
-        """Return the header by which the client finds its request in logs: its own id, or a new one.
-
-        Source: apiserver `filters.WithAuditInit`, which takes an id of any length, and is not
-        asked about what is no HTTP; what is tunnelled has its backend's headers.
-        """
-        return "Audit-Id", request.headers.get("audit-id") or new_uid(self._host.rng)
-
     def _closing(self, request: Request) -> bool:
         return not request.keep_alive or self._host.draining or self._ending
 
@@ -543,7 +540,7 @@ class Connection(asyncio.Protocol):
             date=self._host.date,
             chunked=chunked,
             close=close,
-            extra=(self._audit_id(request),),
+            extra=(("Audit-Id", request.audit_id),),
         )
         try:
             async with aclosing(stream.chunks) as pieces:
@@ -582,7 +579,7 @@ class Connection(asyncio.Protocol):
         return self._upgraded
 
     async def _tunnel(self, upgrade: Upgrade) -> None:
-        self._phase = Phase.TUNNEL
+        self._phase = Phase.STREAMING if upgrade.streams else Phase.TUNNEL
         try:
             await upgrade.run(self._tunnelled())
         except ConnectionError:

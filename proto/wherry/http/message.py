@@ -126,6 +126,8 @@ class Request:
     http_1_0: bool = False
     upgrade: bool = False
     """The client asks to switch protocols; bytes that followed are kept for the tunnel."""
+    audit_id: str = ""
+    """By which the client finds its request in logs: its own `Audit-Id`, or a new one."""
 
 
 @dataclass(slots=True)
@@ -155,6 +157,8 @@ class Stream:
     """Of the body in bytes, where it is known before it comes; one that is not so long is cut off."""
     sink: Callable[[bytes], bool] | None = None
     """Set by the connection while the iterator runs; see `push`."""
+    ended: Callable[[], None] | None = None
+    """Called when it is over, for whatever reason."""
 
     def push(self, piece: bytes) -> bool:
         """Send a piece at once, while the iterator waits; False: it has to be yielded.
@@ -182,6 +186,10 @@ class Upgrade:
     """The connection becomes a byte stream: `run` owns it (and writes the 101 itself)."""
 
     run: Callable[[Tunnel], Awaitable[None]]
+    streams: bool = False
+    """It is cancelled like a `Stream`: when the client goes away, or the server drains."""
+    ended: Callable[[], None] | None = None
+    """Called when it is over, for whatever reason."""
 
 
 Reply = Response | Stream | Upgrade

@@ -1,21 +1,26 @@
-"""What every gRPC call goes through: it is authenticated, authorized, performed and counted."""
+"""What every gRPC call goes through: it is authenticated, filtered, performed and counted."""
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, NamedTuple, TypeVar
+from urllib.parse import quote, unquote, urlencode
 
 import grpc.aio
 
 from wherry.api.clock import Clock
-from wherry.api.errors import InternalError, NotFoundError, StatusError
-from wherry.apiserver.access.gate import Gate, acting, authorize, bearer, selected
+from wherry.api.errors import InternalError, NotFoundError, StatusError, TimeoutStatusError
+from wherry.apiserver.access.gate import Gate, bearer, selected
+from wherry.apiserver.audit.event import Record
 from wherry.apiserver.grpc.message import check_asked, manager
+from wherry.apiserver.serving.filters import Filters
 from wherry.apiserver.serving.metrics import NO_RESOURCE, Metrics, address_of
-from wherry.apiserver.verbs import Action, Context, check_segment, check_served
+from wherry.apiserver.verbs import Action, Attributes, Context, check_segment, check_served
 from wherry.kinds.catalogue import Catalogue
 
 log = logging.getLogger(__name__)
 
+_LISTENER = "wherry.io/listener"
 _BUG = "an internal error occurred; see the server's log"
 _SELECTING = ("list", "watch", "deletecollection")
 T = TypeVar("T")
@@ -28,25 +33,35 @@ class Caller(NamedTuple):
     certificate: bytes | None
     token: str
     metadata: Sequence[tuple[str, str]]
+    peer: str
+    """As `ipv4:10.0.0.1:40312`."""
 
 
 def caller_of(call: Call) -> Caller:
     """Return who calls. A token counts before the certificate, which every connection has."""
     metadata = [(k, v) for k, v in call.invocation_metadata() or () if isinstance(v, str)]
     if token := bearer(dict(metadata).get("authorization", "")):
-        return Caller(None, token, metadata)
+        return Caller(None, token, metadata, call.peer())
     properties = call.auth_context()
     own, others = (properties.get(name) or () for name in ("x509_pem_cert", "x509_pem_cert_chain"))
-    return Caller(b"".join((*own, *others)), "", metadata)
+    return Caller(b"".join((*own, *others)), "", metadata, call.peer())
 
 
 class Calls:
     """Carries out requests; each write of a batch is one. With `usage`, metrics.k8s.io is served."""
 
     def __init__(
-        self, gate: Gate, catalogue: Catalogue, *, clock: Clock, metrics: Metrics, usage: bool
+        self,
+        gate: Gate,
+        filters: Filters,
+        catalogue: Catalogue,
+        *,
+        clock: Clock,
+        metrics: Metrics,
+        usage: bool,
     ) -> None:
         self._gate = gate
+        self._filters = filters
         self._catalogue = catalogue
         self._clock = clock
         self._metrics = metrics
@@ -66,27 +81,61 @@ class Calls:
         """
         began = self._clock.monotonic()
         action = self._action(verb, request)
-        asked = None if action is None else action.attributes
-        code = 200
+        record = Record(_unknown(verb, request) if action is None else action.attributes)
+        if self._filters.audited:
+            _describe(record, caller)
+            record.uri = _uri(record.asked, request)
+            record.body = getattr(request, "patch" if verb == "patch" else "object", b"")
+        seat = None
         try:
             user = await self._gate.authenticate(caller.certificate, caller.token)
-            acts_as = acting(self._gate, user, caller.metadata)
+            ctx, seat = await self._filters.enter(record, user, caller.metadata)
             action = _checked(action, request)
-            authorize(
-                self._gate, acts_as, selected(action.attributes, getattr(request, "fields", ""))
-            )
-            return await perform(Context(acts_as, field_manager=manager(user, request)), action)
+            if verb in _SELECTING:
+                record.asked = selected(record.asked, request.fields)
+            self._filters.authorize(ctx, record.asked)
+            if verb == "watch":
+                record.code = 200
+                self._filters.log(record, "ResponseStarted")
+            ctx.field_manager = manager(user, request)
+            reply = await perform(ctx, action)
         except StatusError as error:
-            code = error.code
+            record.code, record.status = error.code, error.to_status()
+            raise
+        except asyncio.CancelledError:
+            record.code = record.code or TimeoutStatusError.code
             raise
         except Exception as bug:
-            code = 500
+            record.code = 500
             log.exception("%s failed", verb)
             raise InternalError(_BUG) from bug
+        else:
+            record.code = 200
+            if self._filters.audited:
+                record.answer = getattr(reply, "object", b"")
+            return reply
         finally:
+            self._filters.leave(seat)
+            self._filters.log(record, "ResponseComplete")
             # Labels are bounded, what clients send is not.
-            address = NO_RESOURCE if asked is None else address_of(asked)
-            self._metrics.count("grpc", verb, address, code, self._clock.monotonic() - began)
+            address = NO_RESOURCE if action is None else address_of(record.asked)
+            self._metrics.count("grpc", verb, address, record.code, self._clock.monotonic() - began)
+
+    async def accept(self, caller: Caller, method: str) -> None:
+        """Authenticate a call with many writes, before any of them is read.
+
+        Raises:
+            StatusError: the credentials name no user.
+        """
+        try:
+            await self._gate.authenticate(caller.certificate, caller.token)
+        except StatusError as error:
+            path = f"/wherry.wire.v1.Cluster/{method}"
+            asked = Attributes("post", path=path)
+            record = Record(asked, uri=path, code=error.code, status=error.to_status())
+            _describe(record, caller)
+            self._filters.log(record, "ResponseComplete")
+            raise
 
     def _action(self, verb: str, request: Any) -> Action | None:
         """Return what a request is about, None if there is no such resource."""
@@ -112,3 +161,36 @@ def _checked(action: Action | None, request: Any) -> Action:
     if action.verb in _SELECTING:
         check_asked(request.labels, request.fields, getattr(request, "continue_token", ""))
     return action
+
+
+def _unknown(verb: str, request: Any) -> Attributes:
+    asked = request.resource
+    return Attributes(verb, asked.group, asked.version, asked.plural, namespace=request.namespace)
+
+
+def _describe(record: Record, caller: Caller) -> None:
+    """Note for the audit log where a request comes from."""
+    metadata = dict(caller.metadata)
+    record.audit_id, record.user_agent = (
+        metadata.get("audit-id", ""),
+        metadata.get("user-agent", ""),
+    )
+    record.source_ips = [unquote(caller.peer).partition(":")[2].rpartition(":")[0].strip("[]")]
+    record.annotations[_LISTENER] = "grpc"
+
+
+def _uri(asked: Attributes, request: Any) -> str:
+    """Return the URI of the same request over REST, so that one search finds both."""
+    prefix = ("apis", asked.group) if asked.group else ("api",)
+    within = ("namespaces", request.namespace) if request.namespace else ()
+    parts = (*prefix, asked.version, *within, asked.resource, asked.name, asked.subresource)
+    path = quote("/" + "/".join(filter(None, parts)), safe="/:")
+    query = []
+    if asked.verb in _SELECTING:
+        query += [("labelSelector", request.labels), ("fieldSelector", request.fields)]
+    if asked.verb == "watch":
+        query.append(("watch", "true"))
+    elif asked.verb not in ("get", "list") and request.options.dry_run:
+        query.append(("dryRun", "All"))
+    given = [pair for pair in query if pair[1]]
+    return f"{path}?{urlencode(given)}" if given else path

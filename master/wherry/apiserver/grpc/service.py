@@ -21,6 +21,7 @@ from wherry.apiserver.grpc.message import (
     patch_type,
     refusal,
 )
+from wherry.apiserver.serving.filters import Filters
 from wherry.apiserver.serving.metrics import Metrics
 from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.apiserver.verbs import (
@@ -62,12 +63,20 @@ class ClusterService(ClusterServicer):
         metrics: Metrics,
         catalogue: Catalogue,
         usage: NodeUsage | None = None,
+        filters: Filters | None = None,
     ) -> None:
         self._verbs = verbs
         self._usage = usage
         self._gate = gate
         self._metrics = metrics
-        self._calls = Calls(gate, catalogue, clock=clock, metrics=metrics, usage=usage is not None)
+        self._calls = Calls(
+            gate,
+            filters or Filters(gate),
+            catalogue,
+            clock=clock,
+            metrics=metrics,
+            usage=usage is not None,
+        )
         self._streams: set[asyncio.Task[Any]] = set()
         self._draining = False
         self.turnover = Turnover()
@@ -162,7 +171,7 @@ class ClusterService(ClusterServicer):
         self, request_iterator: AsyncIterator[pb.BatchRequest], context: Call
     ) -> None:
         """Perform writes as they come, some at once, and answer each by its id."""
-        caller = await self._accepted(context)
+        caller = await self._accepted(context, "Batch")
         writing = asyncio.Lock()
         slots = asyncio.Semaphore(_BATCH_WRITES)
 
@@ -187,18 +196,18 @@ class ClusterService(ClusterServicer):
 
     async def WriteMany(self, request: pb.WriteManyRequest, context: Call) -> pb.WriteManyReply:
         """Perform independent writes at once, and answer them in their order."""
-        caller = await self._accepted(context)
+        caller = await self._accepted(context, "WriteMany")
         if len(request.writes) > MOST_WRITES:
             await abort(context, BadRequestError(f"a call takes at most {MOST_WRITES} writes"))
         async with asyncio.TaskGroup() as tasks:
             writes = [tasks.create_task(self._batched(caller, one)) for one in request.writes]
         return pb.WriteManyReply(replies=[write.result() for write in writes])
 
-    async def _accepted(self, context: Call) -> Caller:
+    async def _accepted(self, context: Call, method: str) -> Caller:
         """Return the credentials of a call with many writes, or end the call."""
         caller = caller_of(context)
         try:
-            await self._gate.authenticate(caller.certificate, caller.token)
+            await self._calls.accept(caller, method)
         except StatusError as error:
             await abort(context, error)
         return caller

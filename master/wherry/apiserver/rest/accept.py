@@ -69,6 +69,18 @@ def accepts(accept: str, parameter: str, value: str) -> str | None:
     return None
 
 
+def check_plain(accept: str, resource: str) -> None:
+    """Refuse a client that takes only a Table, of a resource that has no columns.
+
+    Raises:
+        NotAcceptableError: it does.
+    """
+    if {parameters.get("as") for _, parameters in _clauses(accept)} == {TABLE}:
+        raise NotAcceptableError(
+            f"the resource {resource} does not support being converted to a Table"
+        )
+
+
 def _clauses(accept: str) -> list[tuple[str, dict[str, str]]]:
     found: list[tuple[float, str, dict[str, str]]] = []
     for clause in accept.split(","):

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from random import Random
 
@@ -14,26 +14,29 @@ from wherry.api.duration import parse_duration
 from wherry.api.errors import (
     BadRequestError,
     ForbiddenError,
-    MethodNotAllowedError,
     NotFoundError,
     StatusError,
     TimeoutStatusError,
     UnauthorizedError,
 )
 from wherry.apiserver.access.certified import Certified
-from wherry.apiserver.access.gate import Gate, acting, authorize, bearer, selected, websocket_bearer
+from wherry.apiserver.access.gate import Gate, authorize, bearer, selected, websocket_bearer
 from wherry.apiserver.access.reviews import Reviews
+from wherry.apiserver.audit.event import Record
 from wherry.apiserver.bodies.decode import decode_object
+from wherry.apiserver.rest.accept import check_plain
+from wherry.apiserver.rest.audit import describe, log_reply
 from wherry.apiserver.rest.documents import HEALTH, PUBLIC, Documents
-from wherry.apiserver.rest.info import PROXY, READS, STREAMS, Paths, Route, action_of, request_info
+from wherry.apiserver.rest.info import PROXY, READS, STREAMS, Paths, action_of, request_info
 from wherry.apiserver.rest.objects import Objects
-from wherry.apiserver.rest.render import indented, is_for_people, warning_header
+from wherry.apiserver.rest.render import indented, is_for_people, warning_headers
+from wherry.apiserver.serving.filters import Filters
 from wherry.apiserver.serving.metrics import Metrics, address_of
 from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
 from wherry.apiserver.tunnel.door import PodStreams
 from wherry.apiserver.tunnel.proxy.door import Proxies
 from wherry.apiserver.tunnel.usage import NodeUsage
-from wherry.apiserver.verbs import ANONYMOUS, Action, Attributes, User, Verbs, not_allowed
+from wherry.apiserver.verbs import ANONYMOUS, Action, Attributes, Context, User, Verbs, not_allowed
 from wherry.http.connection import OUT_OF_TIME
 from wherry.http.message import (
     NO_CACHE,
@@ -84,6 +87,8 @@ class RestDoor:
         watch_s: Callable[[], float | None] = lambda: None,
         direct: Dialer | None = None,
         rng: Random | None = None,
+        filters: Filters | None = None,
+        admit_connect: Callable[[Context, Action, str], Awaitable[None]] | None = None,
     ) -> None:
         """Build one.
 
@@ -98,8 +103,12 @@ class RestDoor:
             watch_s: Tells how long a watch lasts whose client does not say.
             direct: Connects to what is proxied and behind no agent; by TCP.
             rng: Chooses among endpoints of a proxied Service; without one, the first is asked.
+            filters: With audit and flow control; by default without.
+            admit_connect: Admission of exec, attach, port-forward and proxy.
         """
         self._gate = gate
+        self._filters = filters or Filters(gate)
+        self._admit_connect = admit_connect
         self._documents = documents
         self._objects = Objects(verbs, gate, clock, metrics, watch_s)
         self._streams = PodStreams(verbs, dialer, metrics)
@@ -113,49 +122,70 @@ class RestDoor:
 
     async def __call__(self, request: Request) -> Reply:
         """Answer one request; a refusal is an answer too."""
-        began = self._clock.monotonic()
-        user = ANONYMOUS
-        verb, asked, deprecated = request.method.lower(), _NOTHING, ""
-        path, _, raw_query = request.target.partition("?")
+        record = Record(_NOTHING)
+        if not self._filters.audited:
+            return await self._answer(request, record)
+        describe(record, request)
+        reply = None
         try:
-            parts = self._paths.split(path)
+            reply = await self._answer(request, record)
+        except (asyncio.CancelledError, TimeoutError):
+            record.code = TimeoutStatusError.code
+            raise
+        finally:
+            record.code = record.code or 500
+            log_reply(self._filters, record, reply)
+        return reply
+
+    async def _answer(self, request: Request, record: Record) -> Reply:
+        began = self._clock.monotonic()
+        path, _, raw_query = request.target.partition("?")
+        parts = self._paths.split(path)
+        action = ctx = seat = None
+        reply: Reply
+        try:
             query = Query(raw_query)
-            user = await self._user(request) or self._anonymous(request, parts, query)
-            user = acting(self._gate, user, request.header_lines)
-            route = self._paths.route(path, parts)
-            reply: Reply
-            if route is None:
-                async with _allotted(query):
-                    reply = await self._other(parts, request, query, user)
+            action = self._action(request, path, parts, query)
+            asked = action.attributes if action else request_info(request.method, parts, query)
+            record.asked = selected(asked, query.text("fieldSelector"))
+            user = await self._user(request) or self._anonymous(parts, record.asked)
+            ctx, seat = await self._filters.enter(record, user, request.header_lines)
+            if not (request.method in READS and parts[0] in PUBLIC):
+                self._filters.authorize(ctx, record.asked)
+            if action is not None:
+                reply = await self._perform(action, request, query, ctx)
+            elif self._paths.route(path, parts) is not None:
+                raise not_allowed()
             else:
-                action = self._action(request, route, parts, query, user)
-                verb, asked = action.verb, action.attributes
-                if verb == "patch" and _APPLY in request.headers.get("content-type", ""):
-                    verb = "apply"
-                authorize(self._gate, user, selected(asked, query.text("fieldSelector")))
-                deprecated = action.resource.deprecated
-                reply = await self._perform(action, request, query, user)
+                async with _allotted(query):
+                    reply = await self._other(parts, asked, request, query, ctx.user)
         except StatusError as error:
+            record.status = error.to_status()
             # A client that renewed its certificate shows it on a new connection only.
             outdated = isinstance(error, UnauthorizedError) and request.peer.certificate is not None
             reply = status_response(error, close=outdated)
-        if deprecated and not isinstance(reply, Upgrade):
-            reply.headers = [("Warning", warning_header(deprecated)), *reply.headers]
+        finally:
+            self._filters.leave(seat)
+        if ctx is not None and ctx.warnings and not isinstance(reply, Upgrade):
+            reply.headers = [*reply.headers, *warning_headers(ctx.warnings)]
         people = is_for_people(raw_query, request.headers.get("user-agent", ""))
-        if people and path.startswith("/api") and asked.subresource != PROXY:
+        if people and path.startswith("/api") and record.asked.subresource != PROXY:
             reply = indented(reply)
-        code = 101 if not hasattr(reply, "status") else reply.status
-        seconds = self._clock.monotonic() - began
-        self._metrics.count("rest", verb, address_of(asked), code, seconds)
-        if log.isEnabledFor(logging.DEBUG):
-            log.debug(
-                "%s %s %d",
-                request.method,
-                path,
-                code,
-                extra={"user": user.name, "seconds": seconds},
-            )
+        record.code = 101 if isinstance(reply, Upgrade) else reply.status
+        self._count(request, record, self._clock.monotonic() - began, served=bool(action and ctx))
         return reply
+
+    def _count(self, request: Request, record: Record, seconds: float, *, served: bool) -> None:
+        """Count a request; only a resource that is `served` becomes a label."""
+        asked = record.asked if served else _NOTHING
+        verb = asked.verb if served else request.method.lower()
+        if served and verb == "patch" and _APPLY in request.headers.get("content-type", ""):
+            verb = "apply"
+        self._metrics.count("rest", verb, address_of(asked), record.code, seconds)
+        if log.isEnabledFor(logging.DEBUG):
+            path = request.target.partition("?")[0]
+            extra = {"user": (record.impersonated or record.user).name, "seconds": seconds}
+            log.debug("%s %s %d", request.method, path, record.code, extra=extra)
 
     async def _user(self, request: Request) -> User | None:
         """Return who asks, None without credentials; a certificate's user is kept while it is valid."""
@@ -174,45 +204,63 @@ class RestDoor:
             peer.cache[_CERTIFIED] = self._gate.certified(peer.certificate)
         return user
 
-    def _anonymous(self, request: Request, parts: Sequence[str], query: Query) -> User:
+    def _anonymous(self, parts: Sequence[str], asked: Attributes) -> User:
         """Accept a request without credentials only for what is public, or what a role allows."""
         if parts[0] not in PUBLIC:
             try:
-                authorize(self._gate, ANONYMOUS, request_info(request.method, parts, query))
+                authorize(self._gate, ANONYMOUS, asked)
             except ForbiddenError:
                 raise UnauthorizedError("Unauthorized") from None
         return ANONYMOUS
 
     def _action(
-        self, request: Request, route: Route, parts: Sequence[str], query: Query, user: User
-    ) -> Action:
+        self, request: Request, path: str, parts: tuple[str, ...], query: Query
+    ) -> Action | None:
+        """Return the action, if it is served. Why it is not is told only after authorization."""
         try:
-            return action_of(request.method, route, query)
-        except MethodNotAllowedError:
-            authorize(self._gate, user, request_info(request.method, parts, query))
-            raise
+            route = self._paths.route(path, parts)
+            return None if route is None else action_of(request.method, route, query)
+        except StatusError:
+            return None
 
-    async def _perform(self, action: Action, request: Request, query: Query, user: User) -> Reply:
-        if action.subresource == PROXY:
-            return await self._proxies.connect(action, request, user)
+    async def _perform(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
+        if action.resource.deprecated:
+            ctx.warnings.append(action.resource.deprecated)
+        if action.subresource == PROXY or action.subresource in STREAMS:
+            return await self._connect(action, request, query, ctx)
+        if action.verb == "watch" or action.subresource == "log":
+            return await self._stream(action, request, query, ctx)
+        if not query.text("timeout"):
+            return await self._objects.perform(action, request, query, ctx)
+        async with _allotted(query):
+            return await self._objects.perform(action, request, query, ctx)
+
+    async def _connect(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
         if action.subresource in STREAMS:
             # A WebSocket begins with GET, and a role that only reads must not run commands.
-            authorize(self._gate, user, replace(action.attributes, verb="create"))
-            return await self._streams.connect(action, request, query, user)
-        if action.subresource == "log":
-            return await self._streams.log(action, query, user)
-        if action.verb == "watch" or not query.text("timeout"):
-            return await self._objects.perform(action, request, query, user)
-        async with _allotted(query):
-            return await self._objects.perform(action, request, query, user)
+            self._filters.authorize(ctx, replace(action.attributes, verb="create"))
+        if self._admit_connect is not None:
+            await self._admit_connect(ctx, action, request.target)
+        if action.subresource == PROXY:
+            return await self._proxies.connect(action, request, ctx.user)
+        return await self._streams.connect(action, request, query, ctx.user)
+
+    async def _stream(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
+        socket = None
+        if request.upgrade and request.headers.get("upgrade", "").lower() == "websocket":
+            from wherry.apiserver.rest.websocket import WebSocket  # noqa: PLC0415  # rarely needed
+
+            socket = WebSocket(request, watch=action.verb == "watch")
+        if action.verb == "watch":
+            reply = await self._objects.perform(action, request, query, ctx)
+        else:
+            reply = await self._streams.log(action, query, ctx.user)
+        return reply if socket is None else socket.carry(reply)
 
     async def _other(
-        self, parts: Sequence[str], request: Request, query: Query, user: User
+        self, parts: Sequence[str], asked: Attributes, request: Request, query: Query, user: User
     ) -> Response:
-        asked = request_info(request.method, parts, query)
         reads = request.method in READS
-        if not (reads and parts[0] in PUBLIC):
-            authorize(self._gate, user, asked)
         if (row := self._review_row(parts)) is not None:
             return await self._review(row, asked.namespace, request, user)
         if tuple(parts[:3]) == _METRICS and len(parts) > 3:
@@ -242,6 +290,7 @@ class RestDoor:
     ) -> Response:
         if request.method != "POST":
             raise not_allowed()
+        check_plain(request.headers.get("accept", ""), row.kind.qualified)
         content_type = request.headers.get("content-type", "")
         decoded, _ = decode_object(request.body, content_type, row.kind)
         obj, _ = normalize(row.kind, decoded, "Ignore")

@@ -33,10 +33,9 @@ from wherry.apiserver.rest.render import (
     pieces,
     single,
     to_yaml,
-    warning_headers,
 )
 from wherry.apiserver.serving.metrics import Metrics
-from wherry.apiserver.verbs import Action, Context, User, Verbs, Written
+from wherry.apiserver.verbs import Action, Context, Verbs, Written
 from wherry.client.api import PatchType, WatchEvent
 from wherry.http.message import JSON, NO_CACHE, Pieces, Query, Reply, Request, Response, Stream
 from wherry.kinds.scale import SCALE_VIEW
@@ -63,45 +62,51 @@ class Objects:
         self._metrics = metrics
         self._live = LiveLines()
 
-    async def perform(self, action: Action, request: Request, query: Query, user: User) -> Reply:
-        """Dispatch by verb."""
+    async def perform(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
+        """Dispatch by verb; `ctx` gets the warnings, also those of a refusal."""
         match action.verb:
             case "get":
-                return await self._get(action, request, query, user)
+                return await self._get(action, request, query, ctx)
             case "list":
-                return await self._list(action, request, query, user)
+                return await self._list(action, request, query, ctx)
             case "watch":
-                return self._watch(action, request, query, user)
+                return self._watch(action, request, query, ctx)
+        own = _write_context(action, request, query, ctx)
+        try:
+            return await self._change(action, request, query, own)
+        finally:
+            ctx.warnings += own.warnings
+
+    async def _change(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
+        match action.verb:
             case "create" | "update" | "patch":
-                return await self._write(action, request, query, user)
+                return await self._write(action, request, query, ctx)
             case "delete":
-                return await self._delete(action, request, query, user)
+                return await self._delete(action, request, query, ctx)
             case "deletecollection":
-                return await self._delete_collection(action, request, query, user)
+                return await self._delete_collection(action, request, query, ctx)
             case _:
                 raise MethodNotAllowedError(f"verb {action.verb} is not served")
 
-    async def _get(self, action: Action, request: Request, query: Query, user: User) -> Reply:
+    async def _get(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
         form = negotiate(request.headers.get("accept", ""))
-        ctx = Context(user)
         revision = query.text("resourceVersion")
         raw = await self._verbs.get(
             ctx,
             action,
             revision,
         )
-        return self._one(action, raw, form, query, ctx.warnings)
+        return self._one(action, raw, form, query)
 
-    async def _list(self, action: Action, request: Request, query: Query, user: User) -> Reply:
+    async def _list(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
         form = negotiate(request.headers.get("accept", ""))
-        ctx = Context(user)
         resource = action.resource
         page = await self._verbs.list(ctx, action, list_options(query))
         include = include_object(query, form)
         body = collection(resource, page, form, include=include, now=self._clock.now())
-        return _answer(200, body, form, ctx.warnings)
+        return _answer(200, body, form)
 
-    def _watch(self, action: Action, request: Request, query: Query, user: User) -> Reply:
+    def _watch(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
         form = negotiate(request.headers.get("accept", ""))
         form = form._replace(yaml=False)  # events have no form in YAML
         resource = action.resource
@@ -118,7 +123,7 @@ class Objects:
             return len(lines) <= PIECE_BYTES and stream.push(lines)
 
         events = self._verbs.watch(
-            Context(user),
+            ctx,
             action,
             options,
             None if form.kind else push,
@@ -145,22 +150,17 @@ class Objects:
             if close is not None:
                 await close()
 
-    async def _write(self, action: Action, request: Request, query: Query, user: User) -> Reply:
+    async def _write(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
         form = negotiate(request.headers.get("accept", ""))
-        kind = f"{action.verb.capitalize()}Options"
-        form_of = (
-            patch_type(request.headers.get("content-type", "")) if action.verb == "patch" else None
-        )
-        ctx = context(query, user, request.headers.get("user-agent", ""), kind, patch=form_of)
         if action.verb != "create":
             create = msgspec.structs.replace(action, verb="create").attributes
-            ctx.may_create = partial(authorize, self._gate, user, create)
+            ctx.may_create = partial(authorize, self._gate, ctx.user, create)
         if action.verb == "patch":
             written = await self._patch(ctx, action, request)
         else:
             written = await self._put(ctx, action, request)
         code = 201 if action.verb == "create" or written.created else 200
-        return self._one(action, written.object, form, query, ctx.warnings, code)
+        return self._one(action, written.object, form, query, code)
 
     async def _put(self, ctx: Context, action: Action, request: Request) -> Written:
         resource = action.resource
@@ -200,14 +200,13 @@ class Objects:
             kind,
         )
 
-    async def _delete(self, action: Action, request: Request, query: Query, user: User) -> Reply:
+    async def _delete(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
         form = negotiate(request.headers.get("accept", ""))
-        ctx = context(query, user, request.headers.get("user-agent", ""), "DeleteOptions")
         options, ctx.dry_run = delete_options(query, _options_body(request))
         resource = action.resource
         written = await self._verbs.delete(ctx, action, options)
         if not written.deleted or resource.returns_deleted:
-            return self._one(action, written.object, form, query, ctx.warnings)
+            return self._one(action, written.object, form, query)
         meta = _decode_meta(written.object).metadata
         details = {
             "name": meta.name or action.name,
@@ -223,13 +222,12 @@ class Objects:
             "details": {key: value for key, value in details.items() if value},
         }
         shown = YAML if form.yaml else OBJECT
-        return _answer(200, orjson.dumps(status), shown, ctx.warnings)
+        return _answer(200, orjson.dumps(status), shown)
 
     async def _delete_collection(
-        self, action: Action, request: Request, query: Query, user: User
+        self, action: Action, request: Request, query: Query, ctx: Context
     ) -> Reply:
         form = negotiate(request.headers.get("accept", ""))
-        ctx = context(query, user, request.headers.get("user-agent", ""), "DeleteOptions")
         options, ctx.dry_run = delete_options(query, _options_body(request))
         resource = action.resource
         page = await self._verbs.delete_collection(
@@ -240,7 +238,7 @@ class Objects:
         )
         include = include_object(query, form)
         body = collection(resource, page, form, include=include, now=self._clock.now())
-        return _answer(200, body, form, ctx.warnings)
+        return _answer(200, body, form)
 
     def _one(
         self,
@@ -248,11 +246,10 @@ class Objects:
         raw: bytes,
         form: Form,
         query: Query,
-        warnings: Sequence[str],
         code: int = 200,
     ) -> Response:
         if form is OBJECT:
-            return _answer(code, raw, form, warnings)
+            return _answer(code, raw, form)
         resource = action.resource
         if action.subresource == "scale":
             resource = SCALE_VIEW
@@ -260,7 +257,17 @@ class Objects:
             form = OBJECT  # a TokenRequest: nobody has columns for it
         include = include_object(query, form)
         body = single(resource, raw, form, include=include, now=self._clock.now())
-        return _answer(code, body, form, warnings)
+        return _answer(code, body, form)
+
+
+def _write_context(action: Action, request: Request, query: Query, ctx: Context) -> Context:
+    """Return a context with the options of a write, and only its body's own warnings."""
+    headers = request.headers
+    kind = f"{action.verb.removesuffix('collection').capitalize()}Options"
+    patch = patch_type(headers.get("content-type", "")) if action.verb == "patch" else None
+    own = context(query, ctx.user, headers.get("user-agent", ""), kind, patch=patch)
+    own.annotations = ctx.annotations
+    return own
 
 
 def _options_body(request: Request) -> dict[str, Any]:
@@ -273,10 +280,7 @@ def _options_body(request: Request) -> dict[str, Any]:
     return value
 
 
-def _answer(code: int, body: bytes | Pieces, form: Form, warnings: Sequence[str]) -> Response:
-    headers: Sequence[tuple[str, str]] = _NO_CACHE_ONLY
-    if warnings:
-        headers = [NO_CACHE, *warning_headers(warnings)]
+def _answer(code: int, body: bytes | Pieces, form: Form) -> Response:
     if form.yaml:
-        return Response(code, to_yaml(bytes(body)), YAML_TYPE, headers)
-    return Response(code, body, JSON, headers)
+        return Response(code, to_yaml(bytes(body)), YAML_TYPE, _NO_CACHE_ONLY)
+    return Response(code, body, JSON, _NO_CACHE_ONLY)

@@ -10,7 +10,7 @@ import asyncio
 import logging
 import re
 from collections.abc import Callable, Coroutine, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -21,8 +21,10 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, WherryError
 from wherry.apiserver.access.gate import Gate
 from wherry.apiserver.access.tokens import TokenIssuer
+from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.documents.discovery import Discovery
 from wherry.apiserver.documents.openapi import OpenApi
+from wherry.apiserver.flowcontrol.control import FlowControl
 from wherry.apiserver.grpc import ClusterService, GrpcServer
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.registry.versions import Versions
@@ -30,6 +32,7 @@ from wherry.apiserver.rest.cors import Cors
 from wherry.apiserver.rest.documents import Documents
 from wherry.apiserver.rest.door import RestDoor
 from wherry.apiserver.rest.info import is_long_running
+from wherry.apiserver.serving.filters import Filters
 from wherry.apiserver.serving.metrics import Levels, Metrics
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
 from wherry.apiserver.tunnel.usage import NodeUsage
@@ -67,6 +70,7 @@ class ServerConfig:
             to twice as long: so their ends are spread out. 0 is no bound.
         tls_min_version: Of TLS, at the REST door.
         origins: Of pages that may read our answers; see `cors`.
+        fairness: Share the sum of the limits for requests in flight among priority levels.
     """
 
     tls: TlsFiles
@@ -80,6 +84,7 @@ class ServerConfig:
     min_request_timeout_s: float = 1800.0
     tls_min_version: TLSVersion = TLSVersion.TLSv1_3
     origins: Sequence[re.Pattern[str]] = ()
+    fairness: bool = False
 
 
 class Rotating(Generic[T]):
@@ -119,6 +124,7 @@ class ApiServer:
         metrics: Counters.
         rng: Spreads the ends of watches out, chooses among endpoints of a proxied Service, and
             names requests (`Audit-Id`); without one, watches last as long as their clients.
+        audit: Gets every request of both listeners.
     """
 
     def __init__(
@@ -133,6 +139,7 @@ class ApiServer:
         dialer: Dialer | None = None,
         metrics: Metrics | None = None,
         rng: Random | None = None,
+        audit: AuditLog | None = None,
     ) -> None:
         self._config = config
         self._store = store
@@ -156,6 +163,9 @@ class ApiServer:
         dialer = dialer or TlsDialer(
             Rotating(_files(agents), lambda: client_context(agents, check_hostname=False))
         )
+        registry.outbound.use_agents(dialer)
+        self._flows, limits = _flow_control(config, registry, clock)
+        filters = Filters(gate, audit, self._flows)
         door = RestDoor(
             verbs,
             gate,
@@ -165,6 +175,8 @@ class ApiServer:
             clock=clock,
             metrics=metrics,
             watch_s=partial(_watch_s, config.min_request_timeout_s, rng),
+            filters=filters,
+            admit_connect=registry.admit_connect,
             rng=rng,
         )
         self._tls = _optional_client(config.tls, config.tls_min_version)
@@ -174,13 +186,15 @@ class ApiServer:
             port=config.secure_port,
             clock=clock,
             tls=self._tls,
-            limits=config.limits,
+            limits=limits,
             reuse_port=config.reuse_port,
             is_long_running=is_long_running,
             rng=rng,
         )
         if metrics.registry is not None:
-            metrics.registry.register(Levels(self.http.flight, registry.caches))
+            levels = Levels(self.http.flight, registry.caches)
+            for collector in filter(None, (levels, audit, self._flows)):
+                metrics.registry.register(collector)
         service = ClusterService(
             verbs,
             gate,
@@ -188,6 +202,7 @@ class ApiServer:
             clock=clock,
             metrics=metrics,
             usage=NodeUsage(verbs, gate, dialer, answer_s=_MEASURED_S, keep_s=_KEPT_S),
+            filters=filters,
         )
         self.grpc = GrpcServer(
             service,
@@ -218,6 +233,8 @@ class ApiServer:
                 background.create_task(self._probe()),
                 background.create_task(CertificateReload(self._tls, self._config.tls).run()),
             ]
+            if self._flows is not None:
+                tasks.append(background.create_task(self._flows.run()))
             if self._bootstrap is not None:
                 tasks.append(background.create_task(self._bootstrap()))
             try:
@@ -246,6 +263,18 @@ class ApiServer:
                 await self.grpc.set_serving(serving=ready)
                 log.info("ready" if ready else "not ready: %s", *([] if ready else [self.checks()]))
             await asyncio.sleep(_PROBE_S if ready else _PROBE_S / 20)
+
+
+def _flow_control(
+    config: ServerConfig, registry: Registry, clock: Clock
+) -> tuple[FlowControl | None, Limits]:
+    """Return flow control, and the limits left to the HTTP server. No limit cannot be shared."""
+    limits = config.limits
+    if not (config.fairness and limits.in_flight and limits.mutating_in_flight):
+        return None, limits
+    seats = limits.in_flight + limits.mutating_in_flight
+    flows = FlowControl(registry, seats=seats, wait_s=limits.request_s / 4, clock=clock)
+    return flows, replace(limits, in_flight=0, mutating_in_flight=0)
 
 
 def _watch_s(least_s: float, rng: Random | None) -> float | None:

@@ -1,0 +1,1 @@
+"""The audit log: `policy` selects requests, `event` describes them, `file` writes and rotates."""

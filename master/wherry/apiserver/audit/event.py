@@ -1,0 +1,156 @@
+"""`Event` of audit.k8s.io/v1, made from what a listener knows about a request. Pure."""
+
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, Final, SupportsBytes
+
+import msgspec
+import orjson
+
+from wherry.api.errors import StatusError
+from wherry.api.times import format_time
+from wherry.apiserver.audit.policy import Policy, Stage
+from wherry.apiserver.bodies.decode import decode_body
+from wherry.apiserver.verbs import Attributes, User
+
+DECISION: Final = "authorization.k8s.io/decision"
+REASON: Final = "authorization.k8s.io/reason"
+_NOT_AUTHENTICATED: Final = User("")
+
+
+class Record(msgspec.Struct):
+    """What is known about a request so far; `code` is 0 until there is an answer."""
+
+    asked: Attributes
+    user: User = _NOT_AUTHENTICATED
+    impersonated: User | None = None
+    annotations: dict[str, str] = {}
+    audit_id: str = ""
+    uri: str = ""
+    source_ips: Sequence[str] = ()
+    user_agent: str = ""
+    received: float = 0.0
+    body: bytes = b""
+    content_type: str = ""
+    code: int = 0
+    status: dict[str, Any] | None = None
+    """Of a refusal."""
+    answer: SupportsBytes = b""
+    """JSON."""
+
+
+class _Name(msgspec.Struct):
+    name: str
+
+
+class _Named(msgspec.Struct):
+    metadata: _Name
+
+
+_named = msgspec.json.Decoder(_Named).decode
+
+
+def render(policy: Policy, record: Record, stage: Stage, *, now: float) -> bytes:
+    """Return the line for one stage of a request, b"" if the policy wants none."""
+    asked = record.asked
+    rule = policy.rule(record.user, asked, stage)
+    if rule is None:
+        return b""
+    event: dict[str, Any] = {
+        "kind": "Event",
+        "apiVersion": "audit.k8s.io/v1",
+        "level": rule.level,
+        "auditID": record.audit_id,
+        "stage": stage,
+        "requestURI": record.uri,
+        "verb": asked.verb,
+        "user": _user(record.user),
+        "sourceIPs": record.source_ips,
+        "userAgent": record.user_agent,
+        "requestReceivedTimestamp": _time(record.received),
+        "stageTimestamp": _time(now),
+    }
+    if record.impersonated is not None:
+        event["impersonatedUser"] = _user(record.impersonated)
+    if record.code:
+        event["responseStatus"] = record.status or {"metadata": {}, "code": record.code}
+    if record.annotations:
+        event["annotations"] = record.annotations
+    if asked.resource:
+        event["objectRef"] = _reference(record)
+    if asked.resource and rule.level != "Metadata":
+        own = rule.omit_managed_fields
+        omit = policy.omit_managed_fields if own is None else own
+        event |= _objects(record, answer=rule.level == "RequestResponse", omit_managed=omit)
+    try:
+        return orjson.dumps(event, option=orjson.OPT_APPEND_NEWLINE)
+    except orjson.JSONEncodeError:  # a huge integer in a body must not hide its request
+        return json.dumps(event).encode() + b"\n"
+
+
+def _time(epoch_s: float) -> str:
+    """Format a MicroTime from the cached second, which is several times faster than strftime."""
+    return f"{format_time(epoch_s)[:-1]}.{int(epoch_s % 1 * 1e6):06d}Z"
+
+
+def _user(user: User) -> dict[str, Any]:
+    info: dict[str, Any] = {"username": user.name, "groups": user.groups} if user.name else {}
+    if user.uid:
+        info["uid"] = user.uid
+    if user.extra:
+        info["extra"] = dict(user.extra)
+    return info
+
+
+def _reference(record: Record) -> dict[str, str]:
+    asked = record.asked
+    reference = {"resource": asked.resource, "apiVersion": asked.version}
+    if asked.group:
+        reference["apiGroup"] = asked.group
+    if asked.namespace:
+        reference["namespace"] = asked.namespace
+    if name := asked.name or (asked.verb == "create" and _created(record)):
+        reference["name"] = name
+    if asked.subresource:
+        reference["subresource"] = asked.subresource
+    return reference
+
+
+def _created(record: Record) -> str:
+    """Return the name of a new object: from the answer, which has generated names, or the body."""
+    try:
+        return _named(bytes(record.answer)).metadata.name
+    except (msgspec.MsgspecError, ValueError):
+        with suppress(msgspec.ValidationError):
+            return msgspec.convert(_sent(record), _Named).metadata.name
+    return ""
+
+
+def _sent(record: Record) -> Any:
+    """Return the decoded body. That of a request which was not authorized is never decoded."""
+    if not record.body or record.annotations.get(DECISION) != "allow":
+        return None
+    _, patch, syntax = record.content_type.partition("-patch+")
+    media = f"application/{syntax}" if patch else record.content_type
+    try:
+        return decode_body(record.body, media, strict=False, duplicates=False)[0]
+    except StatusError:
+        return None
+
+
+def _objects(record: Record, *, answer: bool, omit_managed: bool) -> dict[str, Any]:
+    objects = {"requestObject": _sent(record)}
+    if answer:
+        with suppress(orjson.JSONDecodeError):
+            objects["responseObject"] = orjson.loads(bytes(record.answer))
+    for obj in objects.values() if omit_managed else ():
+        _drop_managed_fields(obj)
+    return {field: obj for field, obj in objects.items() if obj is not None}
+
+
+def _drop_managed_fields(obj: Any) -> None:
+    items = obj.get("items") if isinstance(obj, dict) else None
+    for each in [obj, *(items if isinstance(items, list) else ())]:
+        if isinstance(each, dict) and isinstance(each.get("metadata"), dict):
+            each["metadata"].pop("managedFields", None)

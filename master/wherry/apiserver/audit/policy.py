@@ -1,0 +1,106 @@
+"""`Policy` of audit.k8s.io/v1: the first rule that matches a request says what is logged. Pure.
+
+Source: apiserver `audit/policy`, `apis/audit/validation`.
+"""
+
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+
+from wherry.apiserver.verbs import Attributes, User
+
+Stage = Literal["RequestReceived", "ResponseStarted", "ResponseComplete", "Panic"]
+
+
+class _Strict(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+    """A misspelled field would make its rule match more requests, so it is an error."""
+
+
+class GroupResources(_Strict, frozen=True):
+    """Resources of one API group; none means all."""
+
+    group: str = ""
+    resources: frozenset[str] = frozenset()
+    resource_names: frozenset[str] = frozenset()
+
+    def __post_init__(self) -> None:
+        if "/" in self.group:
+            raise ValueError("a group has no version")
+        if self.resource_names and not self.resources:
+            raise ValueError("using resourceNames requires at least one resource")
+
+    def matches(self, asked: Attributes) -> bool:
+        """Tell whether a request is about one of them."""
+        if self.group not in (asked.group, "*"):
+            return False
+        if self.resource_names and asked.name not in self.resource_names:
+            return False
+        plural, part = asked.resource, asked.subresource
+        names = ("*", f"{plural}/*", *((f"{plural}/{part}", f"*/{part}") if part else (plural,)))
+        return not self.resources or not self.resources.isdisjoint(names)
+
+
+class Rule(_Strict, frozen=True):
+    """A level for some requests; an empty list matches all."""
+
+    level: Literal["None", "Metadata", "Request", "RequestResponse"]
+    users: frozenset[str] = frozenset()
+    user_groups: frozenset[str] = frozenset()
+    verbs: frozenset[str] = frozenset()
+    resources: tuple[GroupResources, ...] = ()
+    namespaces: frozenset[str] = frozenset()
+    urls: tuple[str, ...] = msgspec.field(default=(), name="nonResourceURLs")
+    omit_stages: frozenset[Stage] = frozenset()
+    omit_managed_fields: bool | None = None
+
+    def __post_init__(self) -> None:
+        if self.urls and (self.resources or self.namespaces):
+            raise ValueError("rules cannot apply to both regular resources and non-resource URLs")
+        for url in self.urls:
+            if url != "*" and not url.startswith("/"):
+                raise ValueError("non-resource URL rules must begin with a '/' character")
+            if "*" in url[:-1]:
+                raise ValueError("non-resource URL wildcards '*' must be the final character")
+
+    def matches(self, user: User, asked: Attributes) -> bool:
+        """Tell whether the rule is about a request."""
+        if (
+            (self.users and user.name not in self.users)
+            or (self.user_groups and self.user_groups.isdisjoint(user.groups))
+            or (self.verbs and asked.verb not in self.verbs)
+        ):
+            return False
+        if self.urls:
+            return bool(asked.path) and any(
+                asked.path.startswith(url[:-1]) if url.endswith("*") else asked.path == url
+                for url in self.urls
+            )
+        if asked.path:
+            return not (self.namespaces or self.resources)
+        if self.namespaces and asked.namespace not in self.namespaces:
+            return False
+        return not self.resources or any(each.matches(asked) for each in self.resources)
+
+
+class Policy(_Strict, frozen=True):
+    """The file of `--audit-policy-file`."""
+
+    api_version: Literal["audit.k8s.io/v1"]
+    kind: Literal["Policy"]
+    rules: Annotated[tuple[Rule, ...], msgspec.Meta(min_length=1)]
+    omit_stages: frozenset[Stage] = frozenset()
+    omit_managed_fields: bool = False
+    metadata: Any = None
+
+    def rule(self, user: User, asked: Attributes, stage: Stage) -> Rule | None:
+        """Return the rule by which this stage of a request is logged, None if it is not."""
+        if stage not in self.omit_stages:
+            for rule in self.rules:
+                if rule.matches(user, asked):
+                    return None if rule.level == "None" or stage in rule.omit_stages else rule
+        return None
+
+
+DEFAULT: Final = Policy(
+    "audit.k8s.io/v1", "Policy", (Rule("Metadata"),), frozenset({"RequestReceived"})
+)

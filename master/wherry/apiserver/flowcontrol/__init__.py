@@ -1,0 +1,1 @@
+"""API Priority and Fairness: `schemas` chooses a request's priority level, `seats` lets it run."""

@@ -1,0 +1,181 @@
+"""Makes requests wait for their seats, by the FlowSchemas and priority levels in the watch caches."""
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from copy import deepcopy
+from typing import Final
+
+import orjson
+from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from wherry.api import kinds
+from wherry.api.clock import Clock
+from wherry.api.errors import AlreadyExistsError, StatusError, TooManyRequestsError, WherryError
+from wherry.api.times import format_time
+from wherry.apiserver.cache.cache import WatchCache
+from wherry.apiserver.flowcontrol import defaults
+from wherry.apiserver.flowcontrol.defaults import Object
+from wherry.apiserver.flowcontrol.schemas import Flow, Schemas, level_of
+from wherry.apiserver.flowcontrol.seats import Seats
+from wherry.apiserver.registry.registry import Registry
+from wherry.apiserver.verbs import Action, Attributes, Context, ListOptions, User
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.resource import Resource
+
+log = logging.getLogger(__name__)
+
+_SCHEMA: Final = BUILT_IN[kinds.FLOW_SCHEMA]
+_LEVEL: Final = BUILT_IN[kinds.PRIORITY_LEVEL_CONFIGURATION]
+_SELF: Final = User("system:apiserver", ("system:masters",))
+_SYNC_S: Final = 5.0
+_GAUGES: Final = (
+    ("current_executing_requests", "executing", "Requests that have a seat."),
+    ("current_inqueue_requests", "waiting", "Requests that wait for a seat."),
+    ("nominal_limit_seats", "nominal", "Seats that a level has without borrowing."),
+)
+
+
+class FlowControl(Collector):
+    """Shared by both listeners. A default object that is missing counts as if it were stored.
+
+    Args:
+        registry: Has the objects.
+        seats: How many requests run at once.
+        wait_s: How long a request waits in a queue.
+        clock: For conditions.
+    """
+
+    def __init__(self, registry: Registry, *, seats: int, wait_s: float, clock: Clock) -> None:
+        self._registry = registry
+        self._schema_cache, self._level_cache = registry.caches[_SCHEMA], registry.caches[_LEVEL]
+        self._wait_s = wait_s
+        self._clock = clock
+        self._seats = Seats[asyncio.Event](seats)
+        self._rejected = Counter[tuple[str, str, str]]()
+        self._configure()
+
+    async def enter(self, user: User, asked: Attributes) -> Flow:
+        """Wait for a seat; the caller must `leave` it.
+
+        Raises:
+            TooManyRequestsError: the queue is full, or no seat became free in time.
+        """
+        if self._configured != self._changed():
+            self._configure()
+        flow = self._schemas.classify(user, asked)
+        if self._seats.take(flow):
+            return flow
+        seated = asyncio.Event()
+        if reason := self._seats.enqueue(flow, seated):
+            raise self._reject(flow, reason)
+        try:
+            async with asyncio.timeout(self._wait_s):
+                await seated.wait()
+        except (TimeoutError, asyncio.CancelledError) as error:
+            if seated.is_set():  # in the same turn of the event loop
+                self.leave(flow)
+            else:
+                self._seats.withdraw(flow, seated)
+            if isinstance(error, TimeoutError):
+                raise self._reject(flow, "time-out") from None
+            raise
+        return flow
+
+    def leave(self, flow: Flow) -> None:
+        """Give a seat to the next request."""
+        self._seats.release(flow)
+        if self._seats.waiting:
+            self._dispatch()
+
+    def _dispatch(self) -> None:
+        for seated in self._seats.dispatch():
+            seated.set()
+
+    def _reject(self, flow: Flow, reason: str) -> StatusError:
+        self._rejected[flow.schema, flow.level, reason] += 1
+        return TooManyRequestsError(
+            f'too many requests at priority level "{flow.level}", please try again later',
+            retry_after_s=1,
+        )
+
+    def _changed(self) -> tuple[int, int]:
+        return self._schema_cache.changed, self._level_cache.changed
+
+    def _configure(self) -> None:
+        self._configured = self._changed()
+        levels = defaults.LEVELS | _specs(self._level_cache)
+        self._schemas = Schemas(defaults.SCHEMAS | _specs(self._schema_cache), levels)
+        self._seats.configure(levels)
+        self._dispatch()
+
+    async def run(self) -> None:
+        """Create missing default objects and keep the condition Dangling, until cancelled."""
+        await self._registry.synced.wait()
+        synced = None
+        while True:
+            if (changed := self._changed()) != synced:
+                try:
+                    await self._sync()
+                    synced = changed
+                except WherryError as error:
+                    log.info("flow schemas are synced later: %s", error)
+            await asyncio.sleep(_SYNC_S)
+
+    async def _sync(self) -> None:
+        levels = {obj["metadata"]["name"] for obj in await self._ensure(_LEVEL, defaults.LEVELS)}
+        for schema in await self._ensure(_SCHEMA, defaults.SCHEMAS):
+            wanted = _dangling(level_of(schema["spec"]), levels)
+            conditions = schema.get("status", {}).get("conditions", [])
+            if not any(wanted.items() <= each.items() for each in conditions):
+                wanted["lastTransitionTime"] = format_time(self._clock.now())
+                others = [each for each in conditions if each["type"] != "Dangling"]
+                schema["status"] = {"conditions": [*others, wanted]}
+                action = Action("update", _SCHEMA, "", schema["metadata"]["name"], "status")
+                await self._registry.update(Context(_SELF), action, schema)
+
+    async def _ensure(self, resource: Resource, specs: Mapping[str, Object]) -> list[Object]:
+        """Create the objects that are missing, and return all of their kind."""
+        for name, spec in specs.items():
+            if self._registry.caches[resource].get(resource.key("", name)) is None:
+                obj = {"metadata": {"name": name}, "spec": deepcopy(spec)}
+                with suppress(AlreadyExistsError):
+                    await self._registry.create(Context(_SELF), Action("create", resource), obj)
+        page = await self._registry.list(Context(_SELF), Action("list", resource), ListOptions())
+        return [orjson.loads(raw) for raw in page.items]
+
+    def collect(self) -> Iterable[Metric]:
+        """Return the state of each level, and the rejections."""
+        for name, attribute, about in _GAUGES:
+            gauge = GaugeMetricFamily(
+                f"apiserver_flowcontrol_{name}", about, labels=["priority_level"]
+            )
+            for label, level in self._seats.levels.items():
+                gauge.add_metric([label], getattr(level, attribute))
+            yield gauge
+        rejected = CounterMetricFamily(
+            "apiserver_flowcontrol_rejected_requests",
+            "Requests that got 429.",
+            labels=["flow_schema", "priority_level", "reason"],
+        )
+        for labels, count in self._rejected.items():
+            rejected.add_metric(labels, count)
+        yield rejected
+
+
+def _specs(cache: WatchCache) -> dict[str, Object]:
+    return {e.index.metadata.name: orjson.loads(e.object)["spec"] for e in cache.entries.all()}
+
+
+def _dangling(level: str, levels: set[str]) -> Object:
+    found = level in levels
+    end = "and it exists" if found else "but there is no such object"
+    return {
+        "type": "Dangling",
+        "status": str(not found),
+        "reason": "Found" if found else "NotFound",
+        "message": f'This FlowSchema references the PriorityLevelConfiguration object named "{level}" {end}',
+    }

@@ -1,0 +1,100 @@
+"""Finds the FlowSchema of a request: the one with the lowest precedence that matches. Pure.
+
+Source: apiserver `util/flowcontrol/rule.go`.
+"""
+
+from collections.abc import Container, Mapping
+from functools import lru_cache
+
+import msgspec
+
+from wherry.apiserver.flowcontrol.defaults import CATCH_ALL, Object
+from wherry.apiserver.verbs import Attributes, User
+
+_USERS = 8192
+"""Users whose rules are remembered; each node is one."""
+
+
+class Flow(msgspec.Struct, frozen=True):
+    """Requests that wait in one queue of a priority level."""
+
+    level: str
+    schema: str
+    distinguisher: str
+
+
+def level_of(spec: Object) -> str:
+    """Return the priority level that a FlowSchema names."""
+    return str(spec["priorityLevelConfiguration"]["name"])
+
+
+class Schemas:
+    """The specs of FlowSchemas by name; one whose level is not among `levels` matches nothing."""
+
+    def __init__(self, specs: Mapping[str, Object], levels: Container[str]) -> None:
+        ordered = sorted(specs.items(), key=lambda one: (one[1]["matchingPrecedence"], one[0]))
+        self._rules = [
+            (rule, level_of(spec), name, spec.get("distinguisherMethod", {}).get("type", ""))
+            for name, spec in ordered
+            if level_of(spec) in levels
+            for rule in spec.get("rules", ())
+        ]
+        self._rules_of = lru_cache(_USERS)(self._select)
+
+    def classify(self, user: User, asked: Attributes) -> Flow:
+        """Return the flow of a request."""
+        matches = _matches_path if asked.path else _matches_resource
+        for rule, level, schema, method in self._rules_of(user.name, user.groups):
+            if matches(rule, asked):
+                by = user.name if method == "ByUser" else asked.namespace if method else ""
+                return Flow(level, schema, by)
+        return Flow(CATCH_ALL, CATCH_ALL, user.name)
+
+    def _select(self, name: str, groups: tuple[str, ...]) -> list[tuple[Object, str, str, str]]:
+        return [
+            row
+            for row in self._rules
+            if any(_is_subject(subject, name, groups) for subject in row[0]["subjects"])
+        ]
+
+
+def _is_subject(subject: Object, name: str, groups: tuple[str, ...]) -> bool:
+    if subject["kind"] == "User":
+        return subject["user"]["name"] in ("*", name)
+    if subject["kind"] == "Group":
+        return subject["group"]["name"] in ("*", *groups)
+    account = subject["serviceAccount"]
+    prefix = f"system:serviceaccount:{account['namespace']}:"
+    return name.startswith(prefix) and account["name"] in ("*", name.removeprefix(prefix))
+
+
+def _has(listed: list[str], value: str) -> bool:
+    return "*" in listed or value in listed
+
+
+def _matches_resource(rules: Object, asked: Attributes) -> bool:
+    resource = f"{asked.resource}/{asked.subresource}" if asked.subresource else asked.resource
+    namespace = asked.namespace
+    for rule in rules.get("resourceRules", ()):
+        if (
+            _has(rule["resources"], resource)
+            and _has(rule["verbs"], asked.verb)
+            and _has(rule["apiGroups"], asked.group)
+            and (
+                _has(rule.get("namespaces", []), namespace)
+                if namespace
+                else rule.get("clusterScope")
+            )
+        ):
+            return True
+    return False
+
+
+def _matches_path(rules: Object, asked: Attributes) -> bool:
+    """A URL also matches the paths below it, with or without `/*`."""
+    return any(
+        url == asked.path or asked.path.startswith(url.removesuffix("*").removesuffix("/") + "/")
+        for rule in rules.get("nonResourceRules", ())
+        if _has(rule["verbs"], asked.verb)
+        for url in rule["nonResourceURLs"]
+    )

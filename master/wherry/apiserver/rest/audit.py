@@ -1,0 +1,31 @@
+"""Fills the audit log's `Record` from an HTTP request and its reply."""
+
+from functools import partial
+
+from wherry.apiserver.audit.event import Record
+from wherry.apiserver.rest.info import PROXY
+from wherry.apiserver.serving.filters import Filters
+from wherry.http.message import JSON, Reply, Request, Response
+
+
+def describe(record: Record, request: Request) -> None:
+    """Note what was sent. Of the addresses only the last is certain: clients write the others."""
+    headers = request.headers
+    record.audit_id, record.uri = request.audit_id, request.target
+    record.user_agent = headers.get("user-agent", "")
+    forwarded = headers.get("x-forwarded-for", "").replace(",", " ").split()
+    record.source_ips = [*forwarded, request.peer.address]
+    record.body, record.content_type = request.body, headers.get("content-type", "")
+
+
+def log_reply(filters: Filters, record: Record, reply: Reply | None) -> None:
+    """Log the end of a request; of a stream, its start now and its end later."""
+    if record.asked.subresource == PROXY:
+        record.body = b""  # what is proxied is no object of the API
+    elif isinstance(reply, Response) and reply.content_type == JSON:
+        record.answer = reply.body
+    if reply is None or isinstance(reply, Response):
+        filters.log(record, "ResponseComplete")
+    else:
+        filters.log(record, "ResponseStarted")
+        reply.ended = partial(filters.log, record, "ResponseComplete")

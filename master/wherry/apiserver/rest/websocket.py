@@ -1,0 +1,107 @@
+"""Sends a watch or a log over a WebSocket, as browsers and fabric8 ask for them.
+
+    watch   a text message for each event; any subprotocol is accepted and changes nothing
+    log     an empty message, then the bytes; as base64 text for `base64.binary.k8s.io`
+
+Source: apiserver `handlers/watch.go`, apimachinery `wsstream.Reader`.
+"""
+
+import asyncio
+from base64 import b64encode
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import Final
+
+from wsproto.connection import SERVER, Connection, ConnectionState
+from wsproto.events import BytesMessage, CloseConnection, Event, Ping, TextMessage
+from wsproto.frame_protocol import CloseReason
+from wsproto.utilities import generate_accept_token
+
+from wherry.api.errors import BadRequestError, StatusError
+from wherry.apiserver.access.gate import PROTOCOL_TOKEN
+from wherry.http.message import Reply, Request, Stream, Tunnel, Upgrade, render_head
+
+_BASE64: Final = "base64.binary.k8s.io"
+_OF_LOGS: Final = ("binary.k8s.io", _BASE64)
+_GOODBYE_S: Final = 1.0
+
+
+class WebSocket:
+    """One client's request for a WebSocket.
+
+    Raises:
+        BadRequestError: the handshake cannot succeed.
+    """
+
+    def __init__(self, request: Request, *, watch: bool) -> None:
+        key = request.headers.get("sec-websocket-key", "")
+        if not key or request.headers.get("sec-websocket-version") != "13":
+            raise BadRequestError(
+                "a WebSocket needs Sec-WebSocket-Key and Sec-WebSocket-Version 13"
+            )
+        listed = map(str.strip, request.headers.get("sec-websocket-protocol", "").split(","))
+        offered = [each for each in listed if each and not each.startswith(PROTOCOL_TOKEN)]
+        self._protocol = next((each for each in offered if watch or each in _OF_LOGS), "")
+        if offered and not self._protocol:
+            raise BadRequestError(f"the subprotocols of a log are {' and '.join(_OF_LOGS)}")
+        self._watch = watch
+        self._frames = Connection(SERVER)
+        self._headers = [
+            ("Upgrade", "websocket"),
+            ("Connection", "Upgrade"),
+            ("Sec-WebSocket-Accept", generate_accept_token(key.encode()).decode()),
+            *([("Sec-WebSocket-Protocol", self._protocol)] if self._protocol else []),
+        ]
+
+    def carry(self, reply: Reply) -> Reply:
+        """Return a stream as an upgrade; a refusal stays an HTTP answer."""
+        if not isinstance(reply, Stream):
+            return reply
+        return Upgrade(partial(self._run, reply), streams=True)
+
+    async def _run(self, stream: Stream, tunnel: Tunnel) -> None:
+        async with aclosing(stream.chunks), asyncio.TaskGroup() as tasks:
+            both = (
+                tasks.create_task(self._copy(stream, tunnel)),
+                tasks.create_task(self._listen(tunnel)),
+            )
+            await asyncio.wait(both, return_when=asyncio.FIRST_COMPLETED)
+            for task in both:
+                task.cancel()
+
+    async def _copy(self, stream: Stream, tunnel: Tunnel) -> None:
+        code = CloseReason.NORMAL_CLOSURE
+        with suppress(ConnectionError):
+            await tunnel.write(render_head(101, "", self._headers))
+            await self._send(tunnel, *self._messages(b""))
+            try:
+                async for piece in stream.chunks:
+                    await self._send(tunnel, *self._messages(piece))
+            except StatusError:
+                code = CloseReason.INTERNAL_ERROR
+            await self._send(tunnel, CloseConnection(code))
+            await asyncio.sleep(_GOODBYE_S)  # the client's answer ends `_listen` sooner
+
+    async def _listen(self, tunnel: Tunnel) -> None:
+        """Answer pings until the client closes; its messages mean nothing."""
+        with suppress(ConnectionError):
+            while data := await tunnel.read():
+                self._frames.receive_data(data)
+                for event in self._frames.events():
+                    if isinstance(event, Ping):
+                        await self._send(tunnel, event.response())
+                    elif isinstance(event, CloseConnection):
+                        if self._frames.state is ConnectionState.REMOTE_CLOSING:
+                            await tunnel.write(self._frames.send(event.response()))
+                        return
+
+    async def _send(self, tunnel: Tunnel, *events: Event) -> None:
+        if events and self._frames.state is ConnectionState.OPEN:
+            await tunnel.write(b"".join(map(self._frames.send, events)))
+
+    def _messages(self, piece: bytes) -> list[Event]:
+        if self._watch:
+            return [TextMessage(line.decode()) for line in piece.splitlines(keepends=True)]
+        if self._protocol == _BASE64:
+            return [TextMessage(b64encode(piece).decode())]
+        return [BytesMessage(piece)]
