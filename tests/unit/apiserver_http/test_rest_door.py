@@ -173,7 +173,7 @@ def test_one_object_is_shown_to_who_is_nobody_if_the_policy_says_so() -> None:
         url = "/api/v1/namespaces/kube-public/configmaps/cluster-info"
         assert answer(await world.ask("GET", url, token="")).status == 200
         world.gate.forbidden.add(("system:anonymous", "delete"))
-        assert answer(await world.ask("DELETE", url, token="")).status == 403
+        assert answer(await world.ask("DELETE", url, token="")).status == 401
         assert answer(await world.ask("GET", f"{url}2", token="")).status == 401
         assert answer(await world.ask("GET", url.rpartition("/")[0], token="")).status == 401
         assert answer(await world.ask("GET", url, token="wrong")).status == 401
@@ -259,7 +259,7 @@ def test_a_browser_shows_its_token_among_subprotocols() -> None:
 
 def test_documents() -> None:
     async def story(world: World) -> None:
-        assert content(await world.get("/version/"))["minor"] == "33"
+        assert content(await world.get("/version/"))["minor"] == "36"
         assert content(await world.get("/api/"))["versions"] == ["v1"]
         names = {r["name"] for r in content(await world.get("/api/v1"))["resources"]}
         assert {"pods", "pods/log", "pods/eviction"} <= names

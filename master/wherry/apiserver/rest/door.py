@@ -248,7 +248,7 @@ class RestDoor:
     async def _stream(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
         socket = None
         if request.upgrade and request.headers.get("upgrade", "").lower() == "websocket":
-            from wherry.apiserver.rest.websocket import WebSocket  # noqa: PLC0415  # rarely needed
+            from wherry.apiserver.rest.websocket import WebSocket  # rarely needed
 
             socket = WebSocket(request, watch=action.verb == "watch")
         if action.verb == "watch":
