@@ -60,7 +60,7 @@ class Versions:
             if not found:
                 raise refusal.not_found(action.resource, action.name)
             return found[0]
-        stored, conversion = _stored(action)
+        stored, conversion = _stored(ctx, action)
         raw = await self._verbs.get(ctx, stored, revision)
         return conversion.shown(raw) if conversion else raw
 
@@ -69,7 +69,7 @@ class Versions:
         if action.resource.kind == kinds.COMPONENT_STATUS:
             components, revision = await self._components(ctx)
             return Page([raw for _, raw in components], revision)
-        stored, conversion = _stored(action)
+        stored, conversion = _stored(ctx, action)
         if conversion is None:
             return await self._verbs.list(ctx, stored, options)
         options = replace(options, fields=conversion.stored_fields(options.fields))
@@ -86,7 +86,7 @@ class Versions:
         self, ctx: Context, action: Action, options: WatchOptions, push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
         """See `Verbs.watch`."""
-        stored, conversion = _stored(action)
+        stored, conversion = _stored(ctx, action)
         if conversion is None:
             return self._verbs.watch(ctx, stored, options, push)
         options = replace(options, fields=conversion.stored_fields(options.fields))
@@ -100,7 +100,7 @@ class Versions:
                 raise BadRequestError("name is required: a binding has the name of its pod")
             binding = Action("create", BUILT_IN[kinds.POD], action.namespace, pod, "binding")
             return await self._verbs.create(ctx, binding, obj)
-        stored, conversion = _stored(action)
+        stored, conversion = _stored(ctx, action)
         if conversion is None:
             return await self._verbs.create(ctx, stored, obj)
         made = conversion.stored_object(check_types(ctx, action.resource, obj))
@@ -112,7 +112,7 @@ class Versions:
 
     async def update(self, ctx: Context, action: Action, obj: Object) -> Written:
         """See `Verbs.update`."""
-        stored, conversion = _stored(action)
+        stored, conversion = _stored(ctx, action)
         if conversion is None:
             return await self._verbs.update(ctx, stored, obj)
         made = conversion.stored_object(check_types(ctx, action.resource, obj))
@@ -126,7 +126,7 @@ class Versions:
         self, ctx: Context, action: Action, patch: Any, patch_type: PatchType
     ) -> Written:
         """See `Verbs.patch`."""
-        stored, conversion = _stored(action)
+        stored, conversion = _stored(ctx, action)
         if conversion is None or patch_type is PatchType.APPLY:
             if conversion is not None and isinstance(patch, dict):
                 patch = conversion.stored_object(patch)
@@ -168,7 +168,7 @@ class Versions:
 
     async def delete(self, ctx: Context, action: Action, options: DeleteOptions) -> Written:
         """See `Verbs.delete`."""
-        stored, conversion = _stored(action)
+        stored, conversion = _stored(ctx, action)
         written = await self._verbs.delete(ctx, stored, options)
         return _shown(written, conversion) if conversion else written
 
@@ -176,7 +176,7 @@ class Versions:
         self, ctx: Context, action: Action, selection: ListOptions, options: DeleteOptions
     ) -> Page:
         """See `Verbs.delete_collection`."""
-        stored, conversion = _stored(action)
+        stored, conversion = _stored(ctx, action)
         if conversion is None:
             return await self._verbs.delete_collection(ctx, stored, selection, options)
         selection = replace(selection, fields=conversion.stored_fields(selection.fields))
@@ -184,7 +184,7 @@ class Versions:
         return replace(page, items=[conversion.shown(raw) for raw in page.items])
 
 
-def _stored(action: Action) -> tuple[Action, Conversion | None]:
+def _stored(ctx: Context, action: Action) -> tuple[Action, Conversion | None]:
     """Return the same on the stored objects, and how they become those of the kind that is asked for."""
     resource = action.resource
     if resource.stored_as is None:
@@ -193,6 +193,7 @@ def _stored(action: Action) -> tuple[Action, Conversion | None]:
         raise MethodNotAllowedError(
             "the server does not allow this method on the requested resource"
         )
+    ctx.requested = resource
     stored = msgspec.structs.replace(action, resource=BUILT_IN[resource.stored_as])
     return stored, resource.conversion
 

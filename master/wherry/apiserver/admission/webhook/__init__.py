@@ -1,0 +1,1 @@
+"""Admission webhooks: `plugins` decides which are called, `hook` calls one, `response` checks it."""

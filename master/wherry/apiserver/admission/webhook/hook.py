@@ -1,0 +1,139 @@
+"""One webhook: whether a request concerns it, and the call.
+
+The registry may need several attempts for one write, and a webhook must not notice them:
+
+* The first attempt builds on a cached object. A webhook is never asked about that one: `_StaleError`
+  makes the registry read the store first.
+* An answer is remembered for the request, so the same question is not asked twice. Only if another
+  client has changed the object is the question a new one.
+"""
+
+import logging
+from dataclasses import dataclass
+from random import Random
+from typing import Final
+
+import orjson
+
+from wherry.api.errors import BadRequestError, ConflictError, UnavailableError
+from wherry.apiserver import refusal
+from wherry.apiserver.admission.chain import Object, Request, View
+from wherry.apiserver.admission.expressions import match_conditions
+from wherry.apiserver.admission.matching import Matcher
+from wherry.apiserver.admission.review import admission_request
+from wherry.apiserver.admission.webhook.response import GROUP, DeniedError, Response, read_response
+from wherry.apiserver.tunnel.outbound import Outbound
+from wherry.kinds.cel.errors import ExpressionError
+from wherry.kinds.resource import Resource
+from wherry.process.name import new_uid
+
+log = logging.getLogger(__name__)
+_VERSIONS: Final = ("v1", "v1beta1")
+
+
+class _StaleError(ConflictError):
+    """The old object came from the cache. `Writer.change` repeats such an attempt on a fresh one."""
+
+
+class Hook:
+    """An entry of a configuration's `webhooks`. An old release may have stored it without defaults."""
+
+    def __init__(self, configuration: Object, spec: Object) -> None:
+        self.configuration: str = configuration["metadata"]["name"]
+        self.mutating: bool = configuration["kind"] == "MutatingWebhookConfiguration"
+        self.name: str = spec.get("name", "")
+        self.spec = spec
+        self.key = (self.mutating, self.configuration, orjson.dumps(spec))
+        self.fails_open: bool = spec.get("failurePolicy") == "Ignore"
+        self._matcher = Matcher(spec, spec.get("rules", ()))
+
+    async def invocation(self, request: Request, view: View) -> "Invocation | None":
+        """Return what to ask the webhook, None if the request does not concern it.
+
+        Raises:
+            StatusError: a match condition failed, or the webhook cannot take a dry run.
+        """
+        version = await self._matcher.match(request, view)
+        if version is None:
+            return None
+        asked = await admission_request(request, version, view)
+        conditions = self.spec.get("matchConditions")
+        try:
+            if conditions and not match_conditions(conditions, asked, request, view):
+                return None
+        except ExpressionError as error:
+            if self.fails_open:
+                return None
+            raise request.forbidden(str(error)) from error
+        if request.ctx.dry_run and self.spec.get("sideEffects") not in ("None", "NoneOnDryRun"):
+            raise BadRequestError(f'admission webhook "{self.name}" does not support dry run')
+        if request.old is not None and not request.fresh:
+            raise _StaleError(refusal.MODIFIED)
+        return Invocation(self, version, asked)
+
+
+@dataclass(frozen=True, slots=True)
+class Invocation:
+    """A webhook, the version in which it matched, and the AdmissionRequest in that version."""
+
+    hook: Hook
+    version: Resource
+    asked: Object
+
+
+def hooks_of(configuration: Object) -> list[Hook]:
+    """Return the webhooks of a configuration, in their order."""
+    return [Hook(configuration, spec) for spec in configuration.get("webhooks", ())]
+
+
+class Caller:
+    """Calls webhooks; `rng` makes the uids of the requests."""
+
+    def __init__(self, outbound: Outbound, rng: Random) -> None:
+        self._outbound = outbound
+        self._rng = rng
+
+    async def call(self, invocation: Invocation, request: Request) -> Response | None:
+        """Return the webhook's consent, or None if it failed and its `failurePolicy` is Ignore.
+
+        Raises:
+            DeniedError: it refuses the request.
+            InternalError: it failed, and its `failurePolicy` is Fail.
+        """
+        hook = invocation.hook
+        question = (hook.key, orjson.dumps(invocation.asked))
+        if question not in request.memory:
+            try:
+                request.memory[question] = await self._ask(hook, invocation.asked)
+            except UnavailableError as error:
+                why = f'failed calling webhook "{hook.name}": {error}'
+                log.warning("failing %s: %r", "open" if hook.fails_open else "closed", why)
+                if not hook.fails_open:
+                    raise refusal.internal(why) from error
+                request.memory[question] = None
+        response: Response | None = request.memory[question]
+        if response is not None:
+            for key, value in (response.audit_annotations or {}).items():
+                request.annotate(f"{hook.name}/{key}", value)
+            for warning in response.bounded_warnings():
+                request.warn(warning)
+            if not response.allowed:
+                raise DeniedError(hook.name, response)
+        return response
+
+    async def _ask(self, hook: Hook, asked: Object) -> Response:
+        known = [v for v in hook.spec.get("admissionReviewVersions", ()) if v in _VERSIONS]
+        if not known:
+            raise UnavailableError("webhook does not accept known AdmissionReview versions")
+        uid = new_uid(self._rng)
+        review = {
+            "kind": "AdmissionReview",
+            "apiVersion": f"{GROUP}/{known[0]}",
+            "request": {"uid": uid, **asked},
+        }
+        config, timeout_s = hook.spec.get("clientConfig", {}), hook.spec.get("timeoutSeconds", 10)
+        try:
+            body = await self._outbound.post(config, orjson.dumps(review), timeout_s=timeout_s)
+        except UnavailableError as error:
+            raise UnavailableError(f"failed to call webhook: {error}") from error
+        return read_response(body, uid, known[0], mutating=hook.mutating)

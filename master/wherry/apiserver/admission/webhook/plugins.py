@@ -1,0 +1,100 @@
+"""The plugins MutatingAdmissionWebhook and ValidatingAdmissionWebhook.
+
+Source: kubernetes `apiserver/pkg/admission/plugin/webhook`.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from itertools import chain
+from random import Random
+
+import orjson
+
+from wherry.api import kinds
+from wherry.api.errors import StatusError
+from wherry.apiserver import refusal
+from wherry.apiserver.admission.chain import DynamicPlugin, Object, Request, View
+from wherry.apiserver.admission.review import replace_object
+from wherry.apiserver.admission.webhook.hook import Caller, Hook, Invocation, hooks_of
+from wherry.apiserver.bodies.patch import json_patch
+from wherry.apiserver.tunnel.outbound import Outbound
+from wherry.kinds.catalogue import BUILT_IN
+
+
+class _Webhooks(DynamicPlugin):
+    def __init__(self, outbound: Outbound, rng: Random) -> None:
+        self._caller = Caller(outbound, rng)
+
+    def _hooks(self, view: View) -> Iterator[Hook]:
+        return chain.from_iterable(view.parsed(self.configured_by, hooks_of))
+
+
+class MutatingAdmissionWebhook(_Webhooks):
+    """Calls the webhooks one after the other, by the name of their configuration."""
+
+    configured_by = BUILT_IN[kinds.MUTATING_WEBHOOK_CONFIGURATION]
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Apply the patch of each webhook that matches the object as it is by then."""
+        for index, hook in enumerate(self._hooks(view)):
+            invocation = await hook.invocation(request, view) if request.is_due(hook.key) else None
+            if invocation is None:
+                continue
+            key = f"mutation.webhook.admission.k8s.io/round_{request.round}_index_{index}"
+            response, mutated = await self._caller.call(invocation, request), False
+            if response is None:
+                request.annotate(f"failed-open.{key}", hook.name)
+            elif operations := response.operations():
+                mutated = await _apply(operations, invocation, request, view)
+            told = {"configuration": hook.configuration, "webhook": hook.name, "mutated": mutated}
+            request.annotate(key, orjson.dumps(told).decode())
+            if hook.spec.get("reinvocationPolicy") == "IfNeeded":
+                request.may_reinvoke(hook.key)
+
+
+async def _apply(
+    operations: list[Object], invocation: Invocation, request: Request, view: View
+) -> bool:
+    """Apply a patch. One that does not fit fails the request, whatever the `failurePolicy`."""
+    webhook = f'admission webhook "{invocation.hook.name}"'
+    if request.settle is None:
+        why = "attempted to modify the object, which is not supported for this operation"
+        raise refusal.internal(f"{webhook} {why}")
+    try:
+        patched = json_patch(invocation.asked["object"], operations)
+    except StatusError as error:
+        raise refusal.internal(f"{webhook} returned a patch that does not apply") from error
+    try:
+        return await replace_object(request, patched, invocation.version, view)
+    except StatusError as error:
+        raise refusal.internal(f"{webhook} returned an unusable object: {error}") from error
+
+
+class ValidatingAdmissionWebhook(_Webhooks):
+    """Calls all webhooks at once. Of several refusals, the client gets that of the first in order."""
+
+    configured_by = BUILT_IN[kinds.VALIDATING_WEBHOOK_CONFIGURATION]
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Ask each webhook that matches."""
+        matching = [
+            found for hook in self._hooks(view) if (found := await hook.invocation(request, view))
+        ]
+        if not matching:
+            return
+        async with asyncio.TaskGroup() as tasks:
+            calls = [tasks.create_task(self._ask(*each, request)) for each in enumerate(matching)]
+        for call in calls:
+            if (error := call.result()) is not None:
+                raise error
+
+    async def _ask(
+        self, index: int, invocation: Invocation, request: Request
+    ) -> StatusError | None:
+        try:
+            if await self._caller.call(invocation, request) is None:
+                key = f"failed-open.validating.webhook.admission.k8s.io/round_0_index_{index}"
+                request.annotate(key, invocation.hook.name)
+        except StatusError as error:
+            return error
+        return None

@@ -1,0 +1,129 @@
+"""Reads a webhook's AdmissionReview, and refuses one that does not answer the request. Pure."""
+
+from typing import Any, Final
+
+import msgspec
+
+from wherry.api.errors import Cause, StatusError, UnavailableError
+
+GROUP: Final = "admission.k8s.io"
+_MOST_WARNED: Final = 4096
+_CUT_WARNING: Final = 256
+
+
+class _Cause(msgspec.Struct):
+    reason: str | None = None
+    message: str | None = None
+    field: str | None = None
+
+
+class _Details(msgspec.Struct, rename="camel"):
+    name: str | None = None
+    group: str | None = None
+    kind: str | None = None
+    causes: list[_Cause] | None = None
+    retry_after_seconds: int | None = None
+
+
+class _Status(msgspec.Struct):
+    code: int | None = None
+    reason: str | None = None
+    message: str | None = None
+    details: _Details | None = None
+
+
+class Response(msgspec.Struct, rename="camel"):
+    """An AdmissionResponse. Every field may be null, as Go's decoder allows."""
+
+    uid: str | None = None
+    allowed: bool | None = None
+    status: _Status | None = None
+    patch: bytes | None = None
+    patch_type: str | None = None
+    audit_annotations: dict[str, str] | None = None
+    warnings: list[str] | None = None
+
+    def operations(self) -> list[dict[str, Any]]:
+        """Return the JSON patch."""
+        return msgspec.json.decode(self.patch or b"[]", type=list[dict[str, Any]] | None) or []
+
+    def bounded_warnings(self) -> list[str]:
+        """Return the warnings, cut so that clients accept the headers."""
+        warnings = [text for text in self.warnings or () if text]
+        if sum(map(len, warnings)) <= _MOST_WARNED:
+            return warnings
+        return [text[:_CUT_WARNING] for text in warnings[: _MOST_WARNED // _CUT_WARNING]]
+
+
+class _Review(msgspec.Struct, rename="camel"):
+    api_version: str | None = None
+    kind: str | None = None
+    response: Response | None = None
+
+
+class DeniedError(StatusError):
+    """A webhook's refusal, with the code and the reason that it chose.
+
+    It is never a `NotFoundError` or `AlreadyExistsError`, on which the registry would act.
+    """
+
+    def __init__(self, webhook: str, response: Response) -> None:
+        status = response.status or _Status()
+        details, why, code = (
+            status.details or _Details(),
+            status.message or status.reason,
+            status.code or 0,
+        )
+        denied = f'admission webhook "{webhook}" denied the request'
+        super().__init__(
+            f"{denied}: {why}" if why else f"{denied} without explanation",
+            name=details.name or "",
+            kind=details.kind or "",
+            group=details.group or "",
+            causes=[
+                Cause(c.reason or "", c.message or "", c.field or "") for c in details.causes or ()
+            ],
+            retry_after_s=min(max(details.retry_after_seconds or 0, 0), 2**31 - 1),
+        )
+        vars(self).update(code=code if 400 <= code < 600 else 400, reason=status.reason or "")
+
+
+def read_response(body: bytes, uid: str, version: str, *, mutating: bool) -> Response:
+    """Return the response to the request `uid`, which was sent as `version` (v1 or v1beta1).
+
+    Raises:
+        UnavailableError: it is none; the webhook's `failurePolicy` decides.
+    """
+    try:
+        review = msgspec.json.decode(body, type=_Review)
+        response = review.response
+        if response is not None and response.allowed and mutating:
+            response.operations()
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise _invalid(str(error)) from error
+    if response is None:
+        raise _invalid("webhook response was absent")
+    if version != "v1":  # v1beta1 never required more
+        return response
+    if response.uid != uid:
+        raise _invalid(f'expected response.uid="{uid}", got "{response.uid or ""}"')
+    if (review.api_version, review.kind) != (f"{GROUP}/v1", "AdmissionReview"):
+        got = f"{review.api_version or '/'}, Kind={review.kind or ''}"
+        raise _invalid(f"expected webhook response of {GROUP}/v1, Kind=AdmissionReview, got {got}")
+    _check_patch(response, mutating=mutating)
+    return response
+
+
+def _check_patch(response: Response, *, mutating: bool) -> None:
+    typed = response.patch_type is not None
+    given, missing = ("patch", "patchType") if response.patch else ("patchType", "patch")
+    if not mutating and (response.patch or typed):
+        raise _invalid(f"validating webhook may not return response.{given}")
+    if bool(response.patch) != typed:
+        raise _invalid(f"webhook returned response.{given} but not response.{missing}")
+    if typed and response.allowed and response.patch_type != "JSONPatch":
+        raise _invalid(f'unsupported patch type "{response.patch_type}"')
+
+
+def _invalid(why: str) -> UnavailableError:
+    return UnavailableError(f"received invalid webhook response: {why}")
