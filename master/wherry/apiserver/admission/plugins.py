@@ -15,6 +15,10 @@ from wherry.apiserver.admission.event_rate import EventRateLimit
 from wherry.apiserver.admission.limits import LimitRanger
 from wherry.apiserver.admission.namespace_lifecycle import NamespaceLifecycle
 from wherry.apiserver.admission.node_restriction import NodeRestriction
+from wherry.apiserver.admission.pod_security.plugin import PodSecurity
+from wherry.apiserver.admission.policy.mutating import MutatingAdmissionPolicy
+from wherry.apiserver.admission.policy.params import ParamAccess
+from wherry.apiserver.admission.policy.validating import ValidatingAdmissionPolicy
 from wherry.apiserver.admission.priority import Priority
 from wherry.apiserver.admission.pull_images import AlwaysPullImages
 from wherry.apiserver.admission.quota import ResourceQuota
@@ -45,12 +49,14 @@ class Row:
 
 ROWS: Final = (
     Row("PrivilegeEscalation", lambda _: PrivilegeEscalation(), "always"),
+    Row("PolicyParamAccess", lambda _: ParamAccess(), "always"),
     Row("NamespaceLifecycle", lambda _: NamespaceLifecycle()),
     Row("LimitRanger", lambda _: LimitRanger()),
     Row("ServiceAccount", lambda s: ServiceAccount(s.rng)),
     Row("NodeRestriction", lambda _: NodeRestriction()),
     Row("TaintNodesByCondition", lambda _: defaults.TaintNodesByCondition()),
     Row("AlwaysPullImages", lambda _: AlwaysPullImages(), "off"),
+    Row("PodSecurity", lambda s: PodSecurity(s.configuration), configurable=True),
     Row("Priority", lambda _: Priority()),
     Row("DefaultTolerationSeconds", lambda _: defaults.DefaultTolerationSeconds()),
     Row(
@@ -64,7 +70,9 @@ ROWS: Final = (
     Row("CertificateSigning", lambda _: certificates.CertificateSigning()),
     Row("CertificateSubjectRestriction", lambda _: certificates.CertificateSubjectRestriction()),
     Row("DefaultIngressClass", lambda _: defaults.DefaultIngressClass()),
+    Row("MutatingAdmissionPolicy", lambda _: MutatingAdmissionPolicy()),
     Row("CertificateRequests", lambda _: certificates.CertificateRequests(), "always"),
+    Row("ValidatingAdmissionPolicy", lambda _: ValidatingAdmissionPolicy()),
     Row("ResourceQuota", lambda s: ResourceQuota(s.clock)),
 )
 

@@ -26,6 +26,10 @@ _OPERATION = {"op": "string", "path": "string", "from": "string"}
 """What must be of this type where it is there; everything else is found out when it is applied."""
 
 
+class FailedTestError(InvalidError):
+    """The operation `test` of a JSON patch found another value."""
+
+
 def merge_patch(doc: Any, patch: Any) -> Any:
     """Apply a JSON merge patch: objects merge, null deletes, everything else replaces."""
     if not isinstance(patch, dict):
@@ -236,4 +240,4 @@ class _Target:
         parent, last = self._parent(op.get("path"))
         absent = isinstance(parent, dict) and last not in parent  # as good as null
         if not json_equal(None if absent else _child(parent, last), op.get("value")):
-            raise _rejected()
+            raise FailedTestError(_REJECTED)

@@ -1,0 +1,107 @@
+"""Which levels the labels of a namespace ask for, and the plugin's configuration. Pure."""
+
+import re
+import sys
+from collections.abc import Mapping
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+
+from wherry.api.errors import Cause
+from wherry.apiserver.admission.pod_security import checks
+from wherry.apiserver.admission.pod_security.pod import Object
+from wherry.kinds.rules import fields
+
+PREFIX: Final = "pod-security.kubernetes.io/"
+_VERSION: Final = re.compile(r"latest|v1\.(?:0|[1-9][0-9]*)")
+
+
+class Standard(NamedTuple):
+    """A level, as a version of Kubernetes defined it."""
+
+    level: str = "privileged"
+    version: str = "latest"
+
+    def __str__(self) -> str:
+        return f"{self.level}:{self.version}"
+
+    @property
+    def strictness(self) -> int:
+        """Return 0 for `privileged`, and more for the others."""
+        return checks.LEVELS.index(self.level)
+
+    def violations(self, pod: Object) -> dict[str, str]:
+        """Return reasons and details."""
+        minor = sys.maxsize if self.version == "latest" else int(self.version.removeprefix("v1."))
+        return checks.violations(pod, self.level, minor)
+
+
+class Policy(NamedTuple):
+    """The standard of each mode."""
+
+    enforce: Standard = Standard()
+    audit: Standard = Standard()
+    warn: Standard = Standard()
+
+
+def read_policy(labels: Mapping[str, str], defaults: Policy) -> tuple[Policy, list[Cause]]:
+    """Return a namespace's policy, and what is wrong with its labels.
+
+    An unknown level enforces `restricted`, and neither audits nor warns. Without a label for `warn`
+    what is enforced is also warned of: so a Deployment's author hears that its pods will be refused.
+    """
+    wrong: list[Cause] = []
+    standards = []
+    for mode, default in zip(Policy._fields, defaults, strict=True):
+        key = PREFIX + mode
+        level, version = (
+            labels.get(key, default.level),
+            labels.get(f"{key}-version", default.version),
+        )
+        if level not in checks.LEVELS:
+            detail = f"must be one of {', '.join(checks.LEVELS)}"
+            wrong.append(fields.invalid(f"metadata.labels[{key}]", level, detail))
+            level = "restricted" if mode == "enforce" else "privileged"
+        if not _VERSION.fullmatch(version):
+            detail = 'must be "latest" or "v1.x"'
+            wrong.append(fields.invalid(f"metadata.labels[{key}-version]", version, detail))
+            version = "latest"
+        standards.append(Standard(level, version))
+    enforce, audit, warn = standards
+    follows = labels.get(f"{PREFIX}enforce") == enforce.level and f"{PREFIX}warn" not in labels
+    if follows and enforce.strictness > warn.strictness:
+        warn = (
+            Standard(enforce.level, warn.version) if f"{PREFIX}warn-version" in labels else enforce
+        )
+    return Policy(enforce, audit, warn), wrong
+
+
+class Exemptions(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+    """The requests that are not checked."""
+
+    usernames: tuple[str, ...] = ()
+    namespaces: tuple[str, ...] = ()
+    runtime_classes: tuple[str, ...] = ()
+
+
+_Label = Literal["enforce", "enforce-version", "audit", "audit-version", "warn", "warn-version"]
+
+
+class Configuration(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+    """A PodSecurityConfiguration."""
+
+    api_version: str = ""
+    kind: Literal["PodSecurityConfiguration"] = "PodSecurityConfiguration"
+    defaults: dict[_Label, str] = {}
+    exemptions: Exemptions = Exemptions()
+
+    def __post_init__(self) -> None:
+        self.policy()
+
+    def policy(self) -> Policy:
+        """Return the policy of a namespace without labels."""
+        labels = {PREFIX + key: value for key, value in self.defaults.items() if value}
+        policy, wrong = read_policy({f"{PREFIX}warn": "privileged"} | labels, Policy())
+        if wrong:
+            raise ValueError(f"defaults: {wrong[0].message}")
+        return policy

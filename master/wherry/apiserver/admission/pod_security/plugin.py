@@ -1,0 +1,165 @@
+"""PodSecurity: refuses pods, warns of templates, and checks the labels of namespaces."""
+
+import asyncio
+from typing import Final
+
+import msgspec
+import orjson
+
+from wherry.api import kinds
+from wherry.api.errors import ConfigError
+from wherry.api.kinds import Kind
+from wherry.apiserver import refusal
+from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.apiserver.admission.pod_security.levels import (
+    PREFIX,
+    Configuration,
+    Policy,
+    Standard,
+    read_policy,
+)
+from wherry.apiserver.admission.pod_security.pod import containers_of, dig, plural
+from wherry.apiserver.admission.review import name_of
+from wherry.kinds.catalogue import BUILT_IN
+
+_NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
+_POD: Final = BUILT_IN[kinds.POD]
+_TEMPLATE: Final = ("spec", "template")
+_POD_AT: Final[dict[Kind, tuple[str, ...]]] = {
+    kinds.POD: (),
+    kinds.POD_TEMPLATE: ("template",),
+    kinds.CRON_JOB: ("spec", "jobTemplate", *_TEMPLATE),
+    kinds.DAEMON_SET: _TEMPLATE,
+    kinds.DEPLOYMENT: _TEMPLATE,
+    kinds.JOB: _TEMPLATE,
+    kinds.REPLICA_SET: _TEMPLATE,
+    kinds.REPLICATION_CONTROLLER: _TEMPLATE,
+    kinds.STATEFUL_SET: _TEMPLATE,
+}
+_LABELS: Final = frozenset(
+    PREFIX + mode + end for mode in Policy._fields for end in ("", "-version")
+)
+_MOST_PODS: Final = 3000
+"""How many existing pods a namespace's new level is tried on."""
+
+
+class PodSecurity(Plugin):
+    """See the module. Raises `ConfigError` if the configuration is wrong."""
+
+    def __init__(self, configuration: Object | None) -> None:
+        try:
+            given = msgspec.convert(configuration or {}, Configuration)
+        except msgspec.ValidationError as error:
+            raise ConfigError(f"the configuration of PodSecurity: {error}") from error
+        self._defaults = given.policy()
+        self._exempt = given.exemptions
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select the writes that can give a pod a container, and those of namespaces."""
+        return (
+            operation in (Operation.CREATE, Operation.UPDATE)
+            and (kind in _POD_AT or kind == kinds.NAMESPACE)
+            and subresource in ("", "ephemeralcontainers")
+        )
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Apply the three modes."""
+        resource = request.action.resource
+        if resource is _NAMESPACE:
+            await self._check_namespace(request, view)
+            return
+        pod = dig(request.object, *_POD_AT[resource.kind])
+        if pod is None or (resource is _POD and request.old and _same_images(pod, request.old)):
+            return  # labels and finalizers of a pod that is older than the level can still change
+        if exemption := self._exemption(request, pod):
+            request.annotate(f"{PREFIX}exempt", exemption)
+            return
+        policy = await self._policy(request, view)
+        found = _violations(policy, pod)
+        if resource is _POD:
+            if policy.enforce in found:  # the label may have been relaxed a moment ago
+                policy = await self._policy(request, view, fresh=True)
+                found = _violations(policy, pod)
+            request.annotate(f"{PREFIX}enforce-policy", str(policy.enforce))
+        if policy.audit in found:
+            request.annotate(f"{PREFIX}audit-violations", f"would violate {found[policy.audit]}")
+        if resource is _POD and policy.enforce in found:
+            raise refusal.forbidden(_POD, name_of(request), f"violates {found[policy.enforce]}")
+        if policy.warn in found:
+            request.warn(f"would violate {found[policy.warn]}")
+
+    def _exemption(self, request: Request, pod: Object) -> str:
+        if request.action.namespace in self._exempt.namespaces:
+            return "namespace"
+        if request.user.name in self._exempt.usernames:
+            return "user"
+        return "runtimeClass" if self._has_exempt_runtime(pod) else ""
+
+    def _has_exempt_runtime(self, pod: Object) -> bool:
+        return dig(pod, "spec", "runtimeClassName") in self._exempt.runtime_classes
+
+    async def _policy(self, request: Request, view: View, *, fresh: bool = False) -> Policy:
+        found = await view.find(_NAMESPACE, "", request.action.namespace, fresh=fresh)
+        if found is None or _LABELS.isdisjoint(found.index.metadata.labels):
+            return self._defaults
+        return read_policy(found.index.metadata.labels, self._defaults)[0]
+
+    async def _check_namespace(self, request: Request, view: View) -> None:
+        name = name_of(request)
+        (new, wrong), (old, wrong_before) = (
+            read_policy(dig(obj, "metadata", "labels") or {}, self._defaults)
+            for obj in (request.object, request.old)
+        )
+        if wrong and wrong != wrong_before:
+            raise refusal.invalid(_NAMESPACE, name, wrong)
+        now, before = new.enforce, old.enforce
+        if not now.strictness or (
+            now.version == before.version and now.strictness <= before.strictness
+        ):
+            return
+        if name in self._exempt.namespaces:
+            request.warn(
+                f'namespace "{name}" is exempt from Pod Security, '
+                f"and the policy (enforce={now}) will be ignored"
+            )
+        elif request.old is not None:
+            await self._warn_of_existing_pods(request, view, name, now)
+
+    async def _warn_of_existing_pods(
+        self, request: Request, view: View, namespace: str, standard: Standard
+    ) -> None:
+        await view.catch_up()
+        entries = list(view.within(_POD, namespace))
+        by_reasons: dict[str, list[str]] = {}
+        for entry in entries[:_MOST_PODS]:
+            pod = orjson.loads(entry.object)
+            if not self._has_exempt_runtime(pod) and (reasons := standard.violations(pod)):
+                by_reasons.setdefault(", ".join(reasons), []).append(pod["metadata"]["name"])
+            await asyncio.sleep(0)  # other requests go on
+        level = "new PodSecurity enforce level"
+        if len(entries) > _MOST_PODS:
+            counts = f"{_MOST_PODS} of {len(entries)}"
+            request.warn(f"{level} only checked against the first {counts} existing pods")
+        if by_reasons:
+            request.warn(
+                f'existing pods in namespace "{namespace}" violate the {level} "{standard}"'
+            )
+        for text, (first, *others) in by_reasons.items():
+            more = f" (and {len(others)} other {plural('pod', others)})" if others else ""
+            request.warn(f"{first}{more}: {text}")
+
+
+def _same_images(new: Object, old: Object) -> bool:
+    return [c.get("image") for c in containers_of(new)] == [
+        c.get("image") for c in containers_of(old)
+    ]
+
+
+def _violations(policy: Policy, pod: Object) -> dict[Standard, str]:
+    """Return a text for each of the policy's standards that the pod violates."""
+    texts = {}
+    for standard in set(policy):
+        if standard.strictness and (found := standard.violations(pod)):
+            details = ", ".join(f"{reason} ({detail})" for reason, detail in found.items())
+            texts[standard] = f'PodSecurity "{standard}": {details}'
+    return texts

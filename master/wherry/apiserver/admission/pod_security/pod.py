@@ -1,0 +1,92 @@
+"""A pod or a template as the checks read it, and how their messages name its parts. Pure."""
+
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass
+from typing import Any
+
+Object = dict[str, Any]
+
+
+def dig(value: Any, *path: str) -> Any:
+    """Return a nested field, None if it is absent."""
+    for name in path:
+        if value is None:
+            break
+        value = value.get(name)
+    return value
+
+
+def quoted(items: Iterable[object]) -> str:
+    """Say `"a", "b"`."""
+    return ", ".join(f'"{item}"' for item in items)
+
+
+def plural(noun: str, items: Collection[object]) -> str:
+    """Say `container` or `containers`."""
+    return noun if len(items) == 1 else f"{noun}s"
+
+
+def named(noun: str, names: Collection[str]) -> str:
+    """Say `containers "a", "b"`."""
+    return f"{plural(noun, names)} {quoted(names)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Offenders:
+    """Who has forbidden values, and which; printed as `pod and container "a"`."""
+
+    pod: bool
+    containers: list[str]
+    values: list[str]
+
+    def __bool__(self) -> bool:
+        return bool(self.values)
+
+    def __str__(self) -> str:
+        containers = [named("container", self.containers)] if self.containers else []
+        return " and ".join(["pod"] * self.pod + containers)
+
+
+class Pod:
+    """A pod, and the minor version of the standard that it is held to."""
+
+    def __init__(self, obj: Object, minor: int) -> None:
+        self.minor = minor
+        self.spec: Object = obj.get("spec", {})
+        self.annotations: dict[str, str] = dig(obj, "metadata", "annotations") or {}
+        self.containers = containers_of(obj)
+        self.on_windows = minor >= 25 and dig(self.spec, "os", "name") == "windows"
+        """Linux's settings are not asked of it."""
+        self.in_user_namespace = minor >= 35 and self.spec.get("hostUsers") is False
+        """Its root is not the node's."""
+
+    def offenders(self, forbidden: Callable[[Object], Collection[object]]) -> Offenders:
+        """Ask the spec and each container for their forbidden values."""
+        of_pod = forbidden(self.spec)
+        found = [(each["name"], bad) for each in self.containers if (bad := forbidden(each))]
+        values = {*of_pod, *(value for _, bad in found for value in bad)}
+        return Offenders(bool(of_pod), [name for name, _ in found], sorted(map(str, values)))
+
+    def setting(self, path: str, is_forbidden: Callable[[Any], object]) -> Offenders:
+        """Return who sets a field of `securityContext` to a forbidden value."""
+        steps = path.split(".")
+
+        def forbidden(owner: Object) -> list[object]:
+            value = dig(owner, "securityContext", *steps)
+            return [value] if value is not None and is_forbidden(value) else []
+
+        return self.offenders(forbidden)
+
+    def lacking(self, field: str, passes: Callable[[Any], object] = bool) -> str:
+        """Name the containers for which neither they nor the pod set a field as required."""
+        if passes(dig(self.spec, "securityContext", field)):
+            return ""
+        names = [c["name"] for c in self.containers if not passes(dig(c, "securityContext", field))]
+        return named("container", names) if names else ""
+
+
+def containers_of(obj: Object) -> list[Object]:
+    """Return the containers of all three kinds."""
+    spec = obj.get("spec", {})
+    fields = ("initContainers", "containers", "ephemeralContainers")
+    return [container for field in fields for container in spec.get(field, ())]

@@ -1,0 +1,117 @@
+"""Finds the policies that run for a request: each once for every binding and parameter."""
+
+from dataclasses import dataclass
+from typing import Final
+
+import orjson
+
+from wherry.api import kinds
+from wherry.api.errors import StatusError
+from wherry.api.kinds import Kind
+from wherry.apiserver.admission.chain import DynamicPlugin, Object, Operation, Request, View
+from wherry.apiserver.admission.expressions import activation_of, expressions_of
+from wherry.apiserver.admission.matching import Matcher
+from wherry.apiserver.admission.policy import params
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.cel.program import Activation
+from wherry.kinds.resource import Resource
+
+_NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
+
+
+class Policy:
+    """A policy of either kind."""
+
+    def __init__(self, obj: Object) -> None:
+        self.name: str = obj["metadata"]["name"]
+        self.spec: Object = obj["spec"]
+        constraints = self.spec.get("matchConstraints", {})
+        self.matcher = Matcher(constraints, constraints.get("resourceRules", ()))
+        self.expressions = expressions_of(self.spec)
+        self.fails_closed: bool = self.spec.get("failurePolicy") != "Ignore"
+
+
+class Binding:
+    """A binding of either kind. Without `resourceRules` it matches what its policy does."""
+
+    def __init__(self, obj: Object) -> None:
+        self.name: str = obj["metadata"]["name"]
+        self.spec: Object = obj["spec"]
+        resources = self.spec.get("matchResources", {})
+        self.matcher = Matcher(resources, resources.get("resourceRules") or None)
+
+
+@dataclass(frozen=True, slots=True)
+class Denial:
+    """Why a policy refuses a request."""
+
+    policy: Policy
+    binding: Binding | None
+    message: str
+    reason: str = "Invalid"
+
+    def __str__(self) -> str:
+        binding = f" with binding '{self.binding.name}'" if self.binding else ""
+        return f"'{self.policy.name}'{binding} denied request: {self.message}"
+
+
+@dataclass(frozen=True, slots=True)
+class Invocation:
+    """One run of a policy, which sees the objects in `version`."""
+
+    policy: Policy
+    binding: Binding
+    params: Object | None
+    version: Resource
+
+    async def activation(self, asked: Object, request: Request, view: View) -> Activation:
+        """Return the variables of its expressions."""
+        name = request.action.namespace
+        found = await view.find(_NAMESPACE, "", name) if name else None
+        namespace = orjson.loads(found.object) if found else None
+        return activation_of(asked, request, view, params=self.params, namespaceObject=namespace)
+
+
+class PolicyPlugin(DynamicPlugin):
+    """What both plugins share; `configured_by` is the kind of the bindings."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Exempt policies and bindings. Webhook configurations are subject to policies."""
+        return kind not in params.KINDS
+
+    async def select(self, request: Request, view: View) -> tuple[list[Invocation], list[Denial]]:
+        """Return what is to run, and the denials of misconfigured policies that fail closed."""
+        bound: dict[str, list[Binding]] = {}
+        for binding in view.parsed(self.configured_by, Binding):
+            bound.setdefault(binding.spec["policyName"], []).append(binding)
+        invocations: list[Invocation] = []
+        denials: list[Denial] = []
+        for policy in view.parsed(BUILT_IN[params.POLICY_OF[self.configured_by.kind]], Policy):
+            if policy.name in bound:
+                invocations += await _invocations(
+                    policy, bound[policy.name], request, view, denials
+                )
+        return invocations, [denial for denial in denials if denial.policy.fails_closed]
+
+
+async def _invocations(
+    policy: Policy, bindings: list[Binding], request: Request, view: View, denials: list[Denial]
+) -> list[Invocation]:
+    try:
+        version = await policy.matcher.match(request, view)
+        if version is None:
+            return []
+        row = params.resource_of(policy.spec, view)
+    except StatusError as error:
+        denials.append(Denial(policy, None, f"failed to configure policy: {error}"))
+        return []
+    found: list[Invocation] = []
+    for binding in bindings:
+        try:
+            if await binding.matcher.match(request, view):
+                ref = binding.spec.get("paramRef")
+                values = await params.collect(row, ref, request.action.namespace, view)
+                found += [Invocation(policy, binding, value, version) for value in values]
+        except StatusError as error:
+            denials.append(Denial(policy, binding, f"failed to configure binding: {error}"))
+    return found

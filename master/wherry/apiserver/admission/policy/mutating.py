@@ -1,0 +1,127 @@
+"""MutatingAdmissionPolicy: changes objects by the values of expressions."""
+
+import base64
+from collections.abc import Iterator
+from typing import Any
+
+import orjson
+
+from wherry.api import kinds
+from wherry.api.errors import Cause, ForbiddenError, InvalidError, StatusError
+from wherry.apiserver.admission.chain import Object, Operation, Request, View
+from wherry.apiserver.admission.policy.dispatch import Denial, Invocation, PolicyPlugin
+from wherry.apiserver.admission.review import admission_request, replace_object
+from wherry.apiserver.apply.merge import merge
+from wherry.apiserver.apply.typed import problems
+from wherry.apiserver.apply.types import DEDUCED, Shape, Type, type_of
+from wherry.apiserver.bodies.patch import FailedTestError, copy_json, json_patch
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.cel.admission import MUTATIONS
+from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.errors import ExpressionError
+
+
+class MutatingAdmissionPolicy(PolicyPlugin):
+    """See the module."""
+
+    configured_by = BUILT_IN[kinds.MUTATING_ADMISSION_POLICY_BINDING]
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Run the policies in the order of their names; each sees the changes before it."""
+        if request.operation is Operation.DELETE:
+            return
+        invocations, denials = await self.select(request, view)
+        for invocation in invocations:
+            errors = await _invoke(invocation, request, view)
+            if invocation.policy.fails_closed:
+                denials += [Denial(invocation.policy, invocation.binding, why) for why in errors]
+        if denials:
+            causes = [Cause("", f"policy {denial}") for denial in denials]
+            kind, name = request.action.resource.kind, request.action.name
+            raise ForbiddenError(
+                causes[0].message, name=name, kind=kind.plural, group=kind.group, causes=causes
+            )
+
+
+async def _invoke(invocation: Invocation, request: Request, view: View) -> list[str]:
+    """Apply a policy's mutations, and return the errors of those that failed."""
+    policy, params = invocation.policy, invocation.params
+    key = ("policy", invocation.binding.name, params["metadata"]["name"] if params else "")
+    if not request.is_due(key):
+        return []
+    try:
+        asked = await admission_request(request, invocation.version, view)
+        if not policy.expressions.matches(await invocation.activation(asked, request, view)):
+            return []
+    except (ExpressionError, StatusError) as error:
+        return [str(error)]
+    errors, budget = [], Budget()
+    for mutation in policy.spec.get("mutations", ()):
+        try:
+            await _mutate(mutation, invocation, request, view, budget)
+        except (ExpressionError, StatusError) as error:
+            errors.append(str(error))
+    if policy.spec.get("reinvocationPolicy") == "IfNeeded":
+        request.may_reinvoke(key)
+    return errors
+
+
+async def _mutate(
+    mutation: Object, invocation: Invocation, request: Request, view: View, budget: Budget
+) -> None:
+    if mutation.get("patchType") not in MUTATIONS:  # an earlier release did not validate it
+        raise ExpressionError(f'unsupported patchType "{mutation.get("patchType", "")}"')
+    field, purpose = MUTATIONS[mutation["patchType"]]
+    asked = await admission_request(request, invocation.version, view)
+    activation = await invocation.activation(asked, request, view)
+    text = mutation.get(field, {}).get("expression", "")
+    value = _as_json(invocation.policy.expressions.evaluate(text, purpose, activation, budget))
+    changed = _patched(asked["object"], value) if field == "jsonPatch" else _applied(asked, value)
+    if changed != asked["object"]:
+        await replace_object(request, changed, invocation.version, view)
+
+
+def _as_json(value: Any) -> Any:
+    try:
+        raw = orjson.dumps(value, lambda data: base64.b64encode(data).decode(), orjson.OPT_UTC_Z)
+    except orjson.JSONEncodeError as error:
+        raise ExpressionError(f"the value of the expression is not JSON: {error}") from error
+    return orjson.loads(raw)
+
+
+def _patched(obj: Object, operations: Any) -> Object:
+    try:
+        return json_patch(obj, operations)
+    except FailedTestError:
+        return obj
+    except InvalidError as error:
+        raise ExpressionError(
+            "JSON Patch: an operation is unknown, or its path is missing"
+        ) from error
+
+
+def _applied(asked: Object, configuration: Any) -> Object:
+    gvk = (asked["kind"]["group"], asked["kind"]["version"], asked["kind"]["kind"])
+    if not isinstance(configuration, dict):
+        raise ExpressionError("invalid ApplyConfiguration: the value is not an Object")
+    if wrong := problems(configuration, gvk):
+        raise ExpressionError(f"failed to convert patch object to typed object: {', '.join(wrong)}")
+    typ = type_of(gvk)
+    if atomic := ", ".join(_atomic(configuration, typ, "")):
+        raise ExpressionError(
+            f"invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {atomic}"
+        )
+    merged: Object = merge(copy_json(asked["object"]), configuration, typ)
+    return merged
+
+
+def _atomic(value: Any, typ: Type, path: str) -> Iterator[str]:
+    """Yield the paths of values that would replace, unnoticed, what the object has there."""
+    if isinstance(value, dict | list) and typ.shape is Shape.LEAF:
+        yield path
+    elif isinstance(value, dict) and typ.shape is Shape.STRUCT:
+        for name, item in value.items():
+            yield from _atomic(item, typ.child(name) or DEDUCED, f"{path}.{name}")
+    elif isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from _atomic(item, typ.element or DEDUCED, f"{path}[{index}]")

@@ -1,0 +1,114 @@
+"""The parameters of admission policies: the objects that `paramKind` and `paramRef` name."""
+
+from typing import Final
+
+import orjson
+
+from wherry.api import kinds
+from wherry.api.errors import BadRequestError
+from wherry.api.kinds import Kind
+from wherry.apiserver import refusal
+from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.apiserver.verbs import Attributes
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.resource import Resource
+from wherry.kinds.rules import fields
+from wherry.kinds.rules.selector import compile_selector
+
+POLICY_OF: Final = {
+    kinds.MUTATING_ADMISSION_POLICY_BINDING: kinds.MUTATING_ADMISSION_POLICY,
+    kinds.VALIDATING_ADMISSION_POLICY_BINDING: kinds.VALIDATING_ADMISSION_POLICY,
+}
+KINDS: Final = frozenset({*POLICY_OF, *POLICY_OF.values()})
+
+
+def _served(param_kind: Object, view: View) -> Resource | None:
+    rows = {(row.kind.api_version, row.kind.kind): row for row in view.catalogue.rows}
+    row = rows.get((param_kind["apiVersion"], param_kind["kind"]))
+    return row if row is not None and "watch" in row.verbs else None
+
+
+def resource_of(policy: Object, view: View) -> Resource | None:
+    """Return the kind of a policy's parameters; raises `BadRequestError` if it is not served."""
+    named = policy.get("paramKind")
+    row = _served(named, view) if named else None
+    if named and row is None:
+        address = f"{named['apiVersion']}, Kind={named['kind']}"
+        raise BadRequestError(f"failed to find resource referenced by paramKind: '{address}'")
+    return row
+
+
+async def collect(
+    row: Resource | None, ref: Object | None, namespace: str, view: View
+) -> list[Object | None]:
+    """Return the values of `params` for a request in `namespace`, one for each run of the policy.
+
+    Raises:
+        StatusError: `ref` does not fit the kind, or finds nothing and says Deny.
+    """
+    if row is None or ref is None:
+        return [None]
+    namespace = ref.get("namespace") or (namespace if row.kind.namespaced else "")
+    if row.kind.namespaced and not namespace:
+        raise BadRequestError(
+            "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources"
+        )
+    if namespace and not row.kind.namespaced:
+        raise BadRequestError(
+            "paramRef.namespace must not be provided for a cluster-scoped `paramKind`"
+        )
+    stored = view.catalogue.of(row.stored_as) if row.stored_as else row
+    if ref.get("name"):
+        found = await view.find(stored, namespace, ref["name"])
+        entries = [] if found is None else [found]
+    else:
+        selector = compile_selector(ref.get("selector", {}))
+        entries = [
+            e for e in view.within(stored, namespace) if selector.matches(e.index.metadata.labels)
+        ]
+    if not entries and ref.get("parameterNotFoundAction") == "Deny":
+        raise BadRequestError(
+            "no params found for policy binding with `Deny` parameterNotFoundAction"
+        )
+    return [await view.convert(orjson.loads(entry.object), stored, row) for entry in entries]
+
+
+class ParamAccess(Plugin):
+    """The author of a policy or binding must be able to read its parameters.
+
+    Otherwise a `messageExpression` would show them any Secret.
+    """
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select writes of policies and bindings."""
+        return kind in KINDS and operation is not Operation.DELETE and not subresource
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Check a reference that is new or has changed."""
+        resource = request.action.resource
+        spec, old = request.object["spec"], (request.old or {}).get("spec", {})
+        field = "paramRef" if resource.kind in POLICY_OF else "paramKind"
+        if field not in spec or all(spec.get(f) == old.get(f) for f in (field, "policyName")):
+            return
+        if field == "paramKind":
+            named, verb, namespace, name = spec[field], "get", "", ""
+            what = f"all objects of the referenced paramKind (kind={named['kind']}, apiVersion={named['apiVersion']})"
+        else:
+            policies = BUILT_IN[POLICY_OF[resource.kind]]
+            policy = await view.find(policies, "", spec["policyName"], fresh=True)
+            named = orjson.loads(policy.object)["spec"].get("paramKind") if policy else None
+            namespace, name = spec[field].get("namespace", ""), spec[field].get("name", "")
+            verb = "get" if name else "list"
+            what = (
+                "the object referenced by paramRef"
+                if named
+                else "all groups, versions and resources"
+            )
+        row = _served(named, view) if named else None
+        group = named["apiVersion"].rpartition("/")[0] if named else "*"
+        reading = Attributes(verb, group, "*", row.kind.plural if row else "*", "", namespace, name)
+        if not view.authorizer.decide(request.user, reading).allowed:
+            why = f'user {request.user.name} must have "{verb}" permission on {what}'
+            raise refusal.invalid(
+                resource, request.action.name, [fields.forbidden(f"spec.{field}", why)]
+            )

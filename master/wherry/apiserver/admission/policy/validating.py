@@ -1,0 +1,140 @@
+"""ValidatingAdmissionPolicy: denies, warns of or audits requests for which an expression is false."""
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import orjson
+
+from wherry.api import kinds
+from wherry.api.errors import Cause, StatusError, error_from_status
+from wherry.apiserver.admission.chain import Object, Request, View
+from wherry.apiserver.admission.policy.dispatch import Denial, Invocation, PolicyPlugin
+from wherry.apiserver.admission.review import admission_request
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.cel.admission import ANNOTATION, MESSAGE, VALIDATION, Purpose
+from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.errors import ExpressionError
+from wherry.kinds.cel.message import as_message
+from wherry.kinds.cel.program import Activation
+
+_FAILURES: Final = "validation.policy.admission.k8s.io/validation_failure"
+_LONGEST_ANNOTATION: Final = 10 * 1024
+
+
+@dataclass(slots=True)
+class _Outcome:
+    """What all policies say of one request."""
+
+    denials: list[Denial]
+    warnings: list[str] = field(default_factory=list)
+    audited: list[Object] = field(default_factory=list)
+    annotations: dict[str, list[str]] = field(default_factory=dict)
+
+
+class ValidatingAdmissionPolicy(PolicyPlugin):
+    """See the module."""
+
+    configured_by = BUILT_IN[kinds.VALIDATING_ADMISSION_POLICY_BINDING]
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Run every policy, so that each can warn and audit; the first denial is the answer."""
+        invocations, denials = await self.select(request, view)
+        outcome = _Outcome(denials)
+        for invocation in invocations:
+            try:
+                asked = await admission_request(request, invocation.version, view)
+            except StatusError as error:
+                if invocation.policy.fails_closed:
+                    why = f"failed to configure binding: failed to convert object version: {error}"
+                    denials.append(Denial(invocation.policy, invocation.binding, why))
+            else:
+                _Run(invocation, await invocation.activation(asked, request, view), outcome).run()
+        for warning in outcome.warnings:
+            request.warn(warning)
+        for key, values in outcome.annotations.items():
+            request.annotate(key, ", ".join(dict.fromkeys(values)))
+        if outcome.audited:
+            request.annotate(_FAILURES, orjson.dumps(outcome.audited).decode())
+        if denials:
+            raise _refusal(request, denials[0])
+
+
+def _refusal(request: Request, denial: Denial) -> StatusError:
+    """Say "is forbidden" whatever the reason and its status code are, as upstream does."""
+    message = f"ValidatingAdmissionPolicy {denial}"
+    error = request.forbidden(message)
+    error.causes = (Cause("", message),)
+    return error_from_status(error.to_status() | {"reason": denial.reason})
+
+
+class _Run:
+    """Evaluates one invocation, and adds to the outcome."""
+
+    def __init__(self, invocation: Invocation, activation: Activation, outcome: _Outcome) -> None:
+        self._policy, self._binding = invocation.policy, invocation.binding
+        self._activation = activation
+        self._outcome = outcome
+        self._budget = Budget()
+
+    def run(self) -> None:
+        try:
+            if not self._policy.expressions.matches(self._activation):
+                return
+        except ExpressionError as error:
+            self._errored(0, error)
+            return
+        for index, validation in enumerate(self._policy.spec.get("validations", ())):
+            try:
+                if self._value(validation["expression"], VALIDATION) is not True:
+                    self._failed(
+                        index, self._message(validation), validation.get("reason", "Invalid")
+                    )
+            except ExpressionError as error:
+                self._errored(index, error)
+        for annotation in self._policy.spec.get("auditAnnotations", ()):
+            self._annotate(annotation)
+
+    def _value(self, text: str, purpose: Purpose) -> Any:
+        return self._policy.expressions.evaluate(text, purpose, self._activation, self._budget)
+
+    def _message(self, validation: Object) -> str:
+        computed = ""
+        if text := validation.get("messageExpression"):
+            with suppress(ExpressionError):
+                computed = as_message(self._value(text, MESSAGE))
+        written: str = validation.get("message", "").strip()
+        return computed or written or f"failed expression: {validation['expression'].strip()}"
+
+    def _errored(self, index: int, error: ExpressionError) -> None:
+        if self._policy.fails_closed:
+            self._failed(index, str(error), "Invalid")
+
+    def _failed(self, index: int, message: str, reason: str) -> None:
+        policy, binding = self._policy, self._binding
+        actions = binding.spec.get("validationActions", ())
+        if "Deny" in actions:
+            self._outcome.denials.append(Denial(policy, binding, message, reason))
+        if "Warn" in actions:
+            self._outcome.warnings.append(
+                f"Validation failed for ValidatingAdmissionPolicy '{policy.name}' "
+                f"with binding '{binding.name}': {message}"
+            )
+        if "Audit" in actions:
+            entry = {"message": message, "policy": policy.name, "binding": binding.name}
+            self._outcome.audited.append(
+                entry | {"expressionIndex": index, "validationActions": actions}
+            )
+
+    def _annotate(self, annotation: Object) -> None:
+        try:
+            value = self._value(annotation["valueExpression"], ANNOTATION)
+        except ExpressionError as error:
+            if self._policy.fails_closed:
+                self._outcome.denials.append(Denial(self._policy, self._binding, str(error)))
+            return
+        if isinstance(value, str) and value.strip():
+            values = self._outcome.annotations.setdefault(
+                f"{self._policy.name}/{annotation['key']}", []
+            )
+            values.append(value.strip()[:_LONGEST_ANNOTATION])

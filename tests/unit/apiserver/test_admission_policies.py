@@ -1,0 +1,301 @@
+"""Validating and mutating admission policies, in a registry."""
+
+import orjson
+import pytest
+from registry_world import ADMIN, in_world
+
+from wherry.api import kinds
+from wherry.api.errors import ForbiddenError, InvalidError, StatusError
+from wherry.apiserver.cache import storage
+from wherry.apiserver.verbs import Action, Context, User
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.store.kv import Put
+
+VALIDATING = kinds.VALIDATING_ADMISSION_POLICY, kinds.VALIDATING_ADMISSION_POLICY_BINDING
+MUTATING = kinds.MUTATING_ADMISSION_POLICY, kinds.MUTATING_ADMISSION_POLICY_BINDING
+CONFIG_MAPS = {"apiVersion": "v1", "kind": "ConfigMap"}
+BOUND = "'p' with binding 'p'"
+
+
+def matching(resource):
+    rule = {"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": [resource]}
+    return {"matchConstraints": {"resourceRules": [rule]}}
+
+
+async def install(w, pair, name, spec, binding):
+    await w.create(pair[0], name=name, spec=matching("deployments") | spec)
+    await w.create(pair[1], name=name, spec={"policyName": name} | binding)
+    await w.objects(pair[1])  # a list waits for the cache
+
+
+async def validating(w, validation, binding=None, **spec):
+    validation = {"expression": validation} if isinstance(validation, str) else validation
+    binding = {"validationActions": ["Deny"]} | (binding or {})
+    await install(w, VALIDATING, "p", {"validations": [validation]} | spec, binding)
+
+
+async def mutating(w, text, name="p", **spec):
+    mutation = {"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": text}}
+    if text.startswith("["):
+        mutation = {"patchType": "JSONPatch", "jsonPatch": {"expression": text}}
+    await install(
+        w, MUTATING, name, {"mutations": [mutation], "reinvocationPolicy": "Never"} | spec, {}
+    )
+
+
+async def deploy(w, replicas=1, ctx=None):
+    template = {
+        "metadata": {"labels": {"a": "b"}},
+        "spec": {"containers": [{"name": "c", "image": "i"}]},
+    }
+    spec = {"replicas": replicas, "selector": {"matchLabels": {"a": "b"}}, "template": template}
+    action = Action("create", BUILT_IN[kinds.DEPLOYMENT], "default")
+    obj = {"metadata": {"name": f"d{replicas}"}, "spec": spec}
+    return orjson.loads((await w.registry.create(ctx or Context(ADMIN), action, obj)).object)
+
+
+async def verdict(w, replicas=1, ctx=None):
+    try:
+        await deploy(w, replicas, ctx)
+    except StatusError as error:
+        return f"{error.code} {error.message.partition('denied request: ')[2]}"
+    return "admitted"
+
+
+def conditions(*texts):
+    return {
+        "matchConditions": [{"name": f"c{n}", "expression": text} for n, text in enumerate(texts)]
+    }
+
+
+MANY = "object.spec.replicas > 1"
+FAILS = "object.nothing == 1"
+NO_KEY = f"422 expression '{FAILS}' resulted in error: no such key: nothing"
+ODD = [
+    {"name": "replicas", "expression": "object.spec.replicas"},
+    {"name": "odd", "expression": "variables.replicas % 2 == 1"},
+]
+
+
+@pytest.mark.parametrize(
+    ("validation", "spec", "expected"),
+    [
+        ({"expression": MANY, "message": "few", "reason": "Forbidden"}, {}, "403 few"),
+        ({"expression": MANY, "messageExpression": "'got ' + string(object.spec.replicas)"}, {}, "422 got 1"),
+        ({"expression": MANY, "messageExpression": "'got ' + object.spec.replicas"}, {},
+         f"422 failed expression: {MANY}"),
+        ("variables.odd", {"variables": ODD}, "admitted"),
+        ("namespaceObject.metadata.name == request.namespace && oldObject == null", {}, "admitted"),
+        ("namespaceObject != null && request.userInfo.username == 'admin'", {}, "admitted"),
+        (FAILS, {}, NO_KEY),
+        (FAILS, {"failurePolicy": "Ignore"}, "admitted"),
+        ("false", conditions(FAILS, "false"), "admitted"),
+        ("true", conditions(FAILS, "true"), NO_KEY),
+        ("false", matching("replicasets"), "admitted"),
+        ("params == null", {"paramKind": CONFIG_MAPS}, "admitted"),
+        ("true", {"paramKind": {"apiVersion": "a.b/v1", "kind": "C"}},
+         "422 failed to configure policy: failed to find resource referenced by paramKind: 'a.b/v1, Kind=C'"),
+    ],
+)  # fmt: skip
+def test_validations(validation, spec, expected):
+    async def story(w):
+        await validating(w, validation, **spec)
+        assert await verdict(w) == expected
+
+    in_world(story)
+
+
+def test_a_policy_that_denies_everything_can_be_removed():
+    async def story(w):
+        await deploy(w)
+        await validating(w, "false", **matching("*"))
+        with pytest.raises(InvalidError) as refused:
+            await w.api.delete(kinds.DEPLOYMENT, "d1", "default")
+        assert str(refused.value) == (
+            f'deployments.apps "d1" is forbidden: ValidatingAdmissionPolicy {BOUND} denied request: '
+            "failed expression: false"
+        )
+        await w.api.delete(VALIDATING[0], "p")
+        await w.objects(VALIDATING[0])
+        assert await verdict(w, 2) == "admitted"
+
+    in_world(story)
+
+
+def test_warn_and_audit():
+    async def story(w):
+        notes = [
+            {"key": "n", "valueExpression": "string(object.spec.replicas)"},
+            {"key": "none", "valueExpression": "null"},
+        ]
+        actions = {"validationActions": ["Warn", "Audit"]}
+        await validating(w, {"expression": MANY, "message": "few"}, actions, auditAnnotations=notes)
+        await deploy(w, ctx=(ctx := Context(ADMIN)))
+        assert ctx.warnings == [f"Validation failed for ValidatingAdmissionPolicy {BOUND}: few"]
+        failures = ctx.annotations.pop("validation.policy.admission.k8s.io/validation_failure")
+        entry = {"message": "few", "policy": "p", "binding": "p", "expressionIndex": 0}
+        assert orjson.loads(failures) == [entry | actions]
+        assert ctx.annotations == {"p/n": "1"}
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(
+    ("ref", "expected"),
+    [
+        ({"name": "5"}, "admitted"),
+        ({"selector": {}}, "422 2"),
+        ({"selector": {"matchLabels": {"most": "5"}}}, "admitted"),
+        ({"name": "2", "namespace": "other", "parameterNotFoundAction": "Allow"}, "admitted"),
+        ({"name": "9"}, "422 failed to configure binding: no params found"),
+    ],
+)
+def test_parameters(ref, expected):
+    async def story(w):
+        for most in "25":
+            await w.create(
+                kinds.CONFIG_MAP, "default", name=most, metadata={"labels": {"most": most}}
+            )
+        validation = {
+            "expression": "object.spec.replicas <= int(params.metadata.name)",
+            "messageExpression": "string(params.metadata.name)",
+        }
+        binding = {"paramRef": {"parameterNotFoundAction": "Deny"} | ref}
+        await validating(w, validation, binding, paramKind=CONFIG_MAPS)
+        assert (await verdict(w, 3)).startswith(expected)
+
+    in_world(story)
+
+
+def test_an_author_must_be_able_to_read_the_parameters():
+    async def story(w):
+        await validating(w, "true", paramKind=CONFIG_MAPS)
+        policy, binding = [(await w.get(kind, "p"))["spec"] for kind in VALIDATING]
+        binding["paramRef"] = {"name": "a", "parameterNotFoundAction": "Deny"}
+
+        async def write(kind, spec):
+            obj = {"metadata": {"name": "q"}, "spec": spec}
+            await w.registry.create(Context(User("ann")), Action("create", BUILT_IN[kind]), obj)
+
+        for pair in zip(VALIDATING, (policy, binding), strict=True):
+            with pytest.raises(InvalidError, match='user ann must have "get" permission'):
+                await write(*pair)
+        await grant(w, "ann", "get", "configmaps")
+        for pair in zip(VALIDATING, (policy, binding), strict=True):
+            await write(*pair)
+
+    in_world(story)
+
+
+async def grant(w, user, verb, resource):
+    rules = [{"apiGroups": ["", "apps"], "resources": [resource], "verbs": [verb]}]
+    await w.create(kinds.CLUSTER_ROLE, name=verb, rules=rules)
+    role, subject = {"kind": "ClusterRole", "name": verb}, {"kind": "User", "name": user}
+    await w.create(kinds.CLUSTER_ROLE_BINDING, name=verb, roleRef=role, subjects=[subject])
+    await w.objects(kinds.CLUSTER_ROLE_BINDING)
+
+
+def test_expressions_ask_the_authorizer():
+    async def story(w):
+        await grant(w, "ann", "approve", "deployments")
+        await grant(w, "system:serviceaccount:n:s", "get", "pods/log")
+        await validating(
+            w,
+            "authorizer.requestResource.check('approve').allowed() && authorizer.serviceAccount('n', 's')"
+            ".group('').resource('pods').subresource('log').namespace('n').check('get').allowed()",
+        )
+        assert (await verdict(w, ctx=Context(User("bob")))).startswith("422 failed expression")
+        assert await verdict(w, ctx=Context(User("ann"))) == "admitted"
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(
+    ("make", "pair", "spec", "expected"),
+    [
+        (lambda w: validating(w, "true"), VALIDATING, {"validations": [{"expression": "object.("}]},
+         "422 compilation error: compilation failed"),
+        (lambda w: mutating(w, "Object{}"), MUTATING, {"mutations": [{}]}, "403 unsupported patchType"),
+    ],
+)  # fmt: skip
+def test_a_policy_that_was_stored_unchecked_fails_closed(make, pair, spec, expected):
+    async def story(w):
+        await make(w)
+        stored = await w.get(pair[0], "p")
+        stored["spec"] |= spec
+        await w.store.txn([], [Put(BUILT_IN[pair[0]].key("", "p"), storage.encode(stored))])
+        await w.objects(pair[0])
+        assert (await verdict(w)).startswith(expected)
+
+    in_world(story)
+
+
+def containers(text):
+    return (
+        "Object{spec: Object.spec{template: Object.spec.template{spec: {'containers': ["
+        + text
+        + "]}}}}"
+    )
+
+
+def test_a_configuration_is_merged_and_gets_defaults():
+    async def story(w):
+        await mutating(w, containers("Object.spec.template.spec.containers{name: 's', image: 'j'}"))
+        await mutating(w, "\nObject{\n metadata: Object.metadata{annotations: {'by': 'q'}}}", "q")
+        made = await deploy(w)
+        found = made["spec"]["template"]["spec"]["containers"]
+        assert [(c["name"], c["imagePullPolicy"]) for c in found] == [
+            ("c", "Always"),
+            ("s", "Always"),
+        ]
+        assert made["metadata"]["annotations"] == {"by": "q"}
+
+    in_world(story)
+
+
+def test_a_json_patch_applies_where_its_test_holds():
+    async def story(w):
+        await mutating(
+            w,
+            "[JSONPatch{op: 'test', path: '/spec/replicas', value: 1},"
+            " JSONPatch{op: 'replace', path: '/spec/replicas', value: 7}]",
+        )
+        assert [(await deploy(w, n))["spec"]["replicas"] for n in (1, 2)] == [7, 2]
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(("reinvocation", "expected"), [("Never", 20), ("IfNeeded", 21)])
+def test_reinvocation(reinvocation, expected):
+    async def story(w):
+        text = "Object{spec: Object.spec{replicas: object.spec.replicas %s}}"
+        await mutating(w, text % "+ 1", "a", reinvocationPolicy=reinvocation)
+        await mutating(w, text % "* 10", "b")
+        assert (await deploy(w))["spec"]["replicas"] == expected
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        (
+            containers("{'name': 'c', 'args': ['x']}"),
+            r"may not mutate atomic .*containers\[0\].args",
+        ),
+        ("Object{spec: Object.spec{replica: 1}}", "field not declared in schema"),
+        ("Object{spec: object.?spec}", "resulted in error"),
+        ("Object{spec: quantity('1')}", "not JSON"),
+        ("[JSONPatch{op: 'remove', path: '/nothing'}]", "JSON Patch"),
+        ("[JSONPatch{op: 'add', path: '/spec/replicas', value: 'many'}]", "cannot unmarshal"),
+    ],
+)
+def test_a_mutation_that_fails(text, message):
+    async def story(w):
+        await mutating(w, text, "ignored", failurePolicy="Ignore")
+        assert (await deploy(w, 2))["spec"]["replicas"] == 2
+        await mutating(w, text)
+        with pytest.raises(ForbiddenError, match=f"^policy {BOUND} denied request: .*{message}"):
+            await deploy(w)
+
+    in_world(story)
