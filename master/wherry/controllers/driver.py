@@ -406,7 +406,7 @@ def _parallel(one: Action, other: Action) -> bool:
         return one.kind == other.kind
     if isinstance(one, Patch) and isinstance(other, Patch):
         return one.kind == other.kind == POD and one.subresource == other.subresource
-    return isinstance(one, Delete) and isinstance(other, Delete)
+    return isinstance(one, Delete) and isinstance(other, Delete) and not other.ordered
 
 
 async def _each(calls: Sequence[Callable[[], Awaitable[None]]]) -> None:

@@ -78,7 +78,8 @@ class Patch:
 class Delete:
     """Delete the object if it still has this uid; an object that is gone is no error.
 
-    With `revision` only if it is still at it; else the controller looks again.
+    With `revision` only if it is still at it; else the controller looks again. Deletions
+    that follow each other are sent at once, unless they are `ordered`.
     """
 
     kind: Kind
@@ -89,6 +90,7 @@ class Delete:
     propagation: str = ""
     revision: str = ""
     telling: Telling | None = None
+    ordered: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -114,7 +114,9 @@ class _Pass:
     def delete(self, ordinal: int) -> None:
         meta = self.pods[ordinal].metadata
         telling = self.telling("delete", f"Pod {meta.name}")
-        self.deletions.append(Delete(POD, meta.namespace, meta.name, meta.uid, telling=telling))
+        self.deletions.append(
+            Delete(POD, meta.namespace, meta.name, meta.uid, telling=telling, ordered=self.ordered)
+        )
 
     def telling(self, verb: str, what: str) -> Telling:
         text = f"{verb} {what} in StatefulSet {self.sts.metadata.name}"
