@@ -24,6 +24,10 @@ from wherry.apiserver.admission.pull_images import AlwaysPullImages
 from wherry.apiserver.admission.quota import ResourceQuota
 from wherry.apiserver.admission.runtime_class import RuntimeClass
 from wherry.apiserver.admission.service_account import ServiceAccount
+from wherry.apiserver.admission.webhook.plugins import (
+    MutatingAdmissionWebhook,
+    ValidatingAdmissionWebhook,
+)
 from wherry.apiserver.tunnel.outbound import Outbound
 
 
@@ -71,8 +75,10 @@ ROWS: Final = (
     Row("CertificateSubjectRestriction", lambda _: certificates.CertificateSubjectRestriction()),
     Row("DefaultIngressClass", lambda _: defaults.DefaultIngressClass()),
     Row("MutatingAdmissionPolicy", lambda _: MutatingAdmissionPolicy()),
+    Row("MutatingAdmissionWebhook", lambda s: MutatingAdmissionWebhook(s.outbound, s.rng)),
     Row("CertificateRequests", lambda _: certificates.CertificateRequests(), "always"),
     Row("ValidatingAdmissionPolicy", lambda _: ValidatingAdmissionPolicy()),
+    Row("ValidatingAdmissionWebhook", lambda s: ValidatingAdmissionWebhook(s.outbound, s.rng)),
     Row("ResourceQuota", lambda s: ResourceQuota(s.clock)),
 )
 
