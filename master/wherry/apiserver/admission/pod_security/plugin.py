@@ -74,7 +74,8 @@ class PodSecurity(Plugin):
         if exemption := self._exemption(request, pod):
             request.annotate(f"{PREFIX}exempt", exemption)
             return
-        policy = await self._policy(request, view)
+        # A creation is guarded by the revision of its namespace; an update has to read it.
+        policy = await self._policy(request, view, fresh=resource is _POD and bool(request.old))
         found = _violations(policy, pod)
         if resource is _POD:
             if policy.enforce in found:  # the label may have been relaxed a moment ago
