@@ -24,7 +24,7 @@ from wherry.api.errors import NotFoundError
 from wherry.api.kinds import CONFIG_MAP, LEASE, NAMESPACE, POD, Kind
 from wherry.apiserver.access.access import Access
 from wherry.apiserver.access.authn import Authenticator, read_token_file
-from wherry.apiserver.access.authz import Authorizer
+from wherry.apiserver.access.bootstrap_roles import BootstrapRoles
 from wherry.apiserver.registry.registry import Registry
 from wherry.client.api import ObjectList
 from wherry.client.grpc_api import GrpcApi
@@ -33,6 +33,7 @@ from wherry.pki.subject import Subject
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.pki.trust import Authorities
 from wherry.process.clock import SystemClock
+from wherry.store.memory import MemoryStore
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
 
@@ -101,9 +102,11 @@ async def world(tmp_path: Path, also: bytes) -> AsyncIterator[World]:
         static = read_token_file('secret,ann,u1,"system:masters"\n')
         authorities = Authorities(pki.ca.read_bytes())
         made.append(Authenticator(registry, clock=clock, static=static, authorities=authorities))
-        return Access(made[0], Authorizer(registry.caches))
+        return Access(made[0], registry.authorizer)
 
-    async with running_apiserver(pki, clock=clock, access=access) as running:
+    store = MemoryStore(clock)
+    async with running_apiserver(pki, store=store, clock=clock, access=access) as running:
+        await BootstrapRoles(running.registry, store, clock=clock, rng=Random(1)).run()
         admin = api_of(running, running.admin)
         w = World(running, pki, tmp_path, clock, made[0], running.admin, admin)
         w.joe = w.give("joe", lasts_s=HOUR_S)

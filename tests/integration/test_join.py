@@ -18,7 +18,7 @@ from kubectl_session import both_ends, program
 from kubectl_transcript import Version
 
 from wherry.api.errors import ForbiddenError
-from wherry.api.kinds import NODE, SECRET
+from wherry.api.kinds import NODE, SECRET, SERVICE
 from wherry.api.times import format_time
 from wherry.cli.machine_file import parse_machine
 from wherry.cli.pairs import Pairs
@@ -255,7 +255,7 @@ def test_a_node_renews_its_certificates_as_itself(cluster: HollowCluster, tmp_pa
             assert identity(pairs.read(name)) == (subject.user, subject.groups)
             assert validity(pairs.read(name))[1] >= validity(old[name])[1]
         agent = api_of(cluster, tmp_path, "agent-n1")
-        assert (await agent.list(NODE)).items
+        assert (await agent.list(SERVICE)).items
         await agent.close()
 
     asyncio.run(main())
