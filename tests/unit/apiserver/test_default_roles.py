@@ -8,7 +8,7 @@ import pytest
 from registry_world import World, in_world
 
 from wherry.api.errors import ServiceUnavailableError
-from wherry.api.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, LEASE, NAMESPACE
+from wherry.api.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, LEASE, NAMESPACE, SERVICE_ACCOUNT
 from wherry.apiserver.access.access import Access
 from wherry.apiserver.access.authn import Authenticator
 from wherry.apiserver.access.authz import RBAC_KINDS, Authorizer
@@ -68,16 +68,21 @@ def test_what_is_missing_comes_back(autoupdate: str) -> None:
     in_world(run)
 
 
-def test_an_old_controller_manager_keeps_its_rights_until_the_binding_is_deleted() -> None:
+def test_former_administrators_keep_their_rights_until_the_binding_is_deleted() -> None:
     async def run(w: World) -> None:
-        asked = User("system:kube-controller-manager"), Attributes("create", resource="pods")
+        def allowed() -> list[bool]:
+            asked, account = Attributes("create", resource="pods"), "serviceaccount:kube-system"
+            users = ("kube-controller-manager", f"{account}:addon", f"{account}:default")
+            return [w.registry.authorizer.decide(User(f"system:{u}"), asked).allowed for u in users]
+
         await w.create(NAMESPACE, name="kube-system")
+        await w.create(SERVICE_ACCOUNT, "kube-system", name="addon")
         await w.create(LEASE, "kube-system", name="kube-controller-manager")
         await start(w)
-        assert Authorizer(w.registry.caches).decide(*asked).allowed
+        assert allowed() == [True, True, False]
         await w.api.delete(CLUSTER_ROLE_BINDING, "wherry:upgrade")
         await start(w)
-        assert not Authorizer(w.registry.caches).decide(*asked).allowed
+        assert not any(allowed())
 
     in_world(run)
 

@@ -20,6 +20,7 @@ from wherry.apiserver.access.authz import RBAC_KINDS
 from wherry.apiserver.access.default_roles import (
     AUTOUPDATE,
     OVERLAY_ROLE,
+    UPGRADE_BINDING,
     default_objects,
     upgrade_binding,
 )
@@ -76,16 +77,15 @@ class BootstrapRoles:
     async def run(self) -> None:
         """Reconcile and return; retries while the store is away."""
         await self._registry.synced.wait()
-        upgrade = upgrade_binding()
         if self._predates_rbac():  # first, because the other writes make this false for good
-            await self._ensure(upgrade)
+            accounts = self._registry.caches[BUILT_IN[kinds.SERVICE_ACCOUNT]].scan("kube-system")
+            await self._ensure(upgrade_binding(each.index.metadata.name for each in accounts))
         async with asyncio.TaskGroup() as tasks:  # together they share the store's fsync
             for desired in default_objects():
                 tasks.create_task(self._ensure(desired))
         self.done.set()
-        name = upgrade["metadata"]["name"]
-        if self._cached(kinds.CLUSTER_ROLE_BINDING, "", name) is not None:
-            log.info("once all masters are upgraded: kubectl delete clusterrolebinding %s", name)
+        if self._cached(kinds.CLUSTER_ROLE_BINDING, "", UPGRADE_BINDING) is not None:
+            log.info("%s still grants cluster-admin: see docs/upgrades.md", UPGRADE_BINDING)
 
     def _predates_rbac(self) -> bool:
         """Tell whether a controller manager has run in a cluster without default roles."""

@@ -6,7 +6,7 @@ component of Wherry needs beyond the role of its counterpart.
 Source: kubernetes `plugin/pkg/auth/authorizer/rbac/bootstrappolicy`.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from importlib.resources import files
 from typing import Any, Final
 
@@ -19,6 +19,7 @@ Object = dict[str, Any]
 GROUP: Final = "rbac.authorization.k8s.io"
 AUTOUPDATE: Final = "rbac.authorization.kubernetes.io/autoupdate"
 OVERLAY_ROLE: Final = "wherry:overlay"
+UPGRADE_BINDING: Final = "wherry:upgrade"
 _SYSTEM: Final = "kube-system"
 _CONTROLLER: Final = "system:controller:"
 
@@ -135,9 +136,14 @@ def default_objects() -> Iterator[Object]:
         yield _binding(_metadata(key), name, subjects)
 
 
-def upgrade_binding() -> Object:
-    """Return the binding for controller managers from before RBAC, which do everything as one user."""
-    return _binding({"name": "wherry:upgrade"}, "cluster-admin", [_MANAGER])
+def upgrade_binding(accounts: Iterable[str]) -> Object:
+    """Return the binding for those who were administrators before there was RBAC.
+
+    These are the controller manager and the `accounts` of kube-system. They are named one by one,
+    because their group includes `default` and the controllers.
+    """
+    subjects = [_MANAGER, *(_account(name) for name in accounts if name != "default")]
+    return _binding({"name": UPGRADE_BINDING}, "cluster-admin", subjects)
 
 
 def _load(name: str) -> list[Object]:
