@@ -20,6 +20,8 @@ from wherry.apiserver.access.setup import AccessFlags, set_up
 from wherry.apiserver.access.tokens import DEFAULT_ISSUER, TokenConfig
 from wherry.apiserver.admission.config import AdmissionFlags
 from wherry.apiserver.audit.log import AuditFlags, AuditLog, open_audit_log
+from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.store import TransformingStore
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.rest.cors import parse_origins
@@ -102,6 +104,11 @@ class Flags:
     access: AccessFlags
     admission: AdmissionFlags
     audit: AuditFlags
+    encryption_provider_config: Annotated[
+        Path | None,
+        FILE,
+        "An EncryptionConfiguration: what is encrypted in the store, and the keys.",
+    ] = None
     service_account_signing_key_file: Annotated[
         Path | None,
         FILE,
@@ -203,8 +210,9 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
         log.warning(_NO_TOKENS)
     clock, rng = runtime.clock, runtime.rng
     endpoints = [url for value in flags.store for url in value.split(",") if url]
+    encryption = Encryption(flags.encryption_provider_config)
     opened = open_store(endpoints, tls, clock=clock, rng=rng)
-    store = opened.store
+    store = TransformingStore(opened.store, encryption)
     registry = Registry(store, clock=clock, rng=rng, config=config)
     gate = set_up(flags.access, registry, store, ca_file=flags.client_ca_file, clock=clock, rng=rng)
     server = ApiServer(

@@ -29,6 +29,7 @@ SUBCOMMANDS: Final = {
         "wherry.cli.kubeconfig_command",
         "Add a cluster to kubectl's own configuration.",
     ),
+    "secrets-encrypt": ("wherry.cli.secrets_encrypt", "Encrypt stored Secrets, check the disk."),
     "token": ("wherry.cli.token_command", "Make tokens for 'wherry join'."),
     "up": ("wherry.cli.up", "Run and supervise all processes of this machine."),
     "why": ("wherry.cli.why.command", "Say why an object is as it is, and what would help."),

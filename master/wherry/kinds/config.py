@@ -43,7 +43,7 @@ class ConfigMapStrategy(Strategy):
             wrong += names.check(f"binaryData[{key}]", key, names.config_key)
         size = sum(len(v.encode()) for v in text.values())
         size += sum(len(v) * 3 // 4 - v[-2:].count("=") for v in binary.values())
-        return [*wrong, fields.too_long("", MOST_BYTES)] if size > MOST_BYTES else wrong
+        return [*wrong, fields.too_long("[]", MOST_BYTES)] if size > MOST_BYTES else wrong
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Let an immutable one stay as it is."""

@@ -56,6 +56,7 @@ from wherry.store.net import Network
 from wherry.store.operation import RangeOp
 
 _ATTEMPT_S: Final = 3.0  # no answer for so long: ask elsewhere
+_PURGE_S: Final = 600.0
 _GOODBYE_S: Final = 0.5
 _MakeCommand = Callable[[Origin], Command]
 
@@ -296,6 +297,16 @@ class StoreClient:
         if isinstance(answer, rpc.Member):
             return answer
         raise _error(answer)
+
+    async def purge(self) -> None:
+        """Have the preferred store remove compacted values from its disk (`purge.py`); tried once."""
+        now = asyncio.get_running_loop().time()
+        endpoint = self._endpoints.pick(now)
+        answer, why = await self._attempt(
+            endpoint, rpc.Purge, now + self._timeout_s, now + _PURGE_S
+        )
+        if answer is None:
+            raise UnavailableError(f"the store has not replaced its files: {why}")
 
     async def members(self, *, serializable: bool = False) -> tuple[MemberInfo, ...]:
         """Return the members as they are now; if `serializable`, as one store knows them.

@@ -84,6 +84,12 @@ class ListMembers(msgspec.Struct, frozen=True, array_like=True, tag=17):
     serializable: bool = False
 
 
+class Purge(msgspec.Struct, frozen=True, array_like=True, tag=18):
+    """Remove compacted values from the disk of the store that is asked. Answer: `Member`."""
+
+    id: int
+
+
 class Result(msgspec.Struct, frozen=True, array_like=True, tag=21):
     """What a command gave."""
 
@@ -185,6 +191,7 @@ Request = (
     | SnapshotGet
     | ChangeMembers
     | ListMembers
+    | Purge
 )
 Answer = (
     Result | Found | Batch | LeaseState | Member | Index | Failed | Piece | Members | MembersRefused

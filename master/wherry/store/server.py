@@ -19,6 +19,7 @@ from wherry.store.kv import CompactedError, FutureRevisionError, WatchBatch
 from wherry.store.members import members_answer
 from wherry.store.membership import ReplaceMember
 from wherry.store.net import Connection, Handler, Identity, Listener, Network
+from wherry.store.purge import purge
 from wherry.store.question import lease_answer
 from wherry.store.raft.machine import Lost
 from wherry.store.replica import Replica
@@ -167,6 +168,10 @@ class Client:
                 self._backup = self._server.tasks.create_task(self._send_snapshot(number))
             return
         self._outstanding += 1
+        self._answer(request)
+
+    def _answer(self, request: rpc.Request) -> None:
+        number = request.id
         match request:
             case rpc.Propose():
                 self._propose(request)
@@ -182,6 +187,16 @@ class Client:
                 self._end(self._replica.status(number))
             case rpc.ListMembers() | rpc.ChangeMembers():
                 self._members(request)
+            case rpc.Purge() if self._server.tasks is not None:
+                self._server.tasks.create_task(self._purge(number))
+
+    async def _purge(self, number: int) -> None:
+        try:
+            await purge(self._replica)
+        except UnavailableError as error:
+            self._end(rpc.Failed(number, rpc.RETRY, str(error)))
+        else:
+            self._end(self._replica.status(number))
 
     def _end(self, answer: rpc.Answer) -> None:
         self._outstanding -= 1

@@ -264,7 +264,7 @@ CORE: list[tuple[str, Object, list[str]]] = [
     ("ConfigMap", {"data": {"a b": "", "..": ""}}, ['data[a b]: Invalid value: "a b": a valid config key', "data[..]: Invalid value: \"..\": must not be '..'"]),
     ("ConfigMap", {"binaryData": {"a": "eA=="}}, ['data[a]: Invalid value: "a": duplicate of key present in binaryData']),
     ("ConfigMap", {"data": {"a": "x" * (1 << 20)}, "binaryData": {"b": ""}}, []),
-    ("ConfigMap", {"data": {"a": "x" * (1 << 20)}, "binaryData": {"b": "eA=="}}, [": Too long: may not be more than 1048576 bytes"]),
+    ("ConfigMap", {"data": {"a": "x" * (1 << 20)}, "binaryData": {"b": "eA=="}}, ["[]: Too long: may not be more than 1048576 bytes"]),
     ("Secret", {"type": "kubernetes.io/tls"}, ["data[tls.crt]: Required value", "data[tls.key]: Required value"]),
     ("Secret", {"type": "kubernetes.io/ssh-auth", "data": {"ssh-privatekey": ""}}, ["data[ssh-privatekey]: Required value"]),
     ("Secret", {"type": "kubernetes.io/basic-auth", "data": {"username": ""}}, []),

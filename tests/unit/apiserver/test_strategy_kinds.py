@@ -179,7 +179,7 @@ def said(kind: Kind, obj: dict[str, Any]) -> list[str]:
         (
             kinds.CONFIG_MAP,
             {"data": {"a": "x" * (1 << 20) + "x"}},
-            [": Too long: may not be more than 1048576 bytes"],
+            ["[]: Too long: may not be more than 1048576 bytes"],
         ),
         (kinds.SECRET, {"stringData": {"a": "b"}}, []),
         (

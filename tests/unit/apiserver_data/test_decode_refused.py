@@ -167,3 +167,13 @@ def test_torn_and_damaged_json_is_refused_in_words(value: Any, data: st.DataObje
         BadRequestError, match=r"^(unexpected end of JSON input$|invalid character ')"
     ):
         decode_body(bytes(text), "", strict=False)
+
+
+def test_strict_errors_come_in_the_order_of_the_text() -> None:
+    body = b'{"spec":{"first":1,"replicas":2,"replicas":3,"last":1}}'
+    with pytest.raises(BadRequestError) as refused:
+        decode_object(body, "", ("apps", "v1", "Deployment"), field_validation="Strict")
+    assert refused.value.message.endswith(
+        'strict decoding error: unknown field "spec.first", duplicate field "spec.replicas", '
+        'unknown field "spec.last"'
+    )

@@ -124,9 +124,15 @@ def decode_object(
             f"the object provided is unrecognized (must be of type {gvk_of(expected)[2]}): "
             f"{_interpreted(error, content_type)} ({json_body.summary(data)})"
         ) from error
-    if field_validation == "Strict" and warnings:
-        get_schema().normalize(expected, obj, field_validation, found=strictly(warnings))
-    return obj, warnings
+    if field_validation != "Strict" or not warnings:
+        return obj, warnings
+    found = strictly(warnings)
+    if not get_schema().knows(gvk_of(expected)):
+        return obj, found  # a custom resource: the registry has its schema, and refuses it
+    found += get_schema().normalize(expected, obj, "Warn")[1]
+    if _media(content_type) in JSON_TYPES:
+        found = json_body.in_order(data, found)
+    raise BadRequestError(_described(obj, f"strict decoding error: {', '.join(found)}"))
 
 
 def decode_options(data: bytes, content_type: str) -> dict[str, Any]:

@@ -7,6 +7,7 @@ none is repeated; otherwise (a string may contain that, too) a second, slower pa
 
 import json
 import re
+from collections.abc import Iterator
 from typing import Any
 
 import orjson
@@ -99,6 +100,30 @@ def _described(value: Any, path: str) -> list[str]:
         for index, item in enumerate(value):
             found += _described(item, f"{path}[{index}]")
     return found
+
+
+def in_order(data: bytes, messages: list[str]) -> list[str]:
+    """Sort messages about unknown and duplicate fields by their place in the text, as Go finds them."""
+    waiting, ordered = dict.fromkeys(messages), []
+    for message in _possible(json.loads(data, object_pairs_hook=tuple), ""):
+        if message in waiting:
+            del waiting[message]
+            ordered.append(message)
+    return [*ordered, *waiting]
+
+
+def _possible(value: Any, path: str) -> Iterator[str]:
+    """Yield what could be said about each field; objects are tuples of pairs."""
+    if isinstance(value, tuple):
+        seen = set()
+        for key, item in value:
+            below = f"{path}.{key}" if path else key
+            yield f'{"duplicate" if key in seen else "unknown"} field "{below}"'
+            seen.add(key)
+            yield from _possible(item, below)
+    elif isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from _possible(item, f"{path}[{index}]")
 
 
 def depth(value: Any) -> int:

@@ -17,6 +17,7 @@ import msgspec
 import orjson
 
 from wherry.api.errors import BadRequestError, InternalError
+from wherry.api.kinds import EVENT
 from wherry.kinds.resource import Resource
 
 HEAD = b'{"metadata":{'
@@ -117,6 +118,9 @@ class Codec:
         self.resource = resource
         paths = ["metadata.name", "metadata.namespace", *resource.field_selectors]
         self._readers = {path: _reader(path) for path in paths}
+        if resource.kind == EVENT:  # those of events.k8s.io have no source
+            source, reporter = self._readers["source"], self._readers["reportingComponent"]
+            self._readers["source"] = lambda index: source(index) or reporter(index)
         index = _index_struct(_FIELD_AT.get(path, path) for path in resource.field_selectors)
         self._decode = msgspec.json.Decoder(index).decode
 

@@ -87,7 +87,7 @@ def object_of(ctx: Context, action: Action, request: Any) -> dict[str, Any]:
     obj, warnings = decode_object(
         request.object, JSON, body or action.resource.kind, field_validation=validation
     )
-    ctx.warnings.extend(warnings if validation == "Warn" else ())
+    ctx.warnings.extend(warnings if validation != "Ignore" else ())
     return obj
 
 

@@ -16,7 +16,11 @@ import msgspec
 
 from wherry.api.errors import StatusError
 from wherry.apiserver.cache.storage import decode
-from wherry.store.kv import Compare, Op, Put
+from wherry.store.kv import Compare, KeyValue, Op, Put
+
+
+class Stale(KeyValue, frozen=True, gc=False):
+    """Stored with another encryption key than a write would use: an update writes it even unchanged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +31,7 @@ class Current:
     value: bytes
     revision: int
     fresh: bool
+    stale: bool = False
 
     def decode(self) -> dict[str, Any]:
         """Return a fresh dict with the resourceVersion in it."""

@@ -20,7 +20,7 @@ from wherry.api.errors import (
 )
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.cache import WatchCache
-from wherry.apiserver.registry.plan import Current, Guard, Plan, Transform
+from wherry.apiserver.registry.plan import Current, Guard, Plan, Stale, Transform
 from wherry.apiserver.registry.read import Reader
 from wherry.apiserver.verbs import Action
 from wherry.kinds.resource import Resource
@@ -96,7 +96,7 @@ class Writer:
                     raise
                 current = await self._fresh(resource, key, name)
                 continue
-            if dry_run or plan.value == current.value:
+            if dry_run or (plan.value == current.value and not current.stale):
                 if not current.fresh:
                     current = await self._fresh(resource, key, name)
                     continue
@@ -177,7 +177,7 @@ class Writer:
 
 
 def _current(kv: KeyValue) -> Current:
-    return Current(kv.key, kv.value, kv.mod_revision, fresh=True)
+    return Current(kv.key, kv.value, kv.mod_revision, fresh=True, stale=isinstance(kv, Stale))
 
 
 def _first(result: object) -> KeyValue | None:

@@ -172,7 +172,7 @@ class Objects:
             body_kind or resource.kind,
             field_validation=ctx.field_validation,
         )
-        ctx.warnings.extend(warnings if ctx.field_validation == "Warn" else ())
+        ctx.warnings.extend(warnings if ctx.field_validation != "Ignore" else ())
         if action.verb == "update":
             return await self._verbs.update(
                 ctx,

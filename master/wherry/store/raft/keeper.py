@@ -61,6 +61,7 @@ class Keeper(Generic[R]):
         self.applied_bytes = 0  # ... and what was applied since
         self._doubted: SnapshotId | None = None  # who was sent it found it damaged
         self._work = asyncio.Event()  # one is to be taken, installed or looked at
+        self._asked: list[asyncio.Event] = []  # callers of `take` that wait
 
     def restore(self, wal: Wal) -> snapshot.Header | None:
         """Restore the state from the newest good snapshot, and cut the log to fit it.
@@ -137,7 +138,19 @@ class Keeper(Generic[R]):
                 await self._look_at(self._doubted)
                 self._doubted = None
             else:
-                await self._take()
+                asked, self._asked = self._asked, []
+                await self._take(due=bool(asked))
+                for taken in asked:
+                    taken.set()
+            if self._asked:
+                self._work.set()
+
+    async def take(self) -> None:
+        """Take a snapshot though none is due."""
+        taken = asyncio.Event()
+        self._asked.append(taken)
+        self._work.set()
+        await taken.wait()
 
     def header(self) -> snapshot.Header | None:
         """Return the header of a snapshot of the state as it is now; None: there is none yet."""

@@ -390,6 +390,18 @@ class RaftNode(Generic[R]):
         """Return the header of a snapshot of the state as it is now; None: there is none yet."""
         return self._keeper.header()
 
+    async def take_snapshot(self) -> None:
+        """See `Keeper.take`."""
+        await self._keeper.take()
+
+    def begin_segment(self) -> None:
+        """See `Wal.begin_segment`."""
+        try:
+            if self._core is not None and self._wal is not None:
+                self._wal.begin_segment()
+        except Exception as error:  # noqa: BLE001  # ends run(): see the module
+            self._fail(error)
+
     def _installed(self, applied: int) -> None:
         """A snapshot took the place of the state."""
         self._applied = applied

@@ -261,6 +261,11 @@ class Wal:
         self._position += len(data)
         self.syncs += 1
 
+    def begin_segment(self) -> None:
+        """End the current segment before it is full, so that `drop_before` can delete it."""
+        self.sync()
+        self._roll()
+
     def _roll(self) -> None:
         """Begin another segment; write NEXT to the full one once the new one is durable."""
         full = self._file

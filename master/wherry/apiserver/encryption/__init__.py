@@ -1,0 +1,1 @@
+"""Encryption at rest: `config` reads the file, `providers` encrypt, `store` applies them."""

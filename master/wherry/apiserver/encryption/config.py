@@ -1,0 +1,136 @@
+"""`EncryptionConfiguration`: which providers are used for which keys of the store.
+
+Source: apiserver `server/options/encryptionconfig`, `apis/apiserver/validation`.
+"""
+
+import re
+from collections.abc import Sequence
+from functools import lru_cache
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+
+from wherry.apiserver.config_file import read_config
+from wherry.apiserver.encryption.providers import AesCbc, AesGcm, Identity, Provider
+from wherry.kinds.catalogue import BUILT_IN, KINDS
+
+REGISTRY: Final = b"/registry/"
+"""Only objects below it are encrypted: flannel reads its own keys from the store."""
+_SOME: Final = msgspec.Meta(min_length=1)
+_ROWS: Final = [BUILT_IN[kind] for kind in KINDS if BUILT_IN[kind].prefix().startswith(REGISTRY)]
+_CUSTOM: Final = re.compile(r"(\*|[a-z0-9-]+)(\.[a-z0-9-]+){2,}")
+
+
+class _Strict(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+    """An unknown field is an error."""
+
+
+class _Key(_Strict, frozen=True):
+    name: Annotated[str, msgspec.Meta(pattern=r"^[ -9;-~]{1,128}\Z")]  # ASCII without a colon
+    secret: bytes
+
+    def __post_init__(self) -> None:
+        if len(self.secret) not in (16, 24, 32):
+            raise ValueError(f"the secret has {len(self.secret)} bytes, expected 16, 24 or 32")
+
+
+class _Keys(_Strict, frozen=True):
+    keys: Annotated[list[_Key], _SOME]
+
+
+class _Provider(_Strict, frozen=True):
+    identity: _Strict | None = None
+    aesgcm: _Keys | None = None
+    aescbc: _Keys | None = None
+    secretbox: Any = None
+    kms: Any = None
+
+    def __post_init__(self) -> None:
+        if self.secretbox is not None or self.kms is not None:
+            raise ValueError("secretbox and kms are not supported: use aesgcm")
+        if sum(each is not None for each in (self.identity, self.aesgcm, self.aescbc)) != 1:
+            raise ValueError("expected exactly one of aesgcm, aescbc and 'identity: {}'")
+
+    def build(self) -> list[Provider]:
+        if self.aesgcm is not None:
+            return [AesGcm(key.name, key.secret) for key in self.aesgcm.keys]
+        if self.aescbc is not None:
+            return [AesCbc(key.name, key.secret) for key in self.aescbc.keys]
+        return [Identity()]
+
+
+class _Entry(_Strict, frozen=True):
+    resources: Annotated[list[str], _SOME]
+    providers: Annotated[list[_Provider], _SOME]
+
+    def __post_init__(self) -> None:
+        """Refuse a name that matches nothing: `secret` would leave all Secrets in clear."""
+        groups = {kind.group for kind in BUILT_IN}
+        stored = {name for row in _ROWS for name in _names(row.kind.group, row.kind.plural)}
+        for name in self.resources:
+            custom = _CUSTOM.fullmatch(name) and name.partition(".")[2] not in groups
+            if not (custom or name in stored):
+                raise ValueError(f"{name!r} is no stored resource, as secrets or deployments.apps")
+        prefixes = [each.prefix for provider in self.providers for each in provider.build()]
+        if len(set(prefixes)) < len(prefixes):
+            raise ValueError("each key needs a name of its own")
+
+
+class _File(_Strict, frozen=True):
+    api_version: Literal["apiserver.config.k8s.io/v1"]
+    kind: Literal["EncryptionConfiguration"]
+    resources: Annotated[list[_Entry], _SOME]
+
+    def __post_init__(self) -> None:
+        earlier: set[str] = set()
+        for name in (name for entry in self.resources for name in entry.resources):
+            plural, _, group = name.partition(".")
+            if masks := earlier & _names(group, plural):
+                raise ValueError(f"resource {name!r} is masked by earlier rule {min(masks)!r}")
+            earlier.add(name)
+
+
+def _names(group: str, plural: str) -> set[str]:
+    """Return the names in a file that match a resource."""
+    return {f"{plural}.{group}".rstrip("."), f"*.{group}", "*.*"}
+
+
+def resource_at(key: bytes) -> tuple[str, str] | None:
+    """Return group and plural of the object at a key, None if the key is not an object's."""
+    for row in _ROWS:
+        if key.startswith(row.prefix()):
+            return row.kind.group, row.kind.plural
+    match key.decode(errors="replace").split("/"):
+        case ["", "registry", group, plural, _, *_] if "." in group:
+            return group, plural
+    return None
+
+
+class Encryption:
+    """The providers of each key. Without a file nothing is encrypted.
+
+    Raises:
+        ConfigError: the file cannot be used.
+    """
+
+    def __init__(self, path: Path | None = None) -> None:
+        self._entries = [
+            (set(entry.resources), [each for one in entry.providers for each in one.build()])
+            for entry in (read_config(path, _File).resources if path else ())
+        ]
+        self._in_directory = lru_cache(4096)(self._find)
+
+    def providers(self, key: bytes) -> Sequence[Provider]:
+        """Return those that may read a key, of which the first writes; none if it is not listed."""
+        return self._in_directory(key[: key.rfind(b"/") + 1]) if self._entries else ()
+
+    def wanted(self, key: bytes) -> bytes:
+        """Return the prefix of a value that is written now."""
+        providers = self.providers(key)
+        return providers[0].prefix if providers else b""
+
+    def _find(self, directory: bytes) -> Sequence[Provider]:
+        resource = resource_at(directory)
+        names = _names(*resource) if resource else set()
+        return next((providers for listed, providers in self._entries if listed & names), ())

@@ -1,0 +1,104 @@
+"""The ways to store a value, in kube-apiserver's formats.
+
+    identity   the value
+    aesgcm     k8s:enc:aesgcm:v1:KEY-NAME: | nonce (12) | ciphertext | tag (16)
+    aescbc     k8s:enc:aescbc:v1:KEY-NAME: | IV (16) | padded ciphertext
+
+AES-GCM also authenticates the store's key, so a value copied to another key cannot be read.
+Nonces come from the system and never from a seeded `Random`: a repeated one breaks AES-GCM.
+"""
+
+import os
+from typing import Final, Protocol
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.padding import PKCS7
+
+ENCRYPTED: Final = b"k8s:enc:"
+_NONCE_BYTES: Final = 12
+_BLOCK_BYTES: Final = 16
+
+
+class Provider(Protocol):
+    """One algorithm with one key. `key` is that of the store; `data` is without the `prefix`."""
+
+    prefix: bytes
+
+    def encrypt(self, key: bytes, value: bytes, /) -> bytes:
+        """Return the data to store."""
+        ...
+
+    def decrypt(self, key: bytes, data: bytes, /) -> bytes:
+        """Return the value; raises ValueError for the wrong secret or damaged data."""
+        ...
+
+
+def prefix_of(stored: bytes) -> bytes:
+    """Return the `prefix` of the provider that wrote a value."""
+    if not stored.startswith(ENCRYPTED):
+        return b""
+    return b":".join(stored[:256].split(b":")[:5]) + b":"
+
+
+def describe(prefix: bytes) -> str:
+    """Return `in clear`, or `with the aesgcm key "key1"`."""
+    if not prefix:
+        return "in clear"
+    parts = prefix.decode(errors="replace").split(":")
+    return f'with the {parts[2]} key "{parts[-2]}"'
+
+
+class Identity:
+    """No encryption."""
+
+    prefix = b""
+
+    def encrypt(self, _key: bytes, value: bytes, /) -> bytes:
+        """See `Provider`."""
+        return value
+
+    decrypt = encrypt
+
+
+class AesGcm:
+    """AES-GCM with random nonces."""
+
+    def __init__(self, name: str, secret: bytes) -> None:
+        self.prefix = ENCRYPTED + f"aesgcm:v1:{name}:".encode()
+        self._cipher = AESGCM(secret)
+
+    def encrypt(self, key: bytes, value: bytes, /) -> bytes:
+        """See `Provider`."""
+        nonce = os.urandom(_NONCE_BYTES)
+        return nonce + self._cipher.encrypt(nonce, value, key)
+
+    def decrypt(self, key: bytes, data: bytes, /) -> bytes:
+        """See `Provider`."""
+        try:
+            return self._cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], key)
+        except InvalidTag as error:
+            raise ValueError("message authentication failed") from error
+
+
+class AesCbc:
+    """AES-CBC, which many existing files name. It does not detect changed data."""
+
+    def __init__(self, name: str, secret: bytes) -> None:
+        self.prefix = ENCRYPTED + f"aescbc:v1:{name}:".encode()
+        self._aes = algorithms.AES(secret)
+        self._padding = PKCS7(8 * _BLOCK_BYTES)
+
+    def encrypt(self, _key: bytes, value: bytes, /) -> bytes:
+        """See `Provider`."""
+        iv, padder = os.urandom(_BLOCK_BYTES), self._padding.padder()
+        cipher = Cipher(self._aes, modes.CBC(iv)).encryptor()
+        return iv + cipher.update(padder.update(value) + padder.finalize()) + cipher.finalize()
+
+    def decrypt(self, _key: bytes, data: bytes, /) -> bytes:
+        """See `Provider`."""
+        cipher = Cipher(self._aes, modes.CBC(data[:_BLOCK_BYTES])).decryptor()
+        padded = cipher.update(data[_BLOCK_BYTES:]) + cipher.finalize()
+        unpadder = self._padding.unpadder()
+        return unpadder.update(padded) + unpadder.finalize()

@@ -1,0 +1,92 @@
+"""Finds values that are not stored as the configuration asks, in the store and in its files.
+
+Objects are rewritten through an API server and never directly. So the store gets no value that the
+running servers cannot read, and a server that has not been restarted with the new file is noticed.
+"""
+
+import re
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from mmap import mmap
+from typing import Final
+
+import orjson
+
+from wherry.api.errors import ConfigError, NotFoundError, StatusError
+from wherry.api.kinds import Kind
+from wherry.apiserver.cache.storage import HEAD
+from wherry.apiserver.encryption.config import REGISTRY, Encryption, resource_at
+from wherry.apiserver.encryption.providers import ENCRYPTED, describe, prefix_of
+from wherry.apiserver.encryption.store import COMPRESSED, decode
+from wherry.client.api import Api
+from wherry.store.kv import KeyValue, Range, Store, prefix_end
+
+_PAGE: Final = 100
+_BEFORE_VALUE: Final = re.compile(rb"(?:\xa5value)?(?:\xc4.|\xc5..|\xc6....)", re.DOTALL)
+"""What msgpack puts between a key and its value: the field's name in a snapshot, and a length."""
+
+
+def _is_stale(encryption: Encryption, key: bytes, value: bytes) -> bool:
+    is_object = value.startswith((HEAD, ENCRYPTED, COMPRESSED))
+    return is_object and prefix_of(value) != encryption.wanted(key)
+
+
+async def stale_values(store: Store, encryption: Encryption) -> AsyncIterator[KeyValue]:
+    """Yield the current values that another provider would write now."""
+    start = REGISTRY
+    while True:
+        page = await store.range(Range(start, prefix_end(REGISTRY), limit=_PAGE))
+        for kv in page.kvs:
+            if _is_stale(encryption, kv.key, kv.value):
+                yield kv
+        if not page.more:
+            return
+        start = page.kvs[-1].key + b"\0"
+
+
+async def rewrite(store: Store, api: Api, encryption: Encryption) -> int:
+    """Have the API server write each stale object again, unchanged; return how many there were.
+
+    Raises:
+        ConfigError: it refuses, or writes with another provider.
+    """
+    count = 0
+    async for kv in stale_values(store, encryption):
+        key, resource = kv.key.decode(errors="replace"), resource_at(kv.key)
+        if resource is None:
+            continue
+        obj = orjson.loads(decode(encryption, kv).value)
+        name, namespace = obj["metadata"]["name"], obj["metadata"].get("namespace", "")
+        version = obj["apiVersion"].rpartition("/")[2]
+        kind = Kind(resource[0], version, obj["kind"], resource[1], bool(namespace))
+        try:
+            with suppress(NotFoundError):
+                await api.patch(kind, name, b"{}", namespace)
+        except StatusError as error:
+            raise ConfigError(f"the API server does not rewrite {key}: {error}") from error
+        for now in (await store.range(Range(kv.key))).kvs:
+            if _is_stale(encryption, now.key, now.value):
+                raise ConfigError(
+                    f"{key} is still stored {describe(prefix_of(now.value))}: restart every API "
+                    "server with this --encryption-provider-config"
+                )
+        count += 1
+    return count
+
+
+def stale_in_file(data: bytes | mmap, encryption: Encryption) -> Counter[bytes]:
+    """Count the stale values in a log segment or snapshot, by their providers' prefixes.
+
+    It searches the bytes instead of replaying the file, so it also finds what a replay would skip:
+    entries that were cut off, and unfinished or damaged files.
+    """
+    found = Counter[bytes]()
+    at = 2
+    while (at := data.find(REGISTRY, at + 1)) >= 0:
+        length = data[at - 1] + (0 if data[at - 2] == 0xC4 else data[at - 2] << 8)  # bin 8, bin 16
+        if between := _BEFORE_VALUE.match(data, at + length):
+            value = data[between.end() : between.end() + 256]
+            if _is_stale(encryption, data[at : at + length], value):
+                found[prefix_of(value)] += 1
+    return found

@@ -1,0 +1,143 @@
+"""A `Store` whose values are encrypted and compressed on their way to another one.
+
+Everything above it sees JSON. An API server that cannot read a value stops with a `ConfigError`
+from its watch of the store: to go on would tell every watcher that the object was deleted (ADR 84).
+
+Only ConfigMaps are compressed, and only those that would not fit otherwise. They may hold 1 MiB of
+text; JSON writes a quote as two bytes and a control character as six, and the store takes 1.5 MiB.
+"""
+
+import asyncio
+import zlib
+from collections.abc import AsyncIterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.api.errors import ConfigError
+from wherry.api.kinds import CONFIG_MAP
+from wherry.apiserver.cache.storage import HEAD
+from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.providers import ENCRYPTED, describe, prefix_of
+from wherry.apiserver.registry.plan import Stale
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.store.entry import MAX_COMMAND_BYTES
+from wherry.store.kv import (
+    Compare,
+    DeleteResult,
+    Event,
+    KeyValue,
+    Nested,
+    NestedResult,
+    Op,
+    OpResult,
+    Put,
+    PutResult,
+    Range,
+    RangeResult,
+    Store,
+    TxnResult,
+    WatchBatch,
+)
+
+COMPRESSED: Final = b"wherry:zlib:"
+_CONFIG_MAPS: Final = BUILT_IN[CONFIG_MAP].prefix()
+_TO_COMPRESS: Final = range(MAX_COMMAND_BYTES - (16 << 10), 7 << 20)
+"""Sizes in bytes: from what leaves room for the rest of a transaction, to what 1 MiB can become."""
+
+
+def decode(encryption: Encryption, kv: KeyValue) -> KeyValue:
+    """Return a stored value as JSON; as `Stale` if another provider would write it now.
+
+    Raises:
+        ConfigError: no provider can read it.
+    """
+    providers, value = encryption.providers(kv.key), kv.value
+    if not value or not (providers or value.startswith((ENCRYPTED, COMPRESSED))):
+        return kv
+    prefix = prefix_of(value)
+    provider = next((each for each in providers if each.prefix == prefix), None)
+    if provider is None and (prefix or providers):
+        lacking = "that key" if prefix else "the provider 'identity: {}'"
+        raise _unreadable(kv, f"--encryption-provider-config does not list {lacking} for it")
+    try:
+        if provider is not None:
+            value = provider.decrypt(kv.key, value[len(prefix) :])
+        if value.startswith(COMPRESSED):
+            value = zlib.decompress(value[len(COMPRESSED) :])
+    except (ValueError, zlib.error):
+        value = b""
+    if not value or (prefix and not value.startswith(HEAD)):
+        raise _unreadable(kv, "it is damaged, or the key of that name had another secret")
+    kind = KeyValue if prefix == encryption.wanted(kv.key) else Stale
+    return kind(kv.key, value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
+
+
+def _unreadable(kv: KeyValue, why: str) -> ConfigError:
+    key = kv.key.decode(errors="replace")
+    return ConfigError(f"cannot read {key}, which is stored {describe(prefix_of(kv.value))}: {why}")
+
+
+class TransformingStore:
+    """See the module. Comparisons of values see what is stored; the API server compares revisions."""
+
+    def __init__(self, store: Store, encryption: Encryption) -> None:
+        self._store = store
+        self._encryption = encryption
+        self.known_revision = store.known_revision
+        self.lease_grant = store.lease_grant
+        self.lease_keepalive = store.lease_keepalive
+        self.lease_revoke = store.lease_revoke
+        self.compact = store.compact
+        self.close = store.close
+
+    async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
+        """See `Store.range`."""
+        found = await self._store.range(request, serializable=serializable)
+        return replace(found, kvs=self._decoded(found.kvs)) if found.kvs else found
+
+    async def txn(
+        self, compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op] = ()
+    ) -> TxnResult:
+        """See `Store.txn`."""
+        done = await self._store.txn(compares, await self._ops(success), await self._ops(failure))
+        return TxnResult(done.revision, done.succeeded, list(map(self._result, done.results)))
+
+    async def watch(
+        self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
+    ) -> AsyncIterator[WatchBatch]:
+        """See `Store.watch`."""
+        by = self._encryption
+        async for batch in self._store.watch(key, end, revision=revision, progress_s=progress_s):
+            events = [
+                Event(decode(by, e.kv), e.prev and decode(by, e.prev), e.deleted)
+                for e in batch.events
+            ]
+            yield WatchBatch(batch.revision, events)
+
+    async def _ops(self, ops: Sequence[Op]) -> list[Op]:
+        return [await self._op(op) if isinstance(op, (Put, Nested)) else op for op in ops]
+
+    async def _op(self, op: Put | Nested) -> Op:
+        if isinstance(op, Nested):
+            return Nested(op.compares, await self._ops(op.success), await self._ops(op.failure))
+        value = op.value
+        if len(value) in _TO_COMPRESS and op.key.startswith(_CONFIG_MAPS):
+            value = COMPRESSED + await asyncio.to_thread(zlib.compress, value)
+        if value and (providers := self._encryption.providers(op.key)):
+            value = providers[0].prefix + providers[0].encrypt(op.key, value)
+        return op if value is op.value else replace(op, value=value)
+
+    def _result(self, result: OpResult) -> OpResult:
+        match result:
+            case PutResult():
+                return PutResult(result.prev and decode(self._encryption, result.prev))
+            case RangeResult():
+                return replace(result, kvs=self._decoded(result.kvs))
+            case DeleteResult():
+                return DeleteResult(self._decoded(result.deleted))
+            case NestedResult():
+                return NestedResult(result.succeeded, list(map(self._result, result.results)))
+
+    def _decoded(self, kvs: Sequence[KeyValue]) -> list[KeyValue]:
+        return [decode(self._encryption, kv) for kv in kvs]

@@ -1,0 +1,55 @@
+"""Removes compacted values from one member's disk.
+
+Compaction forgets old values in memory. Three places still hold them: the log's segments, the two
+snapshots, and the results that sessions keep for a repeated command, which have the previous value
+of each put and are part of every new snapshot.
+
+So the member ends the sessions that have results, begins a new segment, and takes two snapshots
+after entries of that segment. The ordinary rule (two snapshots, and the log from the older one on)
+then deletes every older file, and a crash at any point leaves what it always leaves. A client
+whose session has ended opens another.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from wherry.api.errors import UnavailableError
+from wherry.store.entry import Forget, encode_command
+from wherry.store.raft.machine import Lost
+from wherry.store.replica import Replica
+
+_ANSWER_S: Final = 10.0
+
+
+async def purge(replica: Replica) -> None:
+    """Replace all files of this member; see the module.
+
+    Raises:
+        UnavailableError: there is no leader.
+    """
+    await _done(replica.read_index)
+    for session, _, results in replica.state.header().sessions:
+        if results:
+            await _forget(replica, session)
+    replica.node.begin_segment()
+    for _ in range(2):
+        await _forget(replica, 0)  # no such session: an entry that changes nothing
+        await _done(replica.read_index)
+        await replica.node.take_snapshot()
+
+
+async def _forget(replica: Replica, session: int) -> None:
+    await _done(partial(replica.propose, encode_command(Forget(session))))
+
+
+async def _done(ask: Callable[[Callable[[object], None]], None]) -> None:
+    replies = asyncio.Queue[object]()
+    ask(replies.put_nowait)
+    try:
+        reply = await asyncio.wait_for(replies.get(), _ANSWER_S)
+    except TimeoutError:
+        reply = Lost.UNKNOWN
+    if isinstance(reply, Lost):
+        raise UnavailableError(reply.value)

@@ -1,0 +1,200 @@
+"""Encryption at rest: the file, the stored bytes, rotation, and what is left on the stores' disks."""
+
+import asyncio
+from base64 import b64encode
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import orjson
+import pytest
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from encryption_files import IDENTITY, key, write_config
+from registry_world import ADMIN
+from store_world import StoreWorld
+from virtual_loop import VirtualClock, run, until
+
+from wherry.api.errors import ConfigError
+from wherry.api.kinds import CONFIG_MAP, NAMESPACE, SECRET
+from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.encryption.rewrite import rewrite, stale_in_file
+from wherry.apiserver.encryption.store import TransformingStore
+from wherry.apiserver.registry.local_api import LocalApi
+from wherry.apiserver.registry.registry import Registry
+from wherry.store.kv import Put, Range, Store
+from wherry.store.memory import MemoryStore
+
+KEY = b"/registry/secrets/a/s"
+VALUE = b'{"metadata":{"name":"s"}}'
+HIDDEN = b64encode(b"the password")
+
+
+@asynccontextmanager
+async def serving(store: Store, encryption: Encryption) -> AsyncIterator[LocalApi]:
+    registry = Registry(TransformingStore(store, encryption), clock=VirtualClock(), rng=Random(1))
+    async with asyncio.TaskGroup() as tasks:
+        running = tasks.create_task(registry.run())
+        await registry.synced.wait()
+        api = LocalApi(registry, ADMIN)
+        if not (await api.list(NAMESPACE)).items:
+            await api.create(NAMESPACE, b'{"metadata":{"name":"a"}}')
+        yield api
+        running.cancel()
+
+
+def secret(name: str = "s") -> bytes:
+    return orjson.dumps({"metadata": {"name": name}, "data": {"k": HIDDEN.decode()}})
+
+
+async def stored(store: Store, at: bytes = KEY) -> bytes:
+    return (await store.range(Range(at))).kvs[0].value
+
+
+@pytest.mark.parametrize(
+    ("providers", "resources", "said"),
+    [
+        ([key("k")], "secret", "'secret' is no stored resource"),
+        ([key("k")], "events.events.k8s.io", "is no stored resource"),
+        ([key("k")], "*. secrets", "masked by earlier rule"),
+        ([key("k", "x" * 33)], "secrets", "has 33 bytes"),
+        ([key("k"), key("k", "other")], "secrets", "a name of its own"),
+        ([key("a:b")], "secrets", r"keys\[0\].name"),
+        ([{"aesgcm": {"keys": [{"name": "k", "secret": "!"}]}}], "secrets", "base64"),
+        ([{"kms": {}}], "secrets", "not supported"),
+        ([key("k") | IDENTITY], "secrets", "exactly one"),
+        ([], "secrets", "providers"),
+    ],
+)
+def test_files_that_are_refused(
+    tmp_path: Path, providers: list[Any], resources: str, said: str
+) -> None:
+    with pytest.raises(ConfigError, match=said):
+        Encryption(write_config(tmp_path, *providers, resources=resources))
+
+
+@pytest.mark.parametrize(
+    ("resources", "listed", "other"),
+    [
+        ("secrets", "secrets/a/s", "configmaps/a/s"),
+        ("*.", "minions/n", "deployments/a/d"),
+        ("*.apps", "deployments/a/d", "pods/a/p"),
+        ("cats.example.com", "example.com/cats/a/c", "example.com/dogs/a/d"),
+        ("*.*", "example.com/cats/c", "ranges/serviceips/10.96.0.1"),
+    ],
+)
+def test_which_keys_are_encrypted(tmp_path: Path, resources: str, listed: str, other: str) -> None:
+    path = write_config(tmp_path, key("k"), resources=resources)
+    path.write_text(path.read_text(), encoding="utf-8-sig", newline="\r\n")
+    wanted = [Encryption(path).wanted(f"/registry/{each}".encode()) for each in (listed, other)]
+    assert wanted == [b"k8s:enc:aesgcm:v1:k:", b""]
+
+
+def test_a_value_has_upstreams_format_and_needs_its_key_and_place(tmp_path: Path) -> None:
+    async def story() -> None:
+        store = MemoryStore(VirtualClock())
+
+        def by(*providers: Any) -> Store:
+            path = write_config(tmp_path, *providers) if providers else None
+            return TransformingStore(store, Encryption(path))
+
+        await by(key("k")).txn((), [Put(KEY, VALUE)])
+        raw = await stored(store)
+        data = raw.removeprefix(b"k8s:enc:aesgcm:v1:k:")
+        assert AESGCM(b"k".ljust(32)).decrypt(data[:12], data[12:], KEY) == VALUE
+        await by(key("k")).txn((), [Put(KEY, VALUE)])
+        assert await stored(store) != raw
+        await store.txn((), [Put(KEY + b"-copy", raw), Put(KEY + b"-clear", VALUE)])
+        for reader, at, said in (
+            (by(), KEY, "does not list that key"),
+            (by(key("other"), IDENTITY), KEY, "does not list that key"),
+            (by(key("k", "changed")), KEY, "another secret"),
+            (by(key("k")), KEY + b"-copy", "damaged"),
+            (by(key("k")), KEY + b"-clear", "identity"),
+        ):
+            with pytest.raises(ConfigError, match=said):
+                await stored(reader, at)
+        with pytest.RaisesGroup(ConfigError, flatten_subgroups=True):
+            await Registry(by(), clock=VirtualClock(), rng=Random(1)).run()
+
+    run(story())
+
+
+def test_an_unchanged_update_moves_a_secret_to_the_first_provider_once(tmp_path: Path) -> None:
+    async def story() -> None:
+        store = MemoryStore(VirtualClock())
+        async with serving(store, Encryption()) as api:
+            await api.create(SECRET, secret(), "a")
+        old = key("old", provider="aescbc")
+        for providers, prefix in (
+            ((old, IDENTITY), b"k8s:enc:aescbc:v1:old:"),
+            ((key("new"), old), b"k8s:enc:aesgcm:v1:new:"),
+            ((IDENTITY, key("new")), b'{"metadata"'),
+        ):
+            async with serving(store, Encryption(write_config(tmp_path, *providers))) as api:
+                written = await api.update(SECRET, "s", await api.get(SECRET, "s", "a"), "a")
+                assert HIDDEN in written
+                assert (await stored(store)).startswith(prefix)
+                assert await api.update(SECRET, "s", written, "a") == written
+                assert list((await api.list(SECRET)).items) == [written]
+
+    run(story())
+
+
+def test_nothing_is_left_in_clear_on_any_disk_and_the_stores_start_again(tmp_path: Path) -> None:
+    encryption = Encryption(write_config(tmp_path, key("k"), IDENTITY))
+
+    async def story() -> None:
+        world = StoreWorld(("m1", "m2", "m3"), Random(1), snapshot_count=3)
+        world.start_all()
+
+        def in_clear(name: str) -> int:
+            files = [world.disks[name].read(file) for file in world.disks[name].names()]
+            counts = [data.count(HIDDEN) for data in files]
+            assert [stale_in_file(data, encryption).total() for data in files] == counts
+            return sum(counts)
+
+        store = world.client("m1")
+        async with serving(world.client("m2"), Encryption()) as api:  # its session stays open
+            for name in ("s", "x" * 253, "deleted"):
+                await api.create(SECRET, secret(name), "a")
+            with pytest.raises(ConfigError, match="still stored in clear: restart"):
+                await rewrite(store, api, encryption)
+            await api.delete(SECRET, "deleted", "a")
+        async with serving(store, encryption) as api:
+            assert [await rewrite(store, api, encryption) for _ in range(2)] == [2, 0]
+            await store.compact((await store.range(Range(KEY))).revision)
+            for name in world.names:
+                assert in_clear(name)
+                await world.client(name).purge()
+                assert not in_clear(name)
+            await api.create(SECRET, secret("later"), "a")
+        for name in world.names:
+            await world.kill(name)
+        world.start_all()
+        await until(lambda: all(replica.ready for replica in world.replicas.values()))
+        async with serving(store, encryption) as api:
+            assert [HIDDEN in raw for raw in (await api.list(SECRET)).items] == [True] * 3
+        assert not world.failures
+        await world.stop()
+
+    run(story())
+
+
+@pytest.mark.parametrize(
+    "text", ['"' * (1 << 20), "\x01" * (1 << 20), None], ids=["quotes", "controls", "random"]
+)
+def test_a_config_map_of_one_mebibyte_fits_whatever_it_holds(text: str | None) -> None:
+    data = {"k": text or Random(1).randbytes(1 << 20).translate(bytes(range(128)) * 2).decode()}
+
+    async def story() -> None:
+        store = MemoryStore(VirtualClock())
+        async with serving(store, Encryption()) as api:
+            await api.create(
+                CONFIG_MAP, orjson.dumps({"metadata": {"name": "m"}, "data": data}), "a"
+            )
+            assert orjson.loads(await api.get(CONFIG_MAP, "m", "a"))["data"] == data
+            assert len(await stored(store, b"/registry/configmaps/a/m")) < 1300 << 10
+
+    run(story())
