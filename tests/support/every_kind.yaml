@@ -359,3 +359,22 @@
   Network: 10.244.0.0/16
   SubnetLen: 24
   Backend: {Type: vxlan}
+- apiVersion: apiextensions.k8s.io/v1
+  kind: CustomResourceDefinition
+  metadata: {name: samples.example.test}
+  spec:
+    group: example.test
+    scope: Namespaced
+    names: {plural: samples, kind: Sample}
+    versions:
+      - name: v1
+        served: true
+        storage: true
+        subresources: {status: {}}
+        schema:
+          openAPIV3Schema:
+            type: object
+            properties:
+              size: {type: number, minimum: 0, maximum: 2.5, default: 0}
+              tags: {type: array, items: {type: string, nullable: true, enum: [a, null]}}
+              ports: {type: object, additionalProperties: {x-kubernetes-int-or-string: true}}

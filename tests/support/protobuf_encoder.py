@@ -5,6 +5,7 @@ Written against the table of numbers alone, so that the decoder meets bodies tha
 
 import base64
 import re
+import struct
 from collections.abc import Iterator
 from datetime import datetime
 from importlib.resources import files
@@ -14,11 +15,24 @@ import orjson
 
 from wherry.apiserver.bodies.protobuf import MAGIC
 from wherry.kinds.schema import get_schema
-from wherry.kinds.schema.definitions import INT_OR_STRING, MICRO_TIME, QUANTITY, TIME
+from wherry.kinds.schema.definitions import (
+    ANY_JSON,
+    INT_OR_STRING,
+    JSON_SCHEMA,
+    MICRO_TIME,
+    QUANTITY,
+    TIME,
+)
 
 _META = "io.k8s.apimachinery.pkg."
-_STARTS = ("io.k8s.api.", f"{_META}apis.", _META, "io.k8s.kube-aggregator.pkg.apis.")
-_RAW = (f"{_META}runtime.RawExtension", f"{_META}apis.meta.v1.FieldsV1")
+_STARTS = (
+    "io.k8s.api.",
+    f"{_META}apis.",
+    _META,
+    "io.k8s.kube-aggregator.pkg.apis.",
+    "io.k8s.apiextensions-apiserver.pkg.apis.",
+)
+_RAW = (f"{_META}runtime.RawExtension", f"{_META}apis.meta.v1.FieldsV1", ANY_JSON)
 _DEFINITIONS = get_schema().definitions
 
 
@@ -63,6 +77,8 @@ def _text(number: int, text: str) -> bytes:
 
 
 def _message(name: str, value: dict[str, Any]) -> bytes:
+    if not value:
+        return b""
     short = next(name[len(start) :] for start in _STARTS if name.startswith(start))
     words = iter(re.findall(r"@\d+|[()]|[^\s()]+", _LINES[short]))
     left = dict(value)
@@ -95,6 +111,10 @@ def _field(number: int, schema: dict[str, Any], value: Any) -> bytes:
         return b"".join(
             _block(number, _text(1, key) + _field(2, values, each)) for key, each in value.items()
         )
+    if schema.get("type") == "number":
+        return _varint(number << 3 | 1) + struct.pack("<d", value)
+    if inner := {f"{JSON_SCHEMA}OrArray": 1, f"{JSON_SCHEMA}OrBool": 2}.get(schema.get("$ref", "")):
+        return _block(number, _block(inner, _message(JSON_SCHEMA, value)))
     if isinstance(value, bool | int) and "$ref" not in schema:
         return _number(number, int(value))
     return _block(number, _scalar(schema, value))

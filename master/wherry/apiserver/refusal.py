@@ -26,6 +26,11 @@ def not_found(resource: Resource, name: str) -> NotFoundError:
     return NotFoundError(message, name=name, kind=kind.plural, group=kind.group)
 
 
+def not_defined() -> NotFoundError:
+    """Say that the kind is not served, for example since its definition was deleted."""
+    return NotFoundError("the server could not find the requested resource")
+
+
 def already_exists(resource: Resource, name: str) -> AlreadyExistsError:
     """Say `pods "x" already exists`."""
     kind = resource.kind

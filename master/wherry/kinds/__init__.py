@@ -9,6 +9,7 @@ Each kind, or family of kinds, has one file:
     resource         the fields of a row
     columns          printer columns
     rules/           checks that many kinds share, and tables of defaults
+    custom/          the rows and rules that a CustomResourceDefinition gives its kind
     schema/          the types: which field holds what
 
 To add a kind, add its file. `scripts/schema` fetches its types, if they are Kubernetes' own.

@@ -10,6 +10,7 @@ from types import MappingProxyType
 from typing import Final
 
 import wherry.kinds
+from wherry.api.errors import ServiceUnavailableError
 from wherry.api.kinds import ORDER, Kind
 from wherry.kinds.resource import Resource
 
@@ -28,16 +29,20 @@ BUILT_IN: Final[Mapping[Kind, Resource]] = MappingProxyType(_described())
 """The kinds that every API server has."""
 KINDS: Final = tuple(row.kind for row in BUILT_IN.values() if row.storage_prefix)
 """Those with objects of their own: what a namespace holds, and what owns or is owned."""
+_GROUPS: Final = frozenset(kind.group for kind in BUILT_IN)
 
 
 class Catalogue:
-    """The kinds of one API server. Who needs them asks again each time: more may be added."""
+    """The kinds of one API server. Who needs them asks again each time: custom ones come and go."""
 
     def __init__(self, rows: Iterable[Resource] = BUILT_IN.values()) -> None:
         self._rows: dict[Kind, Resource] = {}
         self._by_address: dict[tuple[str, str, str], Resource] = {}
+        self._ordered: tuple[Resource, ...] = ()
         self.version = 0
-        """Counts what was added: what was made of an older version is outdated."""
+        """Counts changes: what was made of an older version is outdated."""
+        self.complete = True
+        """False from the start of a server until it has read the CustomResourceDefinitions."""
         self.add(*rows)
 
     def add(self, *rows: Resource) -> None:
@@ -46,12 +51,24 @@ class Catalogue:
             kind = row.kind
             self._rows[kind] = row
             self._by_address[kind.group, kind.version, kind.plural] = row
+        self._changed()
+
+    def remove(self, *rows: Resource) -> None:
+        """Serve these kinds no longer."""
+        for row in rows:
+            kind = row.kind
+            del self._rows[kind], self._by_address[kind.group, kind.version, kind.plural]
+        self._changed()
+
+    def _changed(self) -> None:
+        rows = self._rows.values()
+        self._ordered = tuple(sorted(rows, key=lambda r: r.storage_prefix if r.custom else ""))
         self.version += 1
 
     @property
     def rows(self) -> tuple[Resource, ...]:
-        """All kinds, in the order of the documents."""
-        return tuple(self._rows.values())
+        """All kinds, in the order of the documents: custom ones last, by name."""
+        return self._ordered
 
     @property
     def stored(self) -> tuple[Resource, ...]:
@@ -59,9 +76,20 @@ class Catalogue:
         return tuple(row for row in self._rows.values() if row.storage_prefix)
 
     def at(self, group: str, version: str, plural: str, by: str = "registry") -> Resource | None:
-        """Return the kind that a request names, if it is answered `by` whom it has reached."""
+        """Return the kind that a request names, if it is answered `by` whom it has reached.
+
+        Raises:
+            ServiceUnavailableError: it is not known yet. A client would take a 404 for a deletion.
+        """
         row = self._by_address.get((group, version, plural))
+        if row is None and not self.complete and "." in group and group not in _GROUPS:
+            raise ServiceUnavailableError("custom resources are not loaded yet", retry_after_s=1)
         return row if row is not None and row.answered_by == by else None
+
+    def find(self, api_version: str, kind: str) -> Resource | None:
+        """Return the row of an object's apiVersion and kind."""
+        named = (row for row in self._ordered if row.kind.kind == kind)
+        return next((row for row in named if row.kind.api_version == api_version), None)
 
     def of(self, kind: Kind) -> Resource:
         """Return what is known of a kind.

@@ -31,6 +31,7 @@ class Column:
     type: str = "string"
     priority: int = 0
     format: str = ""
+    description: str = ""
 
     def to_dict(self) -> dict[str, Any]:
         """Return the wire form."""
@@ -38,7 +39,7 @@ class Column:
             "name": self.name,
             "type": self.type,
             "format": self.format,
-            "description": "",
+            "description": self.description,
             "priority": self.priority,
         }
 

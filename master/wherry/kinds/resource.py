@@ -9,6 +9,7 @@ import orjson
 from wherry.api.errors import Cause
 from wherry.api.kinds import Kind
 from wherry.kinds.columns import GENERIC, Columns
+from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.strategy import Object, Strategy
 
 ALL_VERBS: Final = (
@@ -115,6 +116,8 @@ class Resource:
     """A warning with every request, for deprecated kinds (API lifecycle tags)."""
     answered_by: str = "registry"
     """The component that answers: the registry, or `reviews` and `metrics`, which store nothing."""
+    custom: CustomVersion | None = None
+    """The version of a CustomResourceDefinition that this row serves."""
 
     def __post_init__(self) -> None:
         """Find the place in the store of a kind with objects of its own."""
@@ -124,7 +127,14 @@ class Resource:
     @property
     def singular(self) -> str:
         """Return the name in the singular; metrics-server gives none."""
+        if self.custom is not None:
+            return str(self.custom.names["singular"])
         return "" if self.answered_by == "metrics" else self.kind.kind.lower()
+
+    @property
+    def list_kind(self) -> str:
+        """Return the kind of its lists."""
+        return str(self.custom.names["listKind"]) if self.custom else f"{self.kind.kind}List"
 
     def subresource(self, name: str) -> Subresource | None:
         """Return the subresource of that name, if there is one."""
@@ -145,7 +155,7 @@ class Resource:
 
         Kinds that serve no more than name and namespace have words in common.
         """
-        if not self.field_selectors:
+        if not self.field_selectors and self.custom is None:
             return f'"{path}" is not a known field selector: only "metadata.name", "metadata.namespace"'
         return self.unknown_field_words.format(path=path)
 

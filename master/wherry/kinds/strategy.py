@@ -35,6 +35,8 @@ class Strategy:
     """What of the metadata a status update changes too: upstream resets the spec, and rarely more."""
     step_first: ClassVar[bool] = True
     """An update names what is wrong with the step from the old object before the new one's faults."""
+    any_finalizer: ClassVar[bool] = False
+    """Finalizers need no domain and slash in their names."""
 
     check_name = staticmethod(names.dns1123_subdomain)
     """The rule for the names of this kind's objects."""

@@ -49,7 +49,8 @@ def _timeout(path: str, seconds: int) -> list[Cause]:
     return [] if 1 <= seconds <= 30 else [fields.invalid(path, seconds, detail)]
 
 
-def _versions(path: str, versions: list[str]) -> list[Cause]:
+def check_review_versions(path: str, versions: list[str]) -> list[Cause]:
+    """Check the versions of its review that a webhook knows."""
     wrong: list[Cause] = []
     for index, version in enumerate(versions):
         at = f"{path}[{index}]"
@@ -108,7 +109,8 @@ _CLIENT = Rules(
 )
 
 
-def _client(path: str, config: Object) -> list[Cause]:
+def check_client_config(path: str, config: Object) -> list[Cause]:
+    """Check where a webhook is reached."""
     if ("url" in config) != ("service" in config):
         return _CLIENT(path, config)
     return [fields.required(path, "exactly one of url or service is required")]
@@ -145,12 +147,12 @@ class WebhookConfigurationStrategy(Strategy):
             ("timeoutSeconds", _timeout),
             *SELECTORS,
             ("reinvocationPolicy", one_of("IfNeeded", "Never")),
-            ("clientConfig", STRUCT, _client),
+            ("clientConfig", STRUCT, check_client_config),
             *CONDITIONS,
             (
                 "admissionReviewVersions",
                 Required(f"must specify one of {', '.join(_REVIEWS)}"),
-                _versions,
+                check_review_versions,
             ),
             ("name?", UNIQUE),
         )

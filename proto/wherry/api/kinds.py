@@ -161,6 +161,13 @@ VALIDATING_WEBHOOK_CONFIGURATION = Kind(
     namespaced=False,
 )
 API_SERVICE = Kind("apiregistration.k8s.io", "v1", "APIService", "apiservices", namespaced=False)
+CUSTOM_RESOURCE_DEFINITION = Kind(
+    "apiextensions.k8s.io",
+    "v1",
+    "CustomResourceDefinition",
+    "customresourcedefinitions",
+    namespaced=False,
+)
 EVENT_V1 = Kind("events.k8s.io", "v1", "Event", "events")
 BINDING = Kind("", "v1", "Binding", "bindings")
 COMPONENT_STATUS = Kind("", "v1", "ComponentStatus", "componentstatuses", namespaced=False)

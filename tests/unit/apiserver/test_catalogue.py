@@ -3,6 +3,7 @@
 import orjson
 import pytest
 from registry_world import ADMIN, World, in_world
+from widgets import V1, define, make
 
 from wherry.api import kinds
 from wherry.apiserver.documents.discovery import Discovery
@@ -13,8 +14,7 @@ from wherry.client.api import EventType
 from wherry.kinds.catalogue import BUILT_IN, KINDS, Catalogue
 from wherry.store.kv import Put
 
-LATE = BUILT_IN[kinds.POD_TEMPLATE]
-PATH = "/api/v1/namespaces/default/podtemplates/b"
+PATH = V1.path("default", "b")
 
 
 def test_every_constant_has_a_row_and_documents_have_their_order() -> None:
@@ -37,34 +37,39 @@ def test_reviews_are_none_of_the_registrys() -> None:
 
 
 def test_a_kind_is_added_while_the_server_runs() -> None:
-    catalogue = Catalogue(row for row in BUILT_IN.values() if row is not LATE)
+    catalogue = Catalogue()
     paths, discovery, openapi = Paths(catalogue), Discovery(catalogue), OpenApi(catalogue)
 
     def mentioned() -> list[bool]:
-        resources, described = discovery.resources("", "v1"), openapi.group_version("api/v1")
-        assert resources is not None
-        assert described is not None
+        resources = discovery.resources(V1.group, V1.version)
+        described = openapi.group_version(f"apis/{V1.api_version}")
         found = paths.route(PATH, paths.split(PATH)) is not None
         return [
             found,
-            *(b"/podtemplates" in d.body for d in (described, openapi.v2_json())),
-            b'"podtemplates"' in resources.body,
+            *(d is not None and b"/widgets" in d.body for d in (described, openapi.v2_json())),
+            resources is not None and b'"widgets"' in resources.body,
         ]
 
     async def run(w: World) -> None:
         ctx = Context(ADMIN)
         assert mentioned() == [False] * 4
-        before = orjson.dumps({"metadata": {"name": "a", "namespace": "default"}, "template": {}})
-        await w.store.txn([], [Put(LATE.key("default", "a"), before)])
-        await w.registry.serve(LATE)
+        before = orjson.dumps(
+            {
+                "metadata": {"name": "a", "namespace": "default"},
+                "apiVersion": V1.api_version,
+                "kind": V1.kind,
+            }
+        )
+        await w.store.txn([], [Put(b"/registry/example.test/widgets/default/a", before)])
+        await define(w)
+        late = catalogue.of(V1)
         assert mentioned() == [True] * 4
 
-        listed = await w.registry.list(ctx, Action("list", LATE, "default"), ListOptions())
+        listed = await w.registry.list(ctx, Action("list", late, "default"), ListOptions())
         assert [orjson.loads(raw)["metadata"]["name"] for raw in listed.items] == ["a"]
-        template = {"spec": {"containers": [{"name": "c", "image": "example.test/c:1"}]}}
-        await w.create(kinds.POD_TEMPLATE, "default", name="b", template=template)
+        await make(w, "b")
         since = WatchOptions(revision=str(listed.revision))
-        async for batch in w.registry.watch(ctx, Action("watch", LATE, "default"), since):
+        async for batch in w.registry.watch(ctx, Action("watch", late, "default"), since):
             [event] = batch
             break
         assert event.type is EventType.ADDED

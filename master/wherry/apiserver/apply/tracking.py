@@ -19,6 +19,7 @@ from wherry.apiserver.apply.fieldset import FieldSet, difference, intersection, 
 from wherry.apiserver.apply.merge import merge, prune
 from wherry.apiserver.apply.types import Type, type_of
 from wherry.apiserver.apply.walk import Changes, changes, configured
+from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.schema import GVK
 
 Object = dict[str, Any]
@@ -41,10 +42,11 @@ class Tracker:
     manager: str
     now: str
     subresource: str = ""
+    custom: CustomVersion | None = None
 
     @property
     def _type(self) -> Type:
-        return type_of(self.gvk)
+        return type_of(self.gvk, self.custom)
 
     def _manager(self, operation: str, name: str = "", *, bare: bool = False) -> Manager:
         group, version, _ = self.gvk

@@ -6,20 +6,24 @@ of them.
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 from wherry.apiserver.apply.fieldset import format_path
 from wherry.apiserver.apply.types import LEAF, SCALARS, Shape, Type, type_of
 from wherry.apiserver.apply.walk import key_of, step_of
 from wherry.apiserver.bodies.go import go_syntax, go_type, go_value
+from wherry.kinds.custom.structural import PRESERVE
+from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.schema import GVK, get_schema
 
 _MAX_PROBLEMS = 100
 
 
-def problems(config: Any, gvk: GVK) -> list[str]:
+def problems(config: Any, gvk: GVK, custom: CustomVersion | None = None) -> list[str]:
     """Return what is wrong with a configuration of a kind, as `path: why`."""
-    found = _Walk().struct(config, {"$ref": get_schema().definitions.name(gvk)}, type_of(gvk), "")
+    schema = custom.published if custom else {"$ref": get_schema().definitions.name(gvk)}
+    found = _Walk().struct(config, schema, type_of(gvk, custom), "")
     return [text for _, text in zip(range(_MAX_PROBLEMS), found, strict=False)]
 
 
@@ -52,10 +56,10 @@ class _Walk:
             return
         fields, values = schema.get("properties"), schema.get("additionalProperties")
         for name, item in value.items():
-            below = values if fields is None else fields.get(name)
-            if below is None and fields is not None:
+            below = fields.get(name, values) if fields else values
+            if below is None and fields and not schema.get(PRESERVE):
                 yield f"{path}.{name}: field not declared in schema"
-            elif below is not None:
+            elif isinstance(below, dict):
                 yield from self.struct(item, below, typ.child(name) or LEAF, f"{path}.{name}")
 
     def _list(self, value: Any, items: dict[str, Any], typ: Type, path: str) -> Iterator[str]:
@@ -86,7 +90,7 @@ def _keyless(item: Any, typ: Type) -> str:
         return "associative list with keys may not have a null element"
     if not isinstance(item, dict):
         return "associative list with keys may not have non-map elements"
-    missing = next((key for key in typ.keys if key_of(item, (key,)) is None), "")
+    missing = next((key for key in typ.keys if key_of(item, replace(typ, keys=(key,))) is None), "")
     return (
         f'associative list with keys has an element that omits key field "{missing}" '
         "(and doesn't have default value)"

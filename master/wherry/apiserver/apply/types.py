@@ -10,11 +10,15 @@ Source: kube-openapi `schemaconv`: `x-kubernetes-list-type`, `-list-map-keys`, `
 without these uses its merge key of strategic merge patch; without one it is atomic.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import cache
 from typing import Any
+from weakref import WeakKeyDictionary
 
+from wherry.kinds.custom.structural import PRESERVE
+from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.schema import GVK, Definitions, get_schema
 from wherry.kinds.schema.definitions import INT_OR_STRING, MICRO_TIME, QUANTITY, TIME
 
@@ -33,6 +37,8 @@ _BY_VALUE = frozenset(
     }
 )
 """Structs that Go's types hold by value: they are there from the beginning, nobody adds them."""
+_KEY_DEFAULTS = {"protocol": "TCP"}
+"""Keys of built-in kinds that may be left out: containers' and Services' ports are TCP."""
 
 
 class Shape(Enum):
@@ -53,8 +59,9 @@ class Type:
 
     shape: Shape
     element: "Type | None" = None
-    """Of a map, a keyed list or a set."""
+    """Of a map, a keyed list or a set; of the unknown fields of a struct that preserves them."""
     keys: tuple[str, ...] = ()
+    key_defaults: Mapping[str, Any] = field(default_factory=dict)
     by_value: frozenset[str] = frozenset()
     fields: dict[str, "Type | None"] = field(default_factory=dict)
     _properties: dict[str, Any] = field(default_factory=dict)
@@ -67,7 +74,7 @@ class Type:
         found = self.fields.get(name)
         if found is None and name in self._properties and self._compiler is not None:
             found = self.fields[name] = self._compiler.type_of(self._properties[name])
-        return found
+        return found or self.element
 
 
 LEAF = Type(Shape.LEAF)
@@ -111,10 +118,22 @@ class _Compiler:
         kind = schema.get("type")
         if kind == "array":
             return self._list(schema)
-        if kind == "object":
-            values = schema.get("additionalProperties")
-            return Type(Shape.MAP, self.type_of(values)) if values else DEDUCED
+        if kind == "object" or "properties" in schema:
+            return self._object(schema)
         return LEAF if kind else DEDUCED
+
+    def _object(self, schema: dict[str, Any]) -> Type:
+        """Compile a map, or a struct of a custom kind, which has no name."""
+        values, properties = schema.get("additionalProperties"), schema.get("properties")
+        if not properties:
+            return Type(Shape.MAP, self.type_of(values)) if isinstance(values, dict) else DEDUCED
+        return Type(
+            Shape.STRUCT,
+            DEDUCED if values or schema.get(PRESERVE) else None,
+            by_value=frozenset(name for name, each in properties.items() if "$ref" in each),
+            _properties=properties,
+            _compiler=self,
+        )
 
     def _list(self, schema: dict[str, Any]) -> Type:
         listed, merges = schema.get("x-kubernetes-list-type"), _merges(schema)
@@ -123,7 +142,9 @@ class _Compiler:
             key = schema.get("x-kubernetes-patch-merge-key")
             listed, keys = ("map", (key,)) if key else ("set", ())
         if listed == "map" and keys:
-            return Type(Shape.KEYED, self.type_of(schema["items"]), tuple(sorted(keys)))
+            items = schema["items"]
+            own = {name: each.get("default") for name, each in items.get("properties", {}).items()}
+            return Type(Shape.KEYED, self.type_of(items), tuple(sorted(keys)), own or _KEY_DEFAULTS)
         return Type(Shape.SET, LEAF) if listed == "set" else LEAF
 
 
@@ -136,8 +157,19 @@ def _compiler() -> _Compiler:
     return _Compiler(get_schema().definitions)
 
 
-@cache
-def type_of(gvk: GVK) -> Type:
+_CUSTOM: WeakKeyDictionary[CustomVersion, Type] = WeakKeyDictionary()
+
+
+def type_of(gvk: GVK, custom: CustomVersion | None = None) -> Type:
     """Return the type of a kind; one that has no definition is deduced from its objects."""
+    if custom is None:
+        return _built_in(gvk)
+    if custom not in _CUSTOM:  # an object is never atomic as a whole: it has metadata
+        _CUSTOM[custom] = _compiler().type_of(custom.published | {"x-kubernetes-map-type": None})
+    return _CUSTOM[custom]
+
+
+@cache
+def _built_in(gvk: GVK) -> Type:
     name = get_schema().definitions.name(gvk)
     return DEDUCED if name is None else _compiler().named(name)

@@ -30,8 +30,6 @@ _STRIPPED = frozenset(
 """Fields of the metadata that nobody owns (upstream's stripMetaManager)."""
 _UNOWNED = frozenset({"apiVersion", "kind"})
 _CONTAINERS = (dict, list)
-_KEY_DEFAULTS = {"protocol": "TCP"}
-"""Keys that may be left out: containers' and Services' ports are TCP."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,13 +40,13 @@ class Changes:
     removed: FieldSet
 
 
-def key_of(item: Any, keys: tuple[str, ...]) -> dict[str, Any] | None:
+def key_of(item: Any, typ: Type) -> dict[str, Any] | None:
     """Return the keys of an element of a keyed list, defaults filled in; None if one is missing."""
     if not isinstance(item, dict):
         return None
     found = {}
-    for key in keys:
-        value = item.get(key, _KEY_DEFAULTS.get(key))
+    for key in typ.keys:
+        value = item.get(key, typ.key_defaults.get(key))
         if value is None or isinstance(value, dict | list):
             return None
         found[key] = value
@@ -59,7 +57,7 @@ def step_of(item: Any, typ: Type) -> str | None:
     """Return the step to an element of a keyed list or a set, None if it cannot be found again."""
     if typ.shape is Shape.SET:
         return None if isinstance(item, _CONTAINERS) else f"v:{orjson.dumps(item).decode()}"
-    keys = key_of(item, typ.keys)
+    keys = key_of(item, typ)
     return None if keys is None else f"k:{orjson.dumps(keys).decode()}"
 
 

@@ -148,6 +148,11 @@ class Feed:
             self._followers.append(follower)
             self._routes.clear()
 
+    def leave(self, follower: CacheFollower) -> None:
+        """Keep a cache no longer. The list is replaced, since a load may be walking it."""
+        self._followers = [each for each in self._followers if each is not follower]
+        self._routes.clear()
+
     def current_at(self, revision: int) -> bool:
         """Tell whether the caches have reached `revision`; 0 is any state that they have had."""
         current = self._loaded and self.revision >= revision

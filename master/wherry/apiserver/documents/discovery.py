@@ -5,7 +5,7 @@
     /api /apis with Accept ...;as=APIGroupDiscoveryList    the aggregated ones (v2, v2beta1):
                                             all that a client needs in two requests
 
-Every document follows from the catalogue, and is computed anew when that has grown.
+Every document follows from the catalogue, and is computed anew when that has changed.
 """
 
 import hashlib
@@ -16,6 +16,7 @@ import orjson
 
 from wherry.apiserver.documents.document import Document
 from wherry.kinds.catalogue import Catalogue
+from wherry.kinds.custom.version import priority
 from wherry.kinds.resource import Resource, Subresource
 
 _AGGREGATED = "application/json;g=apidiscovery.k8s.io;v={};as=APIGroupDiscoveryList"
@@ -46,14 +47,15 @@ class Discovery:
 
     @property
     def _groups(self) -> dict[str, dict[str, list[Resource]]]:
-        """Return the rows by group and version; what was made before the catalogue grew is dropped."""
+        """Return the rows by group and version; what was made before the catalogue changed is dropped."""
         if self._known != self._catalogue.version:
             self._known, self._grouped = self._catalogue.version, {}
             self._documents.clear()
             for row in self._catalogue.rows:
                 versions = self._grouped.setdefault(row.kind.group, {})
                 versions.setdefault(row.kind.version, []).append(row)
-            for versions in self._grouped.values():
+            for group, versions in self._grouped.items():
+                self._grouped[group] = {v: versions[v] for v in sorted(versions, key=priority)}
                 for rows in versions.values():
                     rows.sort(key=lambda row: row.kind.plural)  # the order of `kubectl get all`
         return self._grouped
@@ -153,7 +155,8 @@ def _resource(row: Resource) -> dict[str, Any]:
         **_names(row),
     }
     if row.storage_prefix:
-        address = f"{row.kind.group}/{row.kind.version}/{row.kind.kind}"
+        stored = row.custom.storage if row.custom else f"{row.kind.group}/{row.kind.version}"
+        address = f"{stored}/{row.kind.kind}"
         digest = hashlib.sha256(address.encode()).digest()
         entry["storageVersionHash"] = b64encode(digest[:8]).decode()
     return entry

@@ -111,7 +111,7 @@ async def _change(parts: Parts, ctx: Context, action: Action, edit: Edit) -> Wri
 
     done = written(await parts.writer.change(action, transform, dry_run=ctx.dry_run))
     if action.subresource == "scale":
-        return Written(orjson.dumps(scale.scale_of(orjson.loads(done.object))))
+        return Written(orjson.dumps(scale.scale_of(action.resource, orjson.loads(done.object))))
     return done
 
 
@@ -152,7 +152,7 @@ async def _plan_whole(
         return prepare.begin_update(action, conformed(resource, mutated), old)
 
     if action.subresource == "scale":
-        edited = edit(old if ctx.applies else scale.scale_of(old))
+        edited = edit(old if ctx.applies else scale.scale_of(resource, old))
         made = edited.object if ctx.applies else _checked(ctx, action, edited)
         scale.check_uid(action, made, old)
         new = made if ctx.applies else scale.scaled(action, old, made)
@@ -163,7 +163,7 @@ async def _plan_whole(
     prepare.begin_update(action, new, old)
     new = managed.on_change(ctx, action, new, old, sent, now=now)
     if action.subresource == "scale":
-        asked, was = scale.scale_of(new), scale.scale_of(old)
+        asked, was = scale.scale_of(resource, new), scale.scale_of(resource, old)
         asked = await _mutated(parts, request, asked, was, partial(conformed, SCALE_VIEW))
         new = scale.scaled(action, new, asked) if request.mutated else new
     else:

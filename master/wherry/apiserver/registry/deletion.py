@@ -15,6 +15,7 @@ from wherry.api.errors import BadRequestError
 from wherry.api.kinds import Kind
 from wherry.api.times import format_time, parse_time
 from wherry.apiserver.verbs import DeleteOptions
+from wherry.kinds.custom.status import CLEANUP
 
 ORPHAN = "orphan"
 FOREGROUND = "foregroundDeletion"
@@ -59,6 +60,8 @@ def decide(kind: Kind, old: Object, options: DeleteOptions, *, now: float) -> Ma
         )
     meta = dict(old["metadata"])
     finalizers = _finalizers(kind, meta.get("finalizers", []), options.propagation)
+    if kind == kinds.CUSTOM_RESOURCE_DEFINITION and "deletionTimestamp" not in meta:
+        finalizers = list(dict.fromkeys([*finalizers, CLEANUP]))
     if finalizers:
         meta["finalizers"] = finalizers
     else:

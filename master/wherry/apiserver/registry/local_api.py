@@ -7,35 +7,43 @@ import orjson
 
 from wherry.api.errors import BadRequestError
 from wherry.api.kinds import Kind
+from wherry.apiserver import refusal
+from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.verbs import (
     Action,
     Context,
     DeleteOptions,
     ListOptions,
     User,
-    Verbs,
     WatchOptions,
 )
 from wherry.client.api import ObjectList, PatchType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.resource import Resource
 
 
 class LocalApi:
     """Implements `wherry.client.api.Api`; every call is made as `user`, who may do anything."""
 
-    def __init__(self, verbs: Verbs, user: User) -> None:
+    def __init__(self, verbs: Registry, user: User) -> None:
         self._verbs = verbs
         self._user = user
 
     def _ctx(self) -> Context:
         return Context(self._user)
 
+    def _row(self, kind: Kind) -> Resource:
+        row = BUILT_IN.get(kind) or self._verbs.catalogue.at(kind.group, kind.version, kind.plural)
+        if row is None:
+            raise refusal.not_defined()
+        return row
+
     async def get(
         self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
         """See `Api.get`."""
         return await self._verbs.get(
-            self._ctx(), Action("get", BUILT_IN[kind], namespace, name, subresource)
+            self._ctx(), Action("get", self._row(kind), namespace, name, subresource)
         )
 
     async def list(
@@ -58,7 +66,7 @@ class LocalApi:
             revision="0" if cached and not continue_token else "",
         )
         page = await self._verbs.list(
-            self._ctx(), Action("list", BUILT_IN[kind], namespace), options
+            self._ctx(), Action("list", self._row(kind), namespace), options
         )
         return ObjectList(page.items, page.revision, page.continue_token)
 
@@ -73,7 +81,7 @@ class LocalApi:
     ) -> AsyncIterator[Sequence[WatchEvent]]:
         """See `Api.watch`."""
         options = WatchOptions(labels=labels, fields=fields, revision=str(revision), bookmarks=True)
-        return self._verbs.watch(self._ctx(), Action("watch", BUILT_IN[kind], namespace), options)
+        return self._verbs.watch(self._ctx(), Action("watch", self._row(kind), namespace), options)
 
     async def create(
         self, kind: Kind, body: bytes, namespace: str = "", *, name: str = "", subresource: str = ""
@@ -81,7 +89,7 @@ class LocalApi:
         """See `Api.create`."""
         written = await self._verbs.create(
             self._ctx(),
-            Action("create", BUILT_IN[kind], namespace, name, subresource),
+            Action("create", self._row(kind), namespace, name, subresource),
             _decode(body),
         )
         return written.object
@@ -92,7 +100,7 @@ class LocalApi:
         """See `Api.update`."""
         written = await self._verbs.update(
             self._ctx(),
-            Action("update", BUILT_IN[kind], namespace, name, subresource),
+            Action("update", self._row(kind), namespace, name, subresource),
             _decode(body),
         )
         return written.object
@@ -110,7 +118,7 @@ class LocalApi:
         """See `Api.patch`."""
         written = await self._verbs.patch(
             self._ctx(),
-            Action("patch", BUILT_IN[kind], namespace, name, subresource),
+            Action("patch", self._row(kind), namespace, name, subresource),
             _decode(body),
             patch_type,
         )
@@ -121,7 +129,7 @@ class LocalApi:
     ) -> bytes:
         """See `Api.apply`."""
         ctx = Context(self._user, field_manager=manager, field_validation="Strict", force=True)
-        action = Action("patch", BUILT_IN[kind], namespace, name)
+        action = Action("patch", self._row(kind), namespace, name)
         written = await self._verbs.patch(ctx, action, _decode(body), PatchType.APPLY)
         return written.object
 
@@ -139,7 +147,7 @@ class LocalApi:
         """See `Api.delete`."""
         options = DeleteOptions(grace_s, propagation, uid, revision)
         written = await self._verbs.delete(
-            self._ctx(), Action("delete", BUILT_IN[kind], namespace, name), options
+            self._ctx(), Action("delete", self._row(kind), namespace, name), options
         )
         return written.object
 
@@ -155,7 +163,7 @@ class LocalApi:
         """See `Api.delete_collection`."""
         page = await self._verbs.delete_collection(
             self._ctx(),
-            Action("deletecollection", BUILT_IN[kind], namespace),
+            Action("deletecollection", self._row(kind), namespace),
             ListOptions(limit=limit, continue_token=continue_token),
             DeleteOptions(propagation=propagation),
         )

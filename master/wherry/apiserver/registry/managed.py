@@ -19,8 +19,9 @@ from wherry.api.errors import (
 from wherry.api.kinds import Kind
 from wherry.api.times import format_time
 from wherry.apiserver.apply import Tracker, problems
-from wherry.apiserver.registry import prepare
+from wherry.apiserver.registry import prepare, scale
 from wherry.apiserver.verbs import Action, Context
+from wherry.kinds.resource import Resource
 from wherry.kinds.scale import SCALE_VIEW
 from wherry.kinds.schema import Refuse
 from wherry.kinds.schema.scalar import json_type
@@ -46,7 +47,7 @@ class Edited:
 def _tracker(ctx: Context, action: Action, time: str) -> Tracker:
     kind = action.resource.kind
     gvk = (kind.group, kind.version, kind.kind)
-    return Tracker(gvk, ctx.field_manager, time, action.subresource)
+    return Tracker(gvk, ctx.field_manager, time, action.subresource, action.resource.custom)
 
 
 def on_create(ctx: Context, action: Action, obj: Object, managers: Sequence[Object] | None) -> None:
@@ -122,11 +123,11 @@ def configuration(ctx: Context, action: Action, patch: Any) -> Object:
             f"error decoding YAML: error unmarshaling JSON: while decoding JSON: json: cannot unmarshal "
             f"{json_type(patch)} into Go value of type map[string]interface {{}}"
         )
-    kind = SCALE_VIEW.kind if action.subresource == "scale" else action.resource.kind
-    _check_kind(patch, kind)
+    row = SCALE_VIEW if action.subresource == "scale" else action.resource
+    _check_kind(patch, row.kind)
     if _member(patch, "metadata").get("managedFields") is not None:
         raise BadRequestError("metadata.managedFields must be nil")
-    _check_types(kind, patch)
+    _check_types(row, patch)
     if action.subresource == "scale":
         patch = _of_parent(action, patch)
     ctx.applies = True
@@ -169,12 +170,13 @@ def _of_parent(action: Action, patch: Object) -> Object:
     replicas = _member(patch, "spec").get("replicas")
     metadata = {k: v for k, v in _member(patch, "metadata").items() if k in _IDENTITY}
     parent: Object = {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": metadata}
-    return parent if replicas is None else {**parent, "spec": {"replicas": replicas}}
+    return parent if replicas is None else scale.with_replicas(action.resource, parent, replicas)
 
 
-def _check_types(kind: Kind, patch: Object) -> None:
+def _check_types(row: Resource, patch: Object) -> None:
     """Refuse what is no configuration of the kind, whatever the field validation (upstream: a 500)."""
-    found = problems(patch, (kind.group, kind.version, kind.kind))
+    kind = row.kind
+    found = problems(patch, (kind.group, kind.version, kind.kind), row.custom)
     if not found:
         return
     why = found[0] if len(found) == 1 else "errors:\n" + "\n".join(f"  {each}" for each in found)

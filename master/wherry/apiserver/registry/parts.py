@@ -14,6 +14,7 @@ from wherry.apiserver.admission.chain import Chain, Object
 from wherry.apiserver.admission.quota import Turns
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.storage import Entry, with_revision
+from wherry.apiserver.custom.conversion import Converter
 from wherry.apiserver.registry.allocator import ServiceAddresses
 from wherry.apiserver.registry.prepare import check_types
 from wherry.apiserver.registry.read import Reader
@@ -68,6 +69,7 @@ class Parts:
     root_ca: str
     catalogue: Catalogue
     authorizer: Authorizer
+    converter: Converter
     turns: Turns = field(default_factory=Turns)
     _parsed: dict[object, tuple[int, list[Any]]] = field(default_factory=dict)
 
@@ -110,10 +112,16 @@ class Parts:
     def versions(self, resource: Resource) -> Sequence[Resource]:
         """Return every version in which a stored kind is served."""
         rows = self.catalogue.rows
+        if resource.custom is not None:
+            alike = (r for r in rows if r.storage_prefix == resource.storage_prefix)
+            return [resource, *(r for r in alike if r.kind != resource.kind)]
         return [resource, *(r for r in rows if r.conversion and r.stored_as == resource.kind)]
 
     async def convert(self, obj: Object, source: Resource, target: Resource) -> Object:
         """Return an object in another of these versions."""
+        if target.custom is not None:
+            checked = [conformed(source, obj)]
+            [obj] = await self.converter.convert(target.custom, checked, target.kind.api_version)
         if source.conversion is not None:
             obj = source.conversion.stored_object(conformed(source, obj))
         return obj if target.conversion is None else target.conversion.shown_object(obj)

@@ -66,7 +66,10 @@ def check_types(
             f'kind "{sent[1]}" of apiVersion "{sent[0]}", expected "{kind.kind}" of "{api_version}"'
         )
     found = [warning for warning in ctx.warnings if warning not in ctx.advice]
-    out, warnings = normalize(kind, obj, ctx.field_validation, found=found, refuse=refuse)
+    check = resource.custom.structural.prune if resource.custom else None
+    out, warnings = normalize(
+        kind, obj, ctx.field_validation, found=found, refuse=refuse, check=check
+    )
     ctx.warnings.extend(w for w in warnings if w not in ctx.warnings)
     out["apiVersion"], out["kind"] = api_version, kind.kind
     if not isinstance(out.get("metadata"), dict):
@@ -359,9 +362,12 @@ def check_status(
 
 
 def _metadata_causes(action: Action, obj: Object) -> list[Cause]:
-    namespaced = action.resource.kind.namespaced
+    strategy, namespaced = action.resource.strategy, action.resource.kind.namespaced
     return validate_metadata(
-        obj["metadata"], action.resource.strategy.check_name, namespaced=namespaced
+        obj["metadata"],
+        strategy.check_name,
+        namespaced=namespaced,
+        any_finalizer=strategy.any_finalizer,
     )
 
 

@@ -19,6 +19,10 @@ from wherry.apiserver.admission.plugins import build_chain
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.feed import CacheFollower, Feed, Follower
 from wherry.apiserver.cache.storage import Entry
+from wherry.apiserver.custom.controller import DefinitionController
+from wherry.apiserver.custom.conversion import Converter
+from wherry.apiserver.custom.definitions import Caches, Changes, Definitions
+from wherry.apiserver.custom.storage import ConvertingReader, ConvertingWriter
 from wherry.apiserver.registry import change, remove, scale
 from wherry.apiserver.registry.actions import act
 from wherry.apiserver.registry.allocator import ServiceAddresses, ServiceAllocator, first_address
@@ -26,10 +30,8 @@ from wherry.apiserver.registry.compaction import Compacted, Compactor
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.create import create
 from wherry.apiserver.registry.parts import EventLease, Parts
-from wherry.apiserver.registry.read import Reader
 from wherry.apiserver.registry.request import VIEWS, not_served
 from wherry.apiserver.registry.token_request import TokenRequests
-from wherry.apiserver.registry.write import Writer
 from wherry.apiserver.tunnel.outbound import Outbound
 from wherry.apiserver.verbs import (
     Action,
@@ -64,7 +66,7 @@ class Registry:
         self._rng = rng
         self.catalogue = catalogue or Catalogue()
         self.config = config or RegistryConfig()
-        self.caches = {row: self._cache_of(row) for row in self.catalogue.stored}
+        self.caches = Caches(map(self._cache_of, self.catalogue.stored))
         services = ServiceAllocator(
             BUILT_IN[kinds.SERVICE],
             cidr=self.config.service_cidr,
@@ -73,10 +75,16 @@ class Registry:
             rng=rng,
         )
         followers: list[Follower] = [CacheFollower(cache) for cache in self.caches.values()]
-        compacted = Compacted()
-        followers += [services.ips, services.ports, compacted]
+        compacted, changes = Compacted(), Changes()
+        followers += [services.ips, services.ports, compacted, changes]
         self.feed = Feed(store, followers, rng=rng)
-        self._reader = Reader(
+        self.outbound = Outbound(self, rng)
+        converter = Converter(self.outbound, rng)
+        self._definitions = Definitions(
+            self.feed, changes, self.caches, self.catalogue, converter, self._cache_of
+        )
+        self._reader = ConvertingReader(
+            converter,
             store,
             self.feed,
             self.caches,
@@ -85,13 +93,12 @@ class Registry:
         )
         self._compactor = Compactor(store, interval_s=self.config.compact_s)
         self.authorizer = Authorizer(self.caches)
-        self.outbound = Outbound(self, rng)
         self._parts = Parts(
             clock=clock,
             rng=rng,
             caches=self.caches,
             reader=self._reader,
-            writer=Writer(store, self._reader, self.caches),
+            writer=ConvertingWriter(converter, store, self._reader, self.caches),
             admission=build_chain(self.config.admission, clock, rng, self.outbound),
             addresses=ServiceAddresses(services, self._reader),
             event_lease=EventLease(store, clock, self.config.event_ttl_s),
@@ -99,6 +106,7 @@ class Registry:
             root_ca=self.config.root_ca,
             catalogue=self.catalogue,
             authorizer=self.authorizer,
+            converter=converter,
         )
 
     def _cache_of(self, resource: Resource) -> WatchCache:
@@ -109,18 +117,10 @@ class Registry:
             queue_events=self.config.queue_events,
         )
 
-    async def serve(self, *rows: Resource) -> None:
-        """Serve more kinds: first their caches are filled, then requests find them."""
-        for row in rows:
-            cache = self._cache_of(row)
-            await self.feed.join(CacheFollower(cache))
-            self.caches[row] = cache
-        self.catalogue.add(*rows)
-
     @property
     def synced(self) -> asyncio.Event:
         """Set once the caches hold the store's state: the server is ready."""
-        return self.feed.synced
+        return self._definitions.synced
 
     async def run(self) -> None:
         """Follow the store, send bookmarks and compact, until cancelled; then every watch ends."""
@@ -130,6 +130,8 @@ class Registry:
                 tasks.create_task(self._send_bookmarks())
                 tasks.create_task(self._compactor.run())
                 tasks.create_task(self.outbound.run())
+                tasks.create_task(self._definitions.run())
+                tasks.create_task(DefinitionController(self._definitions, self._parts).run())
         finally:
             for cache in self.caches.values():
                 cache.end_watches()
@@ -146,7 +148,7 @@ class Registry:
         """See `Verbs.get`."""
         raw = await self._reader.get(action.resource, action.namespace, action.name, revision)
         if action.subresource == "scale":
-            return orjson.dumps(scale.scale_of(orjson.loads(raw)))
+            return orjson.dumps(scale.scale_of(action.resource, orjson.loads(raw)))
         if action.subresource not in VIEWS:
             raise not_served(action, "get")
         return raw

@@ -97,6 +97,11 @@ def apply_patch(action: Action, old: Object, patch: Any, patch_type: PatchType) 
     match patch_type:
         case PatchType.JSON:
             return json_patch(old, patch)
+        case PatchType.STRATEGIC if action.resource.custom is not None:
+            accepted = ", ".join(each for each in PatchType if each is not patch_type)
+            raise UnsupportedMediaError(
+                f"the body of the request was in an unknown format - accepted media types include: {accepted}"
+            )
         case PatchType.STRATEGIC if action.subresource != "scale":
             return strategic_merge_patch(
                 old, _patch_object({} if patch is None else patch), action.resource.kind

@@ -5,23 +5,41 @@ from typing import Any
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.prepare import check_address
 from wherry.apiserver.verbs import Action
+from wherry.kinds.custom.version import value_at, with_value
+from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
 
 Object = dict[str, Any]
 _SHOWN = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp")
+_PATHS = {"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"}
+"""Of built-in kinds; a CustomResourceDefinition names its own."""
 
 
-def scale_of(obj: Object) -> Object:
-    """Return the Scale of a Deployment, ReplicaSet or ReplicationController."""
-    spec, status, meta = obj.get("spec", {}), obj.get("status", {}), obj["metadata"]
-    scale_status: Object = {"replicas": status.get("replicas", 0)}
-    if selector := format_selector(spec.get("selector", {})):
+def _paths(resource: Resource) -> dict[str, str]:
+    return resource.custom.subresources["scale"] if resource.custom else _PATHS
+
+
+def with_replicas(resource: Resource, obj: Object, replicas: int) -> Object:
+    """Return `obj` with a number of desired replicas."""
+    return with_value(obj, _paths(resource)["specReplicasPath"], replicas)
+
+
+def scale_of(resource: Resource, obj: Object) -> Object:
+    """Return the Scale of a workload or custom resource."""
+    meta, paths = obj["metadata"], _paths(resource)
+    replicas = value_at(obj, paths["specReplicasPath"])
+    scale_status: Object = {"replicas": value_at(obj, paths["statusReplicasPath"]) or 0}
+    if resource.custom is None:
+        selector = format_selector(obj.get("spec", {}).get("selector", {}))
+    else:
+        selector = value_at(obj, paths.get("labelSelectorPath", ""))
+    if selector:
         scale_status["selector"] = selector
     return {
         "metadata": {k: meta[k] for k in _SHOWN if k in meta},
         "apiVersion": "autoscaling/v1",
         "kind": "Scale",
-        "spec": {"replicas": spec["replicas"]} if spec.get("replicas") else {},
+        "spec": {"replicas": replicas} if replicas else {},
         "status": scale_status,
     }
 
@@ -45,7 +63,7 @@ def scaled(action: Action, old: Object, scale: Object) -> Object:
         raise refusal.conflict(action.resource, action.name)
     # A copy: an update carries metadata over in place, and managers are told by what was.
     metadata = dict(old["metadata"])
-    return {**old, "metadata": metadata, "spec": {**old["spec"], "replicas": replicas}}
+    return with_replicas(action.resource, {**old, "metadata": metadata}, replicas)
 
 
 def check_uid(action: Action, scale: Object, old: Object) -> None:

@@ -55,16 +55,6 @@ from wherry.kinds.schema import normalize
 
 log = logging.getLogger(__name__)
 
-_CRDS = ("apiextensions.k8s.io", "v1", "customresourcedefinitions")
-_NO_CRDS = orjson.dumps(
-    {
-        "kind": "CustomResourceDefinitionList",
-        "apiVersion": "apiextensions.k8s.io/v1",
-        "metadata": {"resourceVersion": "0"},
-        "items": [],
-    }
-)
-"""There are none. kubectl lists them before it says that a kind is unknown."""
 _METRICS = ("apis", metrics_kinds.GROUP, metrics_kinds.VERSION)
 _APPLY = "apply-patch"
 _CERTIFIED = "certified"
@@ -266,8 +256,6 @@ class RestDoor:
         if tuple(parts[:3]) == _METRICS and len(parts) > 3:
             body = await self._usage.answer(parts[3:], request.method, query, user)
             return Response(body=body, headers=[NO_CACHE])
-        if reads and tuple(parts[1:]) == _CRDS:
-            return Response(body=_NO_CRDS, headers=[NO_CACHE])
         try:
             answer = await self._documents.answer(parts, request, query)
         except NotFoundError:

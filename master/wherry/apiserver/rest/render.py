@@ -89,7 +89,7 @@ def collection(
     if form.kind == METADATA_LIST:
         items = [partial(raw, form.api_version) for raw in page.items]
         return _list(METADATA_LIST, form.api_version, metadata, items)
-    return _list(f"{kind.kind}List", kind.api_version, metadata, page.items)
+    return _list(resource.list_kind, kind.api_version, metadata, page.items)
 
 
 def _another(wanted: str, is_what: str) -> NotAcceptableError:

@@ -54,6 +54,11 @@ def invalid(field: str, value: Any, detail: str) -> Cause:
     return _cause("FieldValueInvalid", _with(f"Invalid value: {_quote(value)}", detail), field)
 
 
+def type_invalid(field: str, value: Any, detail: str) -> Cause:
+    """Say that the value has another type or format than its schema."""
+    return _cause("FieldValueTypeInvalid", f"Invalid value: {_quote(value)}: {detail}", field)
+
+
 def invalid_whole(field: str, detail: str) -> Cause:
     """Say that the field is not possible here, where its value is too much to be shown."""
     return _cause("FieldValueInvalid", _with("Invalid value", detail), field)

@@ -275,7 +275,7 @@ def check_annotations(path: str, annotations: Mapping[str, str]) -> list[Cause]:
 
 
 def validate_metadata(
-    meta: dict[str, Any], name_rule: NameRule, *, namespaced: bool
+    meta: dict[str, Any], name_rule: NameRule, *, namespaced: bool, any_finalizer: bool = False
 ) -> list[Cause]:
     """Return everything wrong with the metadata of an object, which has its name by now."""
     wrong: list[Cause] = []
@@ -296,7 +296,7 @@ def validate_metadata(
     if owners := meta.get("ownerReferences"):
         wrong += _owners(owners)
     if finalizers := meta.get("finalizers"):
-        wrong += _finalizers(finalizers)
+        wrong += _finalizers(finalizers, any_name=any_finalizer)
     return wrong
 
 
@@ -331,7 +331,7 @@ def _owners(owners: list[dict[str, Any]]) -> list[Cause]:
     return wrong
 
 
-def _finalizers(finalizers: list[str]) -> list[Cause]:
+def _finalizers(finalizers: list[str], *, any_name: bool) -> list[Cause]:
     path = "metadata.finalizers"
     wrong: list[Cause] = []
     for finalizer in finalizers:
@@ -339,7 +339,7 @@ def _finalizers(finalizers: list[str]) -> list[Cause]:
     if {"orphan", "foregroundDeletion"} <= set(finalizers):
         detail = "finalizer orphan and foregroundDeletion cannot be both set"
         wrong.append(fields.invalid(path, finalizers, detail))
-    for index, finalizer in enumerate(finalizers):
+    for index, finalizer in enumerate(() if any_name else finalizers):
         wrong += _standard(f"{path}[{index}]", finalizer)
     return wrong
 

@@ -16,8 +16,10 @@ from wherry.api.errors import BadRequestError, InternalError, StatusError
 from wherry.api.kinds import Kind
 from wherry.kinds.schema import scalar
 from wherry.kinds.schema.definitions import (
+    ANY_JSON,
     GVK,
     INT_OR_STRING,
+    JSON_SCHEMA,
     MICRO_TIME,
     QUANTITY,
     TIME,
@@ -35,6 +37,8 @@ from wherry.kinds.schema.problem import (
 )
 
 _MAX_UNKNOWN = 100
+_SCHEMA_OR = {f"{JSON_SCHEMA}OrArray": list, f"{JSON_SCHEMA}OrBool": bool}
+"""Types of CustomResourceDefinitions that hold a schema, or else this."""
 
 
 Check = Callable[[Any, Path, Report], Any]
@@ -64,6 +68,8 @@ class Compiler:
             return _int_or_string
         if name in (TIME, MICRO_TIME):
             return _formatted(scalar.time if name == TIME else scalar.micro_time)
+        if name in _SCHEMA_OR:
+            return _unless(_SCHEMA_OR[name], self.named(JSON_SCHEMA))
         if "properties" in definition:
             return _struct(self, name.rpartition(".")[2], definition["properties"])
         return _object if definition.get("type") == "object" else _anything
@@ -147,6 +153,10 @@ def _struct(compiler: Compiler, owner: str, properties: dict[str, Any]) -> Check
         return out
 
     return check_struct
+
+
+def _unless(other: type, check: Check) -> Check:
+    return lambda value, path, report: value if type(value) is other else check(value, path, report)
 
 
 def _scalar(kind: str | None, form: str, owner: str) -> Entry:
@@ -242,6 +252,8 @@ def _zero(schema: dict[str, Any], definitions: Definitions) -> Any:
     name = schema.get("$ref", "")
     if name in (QUANTITY, INT_OR_STRING):
         return "0" if name == QUANTITY else 0
+    if name == ANY_JSON:
+        return None
     zeros: dict[str, Any] = {"string": "", "integer": 0, "number": 0, "boolean": False, "array": []}
     return zeros.get(resolved.get("type", ""), {})
 
@@ -262,6 +274,10 @@ class Schema:
         """Tell whether there is a definition of this kind."""
         return self.definitions.name(kind) is not None
 
+    def named(self, name: str) -> Check:
+        """Return the check of a named definition."""
+        return self._compiler.named(name)
+
     def normalize(
         self,
         kind: Kind | GVK,
@@ -270,6 +286,7 @@ class Schema:
         *,
         found: Sequence[str] = (),
         refuse: "Refuse | None" = None,
+        check: Check | None = None,
     ) -> tuple[dict[str, Any], list[str]]:
         """Return the object as it is to be stored, and warnings; `obj` is left as it is.
 
@@ -280,11 +297,13 @@ class Schema:
                 warning, Ignore drops them.
             found: What was found wrong already and Strict refuses too.
             refuse: How to refuse; a body that cannot be decoded is a bad request.
+            check: Of a custom kind, which has no definition here.
 
         Raises:
             StatusError: A value has the wrong type, or a field is unknown under Strict.
         """
-        out, report = self._walk(kind, obj)
+        report = Report()
+        out = (check or self._check_of(kind))(obj, None, report)
         refuse = refuse or _cannot_be_handled
         if report.problems:
             raise refuse(kind, report.problems[0])
@@ -296,12 +315,11 @@ class Schema:
             raise refuse(kind, Problem(why))
         return out, messages
 
-    def _walk(self, kind: Kind | GVK, obj: Any) -> tuple[Any, Report]:
+    def _check_of(self, kind: Kind | GVK) -> Check:
         name = self.definitions.name(kind)
         if name is None:
             raise InternalError(f"no schema for {gvk_of(kind)}")
-        report = Report()
-        return self._compiler.named(name)(obj, None, report), report
+        return self.named(name)
 
 
 def _cannot_be_handled(kind: Kind | GVK, problem: Problem) -> BadRequestError:
@@ -324,6 +342,9 @@ def normalize(
     *,
     found: Sequence[str] = (),
     refuse: Refuse | None = None,
+    check: Check | None = None,
 ) -> tuple[dict[str, Any], list[str]]:
     """Check and normalise with the process's schema; see `Schema.normalize`."""
-    return get_schema().normalize(kind, obj, field_validation, found=found, refuse=refuse)
+    return get_schema().normalize(
+        kind, obj, field_validation, found=found, refuse=refuse, check=check
+    )

@@ -24,6 +24,9 @@ TIME = "io.k8s.apimachinery.pkg.apis.meta.v1.Time"
 MICRO_TIME = "io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime"
 OBJECT_META = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"
 DELETE_OPTIONS = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions"
+EXTENSIONS = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1."
+ANY_JSON = f"{EXTENSIONS}JSON"
+JSON_SCHEMA = f"{EXTENSIONS}JSONSchemaProps"
 
 _GVK_KEY = "x-kubernetes-group-version-kind"
 

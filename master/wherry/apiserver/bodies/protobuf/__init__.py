@@ -10,7 +10,9 @@ Go writes plain values even when they are zero, JSON's `omitempty` would not: su
 dropped, otherwise a probe arrives with `periodSeconds: 0` and is refused.
 """
 
+import math
 import re
+import struct
 from base64 import b64encode
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -23,10 +25,13 @@ import orjson
 
 from wherry.api.errors import BadRequestError, UnreadableError
 from wherry.api.yaml_text import MAX_DEPTH
-from wherry.apiserver.bodies.json_body import too_deep
+from wherry.apiserver.bodies.json_body import depth, too_deep
 from wherry.kinds.schema import get_schema
 from wherry.kinds.schema.definitions import (
+    ANY_JSON,
+    EXTENSIONS,
     INT_OR_STRING,
+    JSON_SCHEMA,
     MICRO_TIME,
     QUANTITY,
     TIME,
@@ -35,10 +40,17 @@ from wherry.kinds.schema.definitions import (
 
 MAGIC = b"k8s\x00"
 _META = "io.k8s.apimachinery.pkg."
-_PREFIXES = ("io.k8s.api.", f"{_META}apis.", _META, "io.k8s.kube-aggregator.pkg.apis.")
+_PREFIXES = (
+    "io.k8s.api.",
+    f"{_META}apis.",
+    _META,
+    "io.k8s.kube-aggregator.pkg.apis.",
+    "io.k8s.apiextensions-apiserver.pkg.apis.",
+)
 _RAW = (f"{_META}runtime.RawExtension", f"{_META}apis.meta.v1.FieldsV1")
 _TOKEN = re.compile(r"@\d+|[()]|[^\s()]+")
 _VARINT_BYTES = 10
+_TOO_DEEP = f"proto: exceeded max depth of {MAX_DEPTH}"
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _ZERO_TIME_S = -62135596800
 _MAX_TIME_S = 253402300799
@@ -84,6 +96,8 @@ def decode(data: bytes) -> dict[str, Any]:
         raise UnreadableError("empty body")
     try:
         return _decode(data[len(MAGIC) :])
+    except RecursionError as error:
+        raise UnreadableError(_TOO_DEEP) from error
     except (MalformedError, UnicodeDecodeError, orjson.JSONDecodeError) as error:
         unicode = isinstance(error, UnicodeDecodeError)
         why = "proto: string field contains invalid UTF-8" if unicode else str(error)
@@ -109,7 +123,10 @@ def _decode(data: bytes) -> dict[str, Any]:
         raise BadRequestError(
             f'no kind "{kind}" is registered for version "{api_version}" in scheme "wherry"'
         )
-    return head | tables.message(name, raw)
+    obj = head | tables.message(name, raw)
+    if name.startswith(EXTENSIONS) and depth(obj) > MAX_DEPTH:  # only schemas contain themselves
+        raise MalformedError(_TOO_DEEP)
+    return obj
 
 
 def _fields(data: bytes) -> Iterator[tuple[int, Wire]]:
@@ -165,6 +182,29 @@ def _integer(value: Wire) -> int:
 
 def _boolean(value: Wire) -> bool:
     return _integer(value) != 0
+
+
+def _double(value: Wire) -> float:
+    data = _bytes(value)
+    number: float = struct.unpack("<d", data)[0] if len(data) == 8 else math.nan
+    if not math.isfinite(number):
+        raise MalformedError("proto: invalid double")
+    return int(number) if number.is_integer() and abs(number) < 2**63 else number
+
+
+def _any_json(value: Wire) -> Any:
+    return _json(_bytes(dict(_fields(_bytes(value))).get(1, b"")) or b"null")
+
+
+def _schema_or_array(value: Wire) -> Any:
+    """Decode `items`; a list of schemas is refused later, whatever it holds."""
+    parts = dict(_fields(_bytes(value)))
+    return get_tables().message(JSON_SCHEMA, _bytes(parts[1])) if 1 in parts else []
+
+
+def _schema_or_bool(value: Wire) -> Any:
+    parts = dict(_fields(_bytes(value)))
+    return get_tables().message(JSON_SCHEMA, _bytes(parts[2])) if 2 in parts else bool(parts.get(1))
 
 
 def _base64(value: Wire) -> str:
@@ -273,6 +313,8 @@ class Tables:
         kind = schema.get("type")
         if kind == "integer":
             return _integer
+        if kind == "number":
+            return _double
         if kind == "boolean":
             return _boolean
         return _base64 if schema.get("format") == "byte" else _string
@@ -282,6 +324,9 @@ def _special(name: str) -> Decode | None:
     if name in _RAW:
         return _raw_json
     return {
+        ANY_JSON: _any_json,
+        f"{JSON_SCHEMA}OrArray": _schema_or_array,
+        f"{JSON_SCHEMA}OrBool": _schema_or_bool,
         QUANTITY: _quantity,
         INT_OR_STRING: _int_or_string,
         TIME: lambda value: _time(value, "%Y-%m-%dT%H:%M:%SZ"),
@@ -322,7 +367,8 @@ def _read(table: _Message, data: bytes) -> dict[str, Any]:
             out.setdefault(known.name, {})[value[0]] = value[1]
         else:
             out.update(value)
-    if out.get("status") == {}:
+    # Go writes the status of every object. In `subresources` an empty one has a meaning.
+    if out.get("status") == {} and any(each.name == "metadata" for each in table.values()):
         del out["status"]
     return out
 

@@ -32,5 +32,5 @@ def references(schema: dict[str, Any]) -> Iterator[str]:
     for sub in schema.get("properties", {}).values():
         yield from references(sub)
     for key in ("items", "additionalProperties"):
-        if key in schema:
+        if isinstance(schema.get(key), dict):
             yield from references(schema[key])

@@ -117,7 +117,7 @@ def _schema(schema: Mapping[str, Any]) -> bytes:
         _text(4, schema.get("description")),
         _texts(19, schema.get("required", ())),
     ]
-    if "additionalProperties" in schema:
+    if isinstance(schema.get("additionalProperties"), dict):
         parts.append(_field(21, _field(1, _schema(schema["additionalProperties"]))))
     if "type" in schema:
         parts.append(_field(22, _text(1, schema["type"])))

@@ -1,7 +1,7 @@
 """Describes every verb of a kind as an operation on a path, for both versions of OpenAPI."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from wherry.kinds.resource import Resource, Subresource
 from wherry.kinds.schema import GVK, Definitions
@@ -101,6 +101,7 @@ class Operation:
     body: str | None
     response: str | None
     options: tuple[tuple[str, str], ...] = ()
+    custom: bool = False
 
     @property
     def query(self) -> tuple[tuple[str, str], ...]:
@@ -124,8 +125,10 @@ class Operation:
 
     @property
     def consumes(self) -> tuple[str, ...]:
-        """Return the media types of the body."""
-        return PATCH_TYPES if self.action == "patch" else BODY_TYPES
+        """Return the media types of the body; kubectl chooses its kind of patch by them."""
+        if self.action == "patch":
+            return tuple(each for each in PATCH_TYPES if not (self.custom and "strategic" in each))
+        return JSON_TYPES if self.custom else BODY_TYPES
 
     @property
     def described_gvk(self) -> dict[str, str]:
@@ -136,12 +139,18 @@ class Operation:
 
 def operations(row: Resource, definitions: Definitions) -> Iterator[Operation]:
     """Yield the operations of a row and its subresources."""
+    found = _of_row(row, definitions)
+    return (replace(each, custom=True) for each in found) if row.custom else found
+
+
+def _of_row(row: Resource, definitions: Definitions) -> Iterator[Operation]:
     kind = row.kind
     gvk = (kind.group, kind.version, kind.kind)
-    name, listed = definitions.name(gvk), definitions.name((*gvk[:2], f"{kind.kind}List"))
+    name, listed = definitions.name(gvk), definitions.name((*gvk[:2], row.list_kind))
     collection = kind.path("{namespace}" if kind.namespaced else "")
     item = f"{collection}/{{name}}"
-    label = f"{kind.group.partition('.')[0].capitalize() or 'Core'}{kind.version.capitalize()}"
+    words = kind.group.replace("-", ".").split(".")[: None if row.custom else 1]
+    label = f"{''.join(map(str.capitalize, words)) or 'Core'}{kind.version.capitalize()}"
     scope = f"{label}Namespaced{kind.kind}" if kind.namespaced else f"{label}{kind.kind}"
 
     def operation(

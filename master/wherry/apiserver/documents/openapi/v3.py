@@ -74,6 +74,6 @@ def _schema(schema: dict[str, Any], name: str = "") -> dict[str, Any]:
     if "properties" in schema:
         out["properties"] = {key: _schema(sub) for key, sub in schema["properties"].items()}
     for key in ("items", "additionalProperties"):
-        if key in schema:
+        if isinstance(schema.get(key), dict):
             out[key] = _schema(schema[key])
     return out

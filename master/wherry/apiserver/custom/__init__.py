@@ -1,0 +1,10 @@
+"""Serves custom resources with the registry of the built-in kinds (ADR 80).
+
+    definitions    keeps a watch cache and the catalogue's rows for each CustomResourceDefinition
+    controller     writes the status of definitions, and deletes the objects of terminating ones
+    storage        reads and writes in the version of the request
+    selection      field selectors on `selectableFields`
+    conversion     between versions; `review` is what a conversion webhook is asked and answers
+
+Schemas and what follows from them are in `wherry.kinds.custom`.
+"""

@@ -1,0 +1,125 @@
+"""Writes the status of CustomResourceDefinitions, and deletes the objects of terminating ones.
+
+Every API server does so, without an election: each write names the resourceVersion that it was
+decided on. Definitions are taken in the order of their revisions, so that servers agree on which of
+two gets a name that both want.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from typing import Any, Final
+
+from wherry.api.errors import ConflictError, NotFoundError, StatusError
+from wherry.apiserver.cache.storage import Entry
+from wherry.apiserver.custom.definitions import RETRY_S, Definition, Definitions
+from wherry.apiserver.custom.storage import DEFINITIONS
+from wherry.apiserver.registry import change
+from wherry.apiserver.registry.parts import Parts
+from wherry.apiserver.registry.plan import Current, Plan
+from wherry.apiserver.registry.remove import plan_deletion
+from wherry.apiserver.verbs import Action, Context, DeleteOptions, User
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.custom import status
+from wherry.kinds.resource import Resource
+
+log = logging.getLogger(__name__)
+Object = dict[str, Any]
+_SELF: Final = User("system:apiserver", ("system:masters",))
+_FAILED_S: Final = 5.0
+
+
+class DefinitionController:
+    """See the module."""
+
+    def __init__(self, definitions: Definitions, parts: Parts) -> None:
+        self._definitions = definitions
+        self._parts = parts
+
+    async def run(self) -> None:
+        """Work until cancelled; a long deletion holds up no new definition."""
+        await self._definitions.synced.wait()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._repeat(self._write_status))
+            tasks.create_task(self._repeat(self._finalize))
+
+    async def _repeat(self, step: Callable[[Definition], Awaitable[float | None]]) -> None:
+        """Call `step` for all definitions after each change, or after the seconds that it returns."""
+        changed = asyncio.Event()
+        self._definitions.listeners.append(changed.set)
+        while True:
+            changed.clear()
+            waits_s = []
+            for known in sorted(self._definitions.known.values(), key=lambda each: each.revision):
+                name = known.object["metadata"]["name"]
+                try:
+                    waits_s.append(await step(known))
+                except (ConflictError, NotFoundError):  # another server came first
+                    waits_s.append(RETRY_S)
+                    break
+                except Exception as error:  # one must not stop the others
+                    log.warning("%s: %s", name, error, exc_info=not isinstance(error, StatusError))
+                    waits_s.append(_FAILED_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(filter(None, waits_s), default=None)):
+                    await changed.wait()
+
+    async def _write_status(self, known: Definition) -> None:
+        crd = known.object
+        others = (each.object for each in self._definitions.known.values() if each is not known)
+        wanted = status.reconcile(
+            crd, _taken(crd["spec"]["group"], others), now=self._parts.clock.now()
+        )
+        if wanted != crd["status"]:
+            await self._update(crd | {"status": wanted}, "status")
+            await self._parts.catch_up()
+            await self._definitions.follow()  # the next one must find these names taken
+
+    async def _finalize(self, known: Definition) -> float | None:
+        """Delete the objects, then the finalizer. No object is created once it is terminating."""
+        meta = known.object["metadata"]
+        if "deletionTimestamp" not in meta or status.CLEANUP not in meta.get("finalizers", ()):
+            return None
+        if known.follower is not None:
+            cache = known.follower.cache
+            current = self._parts.cached(DEFINITIONS, "", meta["name"])
+            if current is None or current.index.metadata.uid != meta["uid"]:
+                return None  # what the cache has may belong to a successor
+            for entry in cache.entries.all():
+                if not entry.index.metadata.deletion_timestamp:
+                    await self._delete(cache.resource, entry)
+            await self._parts.catch_up()
+            if cache.count():
+                return RETRY_S
+        meta = known.object["metadata"]
+        kept = [name for name in meta.get("finalizers", ()) if name != status.CLEANUP]
+        await self._update(known.object | {"metadata": meta | {"finalizers": kept}})
+        return None
+
+    async def _delete(self, stored: Resource, entry: Entry) -> None:
+        """Delete without admission and conversion, since their webhooks may be uninstalled already."""
+        meta = entry.index.metadata
+        action, options = (
+            Action("delete", stored, meta.namespace, meta.name),
+            DeleteOptions(uid=meta.uid),
+        )
+
+        async def transform(current: Current) -> Plan:
+            old = current.decode()
+            return plan_deletion(self._parts, action, old, old, current, options)
+
+        with suppress(NotFoundError):
+            await self._parts.writer.change(action, transform, dry_run=False)
+
+    async def _update(self, crd: Object, subresource: str = "") -> None:
+        action = Action("update", DEFINITIONS, "", crd["metadata"]["name"], subresource)
+        await change.update(
+            self._parts, Context(_SELF, field_manager="kube-apiserver"), action, crd
+        )
+
+
+def _taken(group: str, others: Iterable[Object]) -> list[Object]:
+    """Return the names of a group's built-in kinds and of its other definitions."""
+    built_in = [{"plural": k.plural, "kind": k.kind} for k in BUILT_IN if k.group == group]
+    return built_in + [o["status"]["acceptedNames"] for o in others if o["spec"]["group"] == group]

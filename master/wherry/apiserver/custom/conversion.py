@@ -1,0 +1,117 @@
+"""Converts custom resources between the versions of their definition.
+
+    read:   stored bytes -> prune and default by their own version -> convert -> prune
+    write:  valid object of the request's version -> convert to the storage version -> prune
+
+The result of a read is remembered by the stored bytes, so further lists and watchers neither
+decode an unchanged object nor call the webhook for it.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterator, Sequence
+from random import Random
+from typing import Any, Final
+
+import orjson
+
+from wherry.api.errors import UnavailableError
+from wherry.apiserver import refusal
+from wherry.apiserver.cache.storage import decode, encode, with_revision
+from wherry.apiserver.custom import review
+from wherry.apiserver.tunnel.outbound import Outbound
+from wherry.kinds.custom.version import CustomVersion
+from wherry.kinds.schema.problem import Report
+from wherry.process.name import new_uid
+
+Object = dict[str, Any]
+_TIMEOUT_S: Final = 30
+_REVIEW_BYTES: Final = 1 << 20
+"""A list is converted in parts of this size: webhooks limit the size of requests."""
+_REMEMBERED_BYTES: Final = 32 << 20
+
+
+class Converter:
+    """See the module. Every method raises `InternalError` if the webhook fails."""
+
+    def __init__(self, outbound: Outbound, rng: Random) -> None:
+        self._outbound = outbound
+        self._rng = rng
+        self._shown: OrderedDict[tuple[CustomVersion, bytes], bytes] = OrderedDict()
+        self._bytes = 0
+
+    async def shown(self, version: CustomVersion, stored: Sequence[bytes]) -> list[bytes]:
+        """Return stored objects, which have their resourceVersion, in a version."""
+        found = {raw: self._shown.get((version, raw), b"") for raw in stored}
+        for part in _parts([raw for raw, known in found.items() if not known]):
+            objects = [_read(version, raw) for raw in part]
+            converted = await self.convert(version, objects, version.api_version)
+            for raw, obj in zip(part, converted, strict=True):
+                made = with_revision(encode(obj), int(obj["metadata"]["resourceVersion"]))
+                found[raw] = raw if made == raw else made  # shared with the watch cache
+                self._remember(version, raw, found[raw])
+        return [found[raw] for raw in stored]
+
+    async def stored(self, version: CustomVersion, value: bytes) -> bytes:
+        """Return an encoded object of a version in the storage version."""
+        if version.api_version == version.storage:
+            return value
+        [obj] = await self.convert(version, [decode(value)], version.storage)
+        return encode(obj)
+
+    async def convert(
+        self, version: CustomVersion, objects: Sequence[Object], api_version: str
+    ) -> list[Object]:
+        """Return objects of any versions of a definition in one of them."""
+        others = [obj for obj in objects if obj["apiVersion"] != api_version]
+        if others and version.webhook is not None:
+            others = await self._ask(version.webhook, others, api_version)
+        prune = version.schemas[api_version].prune
+        made = (prune(obj, None, Report()) | {"apiVersion": api_version} for obj in others)
+        return [obj if obj["apiVersion"] == api_version else next(made) for obj in objects]
+
+    def forget(self) -> None:
+        """Drop what is remembered, which would keep the schemas of former definitions in memory."""
+        self._shown.clear()
+        self._bytes = 0
+
+    async def _ask(self, webhook: Object, objects: list[Object], api_version: str) -> list[Object]:
+        asked = review.review_of(webhook, objects, api_version, new_uid(self._rng))
+        who = f"conversion webhook for {objects[0]['apiVersion']}, Kind={objects[0]['kind']}"
+        try:
+            answer = await self._outbound.post(
+                webhook["clientConfig"], orjson.dumps(asked), timeout_s=_TIMEOUT_S
+            )
+            return review.converted(asked, answer)
+        except UnavailableError as error:
+            raise refusal.internal(f"{who} failed: {error}") from error
+        except ValueError as error:
+            raise refusal.internal(f"{who} {error}") from error
+
+    def _remember(self, version: CustomVersion, raw: bytes, shown: bytes) -> None:
+        if (version, raw) not in self._shown:
+            self._shown[version, raw] = shown
+            self._bytes += max(len(raw), len(shown))
+        while self._bytes > _REMEMBERED_BYTES:
+            (_, raw), shown = self._shown.popitem(last=False)
+            self._bytes -= max(len(raw), len(shown))
+
+
+def _read(version: CustomVersion, raw: bytes) -> Object:
+    """Decode an object; one of a version that the definition no longer has is converted as it is."""
+    obj = decode(raw)
+    if (schema := version.schemas.get(obj["apiVersion"])) is not None:
+        obj = schema.default(schema.prune(obj, None, Report()))
+    return obj
+
+
+def _parts(objects: Sequence[bytes]) -> Iterator[list[bytes]]:
+    part: list[bytes] = []
+    size = 0
+    for raw in objects:
+        if part and size + len(raw) > _REVIEW_BYTES:
+            yield part
+            part, size = [], 0
+        part.append(raw)
+        size += len(raw)
+    if part:
+        yield part

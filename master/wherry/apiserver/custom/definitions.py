@@ -1,0 +1,175 @@
+"""Keeps a watch cache and the catalogue's rows for each CustomResourceDefinition.
+
+The cache is filled as soon as a definition exists, and its rows are served once it is established.
+So a client that has seen the condition need not wait for any server to read the store. All versions
+share the cache. A changed definition gets new rows, and its watches end; their clients resume.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import orjson
+
+from wherry.api.errors import WherryError
+from wherry.apiserver import refusal
+from wherry.apiserver.cache.cache import WatchCache
+from wherry.apiserver.cache.feed import CacheFollower, Feed
+from wherry.apiserver.cache.storage import Entry
+from wherry.apiserver.custom.conversion import Converter
+from wherry.apiserver.custom.storage import DEFINITIONS
+from wherry.kinds.catalogue import BUILT_IN, Catalogue
+from wherry.kinds.custom.rows import served_rows, stored_row
+from wherry.kinds.custom.status import is_established
+from wherry.kinds.resource import Resource
+from wherry.store.kv import Event, KeyValue
+
+log = logging.getLogger(__name__)
+Object = dict[str, Any]
+RETRY_S: Final = 0.5
+_BUILT_IN: Final = frozenset(kind.qualified for kind in BUILT_IN)
+
+
+class Caches(dict[Resource, WatchCache]):
+    """Watch caches by row. Rows of custom kinds are no keys: a request may outlast its row."""
+
+    def __init__(self, caches: Iterable[WatchCache]) -> None:
+        super().__init__((cache.resource, cache) for cache in caches)
+        self.custom: dict[str, WatchCache] = {}
+        """By the uid of the definition."""
+
+    def __missing__(self, row: Resource) -> WatchCache:
+        if row.custom is None or row.custom.uid not in self.custom:
+            raise refusal.not_defined()
+        return self.custom[row.custom.uid]
+
+
+class Changes:
+    """A `Follower` that sets an event when any definition has changed."""
+
+    prefix = DEFINITIONS.prefix()
+    owns = staticmethod(DEFINITIONS.owns)
+
+    def __init__(self) -> None:
+        self.event = asyncio.Event()
+
+    def reset(self, kvs: Iterable[KeyValue], revision: int) -> None:  # noqa: ARG002
+        """See `Follower.reset`."""
+        self.event.set()
+
+    def follow(self, events: Sequence[Event], revision: int) -> None:  # noqa: ARG002
+        """See `Follower.follow`."""
+        self.event.set()
+
+
+@dataclass(slots=True)
+class Definition:
+    """A definition as it was last seen; one with the name of a built-in kind has no cache."""
+
+    revision: int
+    object: Object
+    follower: CacheFollower | None
+    rows: Sequence[Resource] = ()
+
+
+class Definitions:
+    """See the module. `known` has them by uid; `listeners` are called when that has changed."""
+
+    def __init__(
+        self,
+        feed: Feed,
+        changes: Changes,
+        caches: Caches,
+        catalogue: Catalogue,
+        converter: Converter,
+        new_cache: Callable[[Resource], WatchCache],
+    ) -> None:
+        self._feed = feed
+        self._changed = changes.event
+        self._caches = caches
+        self._catalogue = catalogue
+        self._converter = converter
+        self._new_cache = new_cache
+        self._following = asyncio.Lock()
+        self.known: dict[str, Definition] = {}
+        self.listeners: list[Callable[[], None]] = []
+        self.synced = asyncio.Event()
+        catalogue.complete = False
+
+    async def run(self) -> None:
+        """Follow the definitions until cancelled."""
+        while True:
+            await self._changed.wait()
+            self._changed.clear()
+            try:
+                await self.follow()
+            except WherryError as error:
+                log.warning("cannot read custom resources: %s", error)
+                await asyncio.sleep(RETRY_S)
+                self._changed.set()
+                continue
+            self._catalogue.complete = True
+            self.synced.set()
+            for listener in self.listeners:
+                listener()
+
+    async def follow(self) -> None:
+        """Bring `known`, the caches and the catalogue up to date with the cached definitions."""
+        async with self._following:
+            await self._follow()
+
+    async def _follow(self) -> None:
+        entries = {e.index.metadata.uid: e for e in self._caches[DEFINITIONS].entries.all()}
+        for uid in [uid for uid in self.known if uid not in entries]:
+            self._drop(uid)
+        for uid, entry in entries.items():
+            if uid not in self.known or self.known[uid].revision != entry.revision:
+                try:
+                    await self._update(uid, entry)
+                except (LookupError, TypeError, AttributeError):  # written past the API
+                    log.exception("ignored: %r is no definition", entry.key)
+
+    async def _update(self, uid: str, entry: Entry) -> None:
+        crd = orjson.loads(entry.object)
+        if uid in self.known and self.known[uid].object["spec"]["scope"] != crd["spec"]["scope"]:
+            self._drop(uid)  # possible until it is established
+        known = self.known.get(uid)
+        if known is not None and _served(known.object) == _served(crd):
+            crd["spec"] = known.object["spec"]  # the rows refer to it, and it may take megabytes
+        else:
+            known = known or Definition(entry.revision, crd, await self._join(uid, stored_row(crd)))
+            self.known[uid] = known
+            self._publish(known, served_rows(crd) if is_established(crd) else ())
+        known.revision, known.object = entry.revision, crd
+
+    async def _join(self, uid: str, row: Resource) -> CacheFollower | None:
+        if row.kind.qualified in _BUILT_IN:
+            return None
+        follower = CacheFollower(self._new_cache(row))
+        await self._feed.join(follower)
+        self._caches[row] = self._caches.custom[uid] = follower.cache
+        return follower
+
+    def _publish(self, known: Definition, rows: Sequence[Resource]) -> None:
+        if known.follower is None:
+            return
+        if known.rows:
+            self._catalogue.remove(*known.rows)
+            self._converter.forget()
+            known.follower.cache.end_watches()
+        self._catalogue.add(*rows)
+        known.rows = rows
+
+    def _drop(self, uid: str) -> None:
+        known = self.known.pop(uid)
+        self._publish(known, ())
+        if known.follower is not None:
+            self._feed.leave(known.follower)
+            del self._caches[self._caches.custom.pop(uid).resource]
+
+
+def _served(crd: Object) -> tuple[object, ...]:
+    """Return all that the rows of a definition follow from."""
+    return crd["metadata"]["generation"], crd["status"].get("acceptedNames"), is_established(crd)

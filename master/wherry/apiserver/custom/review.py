@@ -1,0 +1,103 @@
+"""ConversionReview: the request to a conversion webhook, and what its answer may change. Pure."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from wherry.api.errors import UnreadableError
+from wherry.api.objects import View
+from wherry.apiserver.bodies import json_body
+from wherry.kinds.rules import names
+
+Object = dict[str, Any]
+
+
+class _Result(View, frozen=True):
+    status: str = ""
+    message: str = ""
+
+
+class _Response(View, frozen=True):
+    uid: str = ""
+    result: _Result = _Result()
+    converted_objects: list[Object] | None = None
+
+
+class _Review(View, frozen=True):
+    api_version: str = ""
+    kind: str = ""
+    response: _Response | None = None
+
+
+def review_of(webhook: Object, objects: Sequence[Object], api_version: str, uid: str) -> Object:
+    """Return the request, in the first version of the review that both sides know."""
+    version = next(
+        each for each in webhook["conversionReviewVersions"] if each in ("v1", "v1beta1")
+    )
+    return {
+        "apiVersion": f"apiextensions.k8s.io/{version}",
+        "kind": "ConversionReview",
+        "request": {"uid": uid, "desiredAPIVersion": api_version, "objects": objects},
+    }
+
+
+def converted(review: Object, answer: bytes) -> list[Object]:
+    """Return the objects of an answer; of their metadata only labels and annotations may change.
+
+    Raises:
+        ValueError: the answer is unusable; the text continues "conversion webhook for KIND".
+    """
+    sent, wanted = review["request"]["objects"], review["request"]["desiredAPIVersion"]
+    try:
+        objects = _objects(review, answer)
+    except (UnreadableError, msgspec.ValidationError, ValueError) as error:
+        raise ValueError(f"failed: {error}") from error
+    if len(objects) != len(sent):
+        raise ValueError(f"returned {len(objects)} objects, expected {len(sent)}")
+    for index, (old, new) in enumerate(zip(sent, objects, strict=True)):
+        try:
+            new["metadata"] = _metadata(old, new, wanted)
+        except (msgspec.ValidationError, ValueError) as error:
+            raise ValueError(f"returned invalid object at index {index}: {error}") from error
+    return objects
+
+
+def _objects(review: Object, answer: bytes) -> list[Object]:
+    got = msgspec.convert(json_body.decode(answer, duplicates=False)[0], _Review)
+    version, uid = review["apiVersion"], review["request"]["uid"]
+    if got.response is None:
+        raise ValueError("no response provided")
+    if version.endswith("/v1"):
+        if (got.api_version, got.kind) != (version, review["kind"]):
+            raise ValueError(
+                f"expected webhook response of {version}, Kind={review['kind']}, "
+                f"got {got.api_version}, Kind={got.kind}"
+            )
+        if got.response.uid != uid:
+            raise ValueError(f'expected response.uid="{uid}", got "{got.response.uid}"')
+    if (result := got.response.result).status != "Success":
+        raise ValueError(
+            result.message or f"response.result.status was '{result.status}', not 'Success'"
+        )
+    return got.response.converted_objects or []
+
+
+def _metadata(old: Object, new: Object, api_version: str) -> Object:
+    for what, wanted, found in (
+        ("groupVersion", api_version, new.get("apiVersion")),
+        ("kind", old["kind"], new.get("kind")),
+    ):
+        if found != wanted:
+            raise ValueError(f"invalid {what} (expected {wanted}, received {found})")
+    meta, got = dict(old["metadata"]), msgspec.convert(new.get("metadata") or {}, Object)
+    for field in ("name", "namespace", "uid"):
+        if (wanted := meta.get(field, "")) != (found := got.get(field, "")):
+            raise ValueError(f"must have the same {field}: {wanted} != {found}")
+    for field, check in (("labels", names.check_labels), ("annotations", names.check_annotations)):
+        meta[field] = msgspec.convert(got.get(field) or {}, dict[str, str])
+        if wrong := check(f"metadata.{field}", meta[field]):
+            raise ValueError(f"{wrong[0].field}: {wrong[0].message}")
+        if not meta[field]:
+            del meta[field]
+    return meta

@@ -1,0 +1,75 @@
+"""Field selectors on `selectableFields`.
+
+Such fields belong to the version of the request, and the watch cache has objects as they are
+stored. So the cache selects by namespace and labels, and these fields are compared after conversion.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+import orjson
+
+from wherry.api.errors import BadRequestError, InvalidSelectorError
+from wherry.api.objects import Decoder, Meta
+from wherry.api.selectors import FieldTerm, parse_fields
+from wherry.apiserver.cache.storage import at_revision
+from wherry.client.api import EventType, WatchEvent
+from wherry.kinds.custom.version import value_at
+from wherry.kinds.resource import Resource
+
+_decode = Decoder(Meta)
+
+
+def custom_terms(resource: Resource, selector: str) -> Sequence[FieldTerm]:
+    """Return the terms of a selector; none if the watch cache can serve all of them.
+
+    Raises:
+        BadRequestError: it cannot be read, or names a field that is not selectable.
+    """
+    try:
+        terms = parse_fields(selector).terms
+    except InvalidSelectorError as error:
+        raise BadRequestError(str(error)) from error
+    paths = [
+        term.path for term in terms if term.path not in ("metadata.name", "metadata.namespace")
+    ]
+    for path in paths:
+        if path not in resource.field_selectors:
+            raise BadRequestError(resource.unknown_field(path))
+    return terms if paths else ()
+
+
+def matches(terms: Sequence[FieldTerm], raw: bytes) -> bool:
+    """Tell whether an object is selected; a field that is absent is empty."""
+    obj = orjson.loads(raw)
+    return all((_text(value_at(obj, term.path)) == term.value) != term.negate for term in terms)
+
+
+def _text(value: object) -> str:
+    if value is None:
+        return ""
+    return value if isinstance(value, str) else orjson.dumps(value).decode()
+
+
+class SelectedWatch:
+    """Makes ADDED and DELETED of changes into and out of a selection; `selected` is its beginning."""
+
+    def __init__(self, terms: Sequence[FieldTerm], selected: Iterable[bytes]) -> None:
+        self._terms = terms
+        self._selected = {_decode(raw).metadata.uid: raw for raw in selected}
+
+    def filter(self, events: Iterable[WatchEvent]) -> Iterator[WatchEvent]:
+        """Yield what the client sees of these events."""
+        for event in events:
+            if event.type is EventType.BOOKMARK:
+                yield event
+                continue
+            uid = _decode(event.object).metadata.uid
+            last = self._selected.pop(uid, None)
+            if event.type is not EventType.DELETED and matches(self._terms, event.object):
+                self._selected[uid] = event.object
+                yield replace(event, type=EventType.ADDED if last is None else EventType.MODIFIED)
+            elif last is not None:
+                yield WatchEvent(
+                    EventType.DELETED, at_revision(last, event.revision), event.revision
+                )

@@ -1,0 +1,160 @@
+"""The registry's reader and writer, with the conversion of custom resources.
+
+Everything above them (patches, apply, admission, validation) sees objects in the version of the
+request. Built-in kinds pass through.
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from typing import Any, cast
+
+import orjson
+
+from wherry.api import kinds
+from wherry.apiserver import refusal
+from wherry.apiserver.cache.storage import decode, encode, with_revision
+from wherry.apiserver.custom.conversion import Converter
+from wherry.apiserver.custom.selection import SelectedWatch, custom_terms, matches
+from wherry.apiserver.registry.plan import Current, Guard, Plan, Transform
+from wherry.apiserver.registry.read import Reader
+from wherry.apiserver.registry.write import Outcome, Writer
+from wherry.apiserver.verbs import Action, ListOptions, Page, Push, WatchOptions
+from wherry.client.api import EventType, WatchEvent
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.custom.validation import same
+from wherry.kinds.custom.version import CustomVersion
+from wherry.kinds.resource import Resource
+from wherry.store.kv import Compare, Target
+
+DEFINITIONS = BUILT_IN[kinds.CUSTOM_RESOURCE_DEFINITION]
+
+
+class ConvertingReader(Reader):
+    """See the module; the other arguments are those of `Reader`."""
+
+    def __init__(self, converter: Converter, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._converter = converter
+
+    async def get(self, resource: Resource, namespace: str, name: str, revision: str = "") -> bytes:
+        """See `Reader.get`."""
+        raw = await super().get(resource, namespace, name, revision)
+        if resource.custom is not None:
+            [raw] = await self._converter.shown(resource.custom, [raw])
+        return raw
+
+    async def list(self, resource: Resource, namespace: str, options: ListOptions) -> Page:
+        """See `Reader.list`; by selectable fields, a page may be short although more follow."""
+        if resource.custom is None:
+            return await super().list(resource, namespace, options)
+        if terms := custom_terms(resource, options.fields):
+            page = await self.list(resource, namespace, replace(options, fields=""))
+            selected = [raw for raw in page.items if matches(terms, raw)]
+            return replace(page, items=selected, remaining=None)
+        page = await super().list(resource, namespace, options)
+        return replace(page, items=await self._converter.shown(resource.custom, page.items))
+
+    def watch(
+        self, resource: Resource, namespace: str, options: WatchOptions, push: Push | None = None
+    ) -> AsyncIterator[Sequence[WatchEvent]]:
+        """See `Reader.watch`."""
+        if resource.custom is None:
+            return super().watch(resource, namespace, options, push)
+        return self._watch(resource, resource.custom, namespace, options)
+
+    async def _watch(
+        self, resource: Resource, version: CustomVersion, namespace: str, options: WatchOptions
+    ) -> AsyncIterator[Sequence[WatchEvent]]:
+        selection = None
+        if terms := custom_terms(resource, options.fields):
+            selected, revision = await self._beginning(resource, namespace, options)
+            selection = SelectedWatch(terms, selected)
+            options = replace(options, fields="", revision=revision)
+        async with aclosing(cast("Any", super().watch(resource, namespace, options))) as batches:
+            async for batch in batches:
+                events = await self._shown(resource, version, batch)
+                if events := tuple(selection.filter(events)) if selection else events:
+                    yield events
+
+    async def _beginning(
+        self, resource: Resource, namespace: str, options: WatchOptions
+    ) -> tuple[Sequence[bytes], str]:
+        """Return what the client of a watch has already, and the revision to go on from."""
+        since = "" if options.revision == "0" else options.revision
+        if options.send_initial_events or (options.send_initial_events is None and not since):
+            return (), options.revision
+        then = ListOptions(options.labels, options.fields, revision=since, revision_match="Exact")
+        page = await self.list(resource, namespace, then)
+        return page.items, str(page.revision)
+
+    async def _shown(
+        self, resource: Resource, version: CustomVersion, batch: Sequence[WatchEvent]
+    ) -> Sequence[WatchEvent]:
+        stored = [event.object for event in batch if event.type is not EventType.BOOKMARK]
+        shown = iter(await self._converter.shown(version, stored))
+        address = {"apiVersion": version.api_version, "kind": resource.kind.kind}
+        return [
+            replace(event, object=orjson.dumps(decode(event.object) | address))
+            if event.type is EventType.BOOKMARK
+            else replace(event, object=next(shown))
+            for event in batch
+        ]
+
+
+class ConvertingWriter(Writer):
+    """See the module; the other arguments are those of `Writer`."""
+
+    def __init__(self, converter: Converter, *args: Any) -> None:
+        super().__init__(*args)
+        self._converter = converter
+
+    async def create(
+        self, action: Action, make: Callable[[int], Awaitable[Plan]], *, dry_run: bool
+    ) -> Outcome:
+        """See `Writer.create`."""
+        version = action.resource.custom
+        if version is None:
+            return await super().create(action, make, dry_run=dry_run)
+
+        async def converting(attempt: int) -> Plan:
+            if attempt:
+                await self._reader.catch_up_to_now()
+            defined = self._defined(action, version)
+            plan = await make(attempt)
+            value = plan.value and await self._converter.stored(version, plan.value)
+            return replace(plan, value=value, guards=[*plan.guards, defined])
+
+        done = await super().create(action, converting, dry_run=dry_run)
+        return Outcome(await self._shown(version, done), done.revision)
+
+    async def change(self, action: Action, transform: Transform, *, dry_run: bool) -> Outcome:
+        """See `Writer.change`. An update without a change still writes the storage version."""
+        version = action.resource.custom
+        if version is None:
+            return await super().change(action, transform, dry_run=dry_run)
+
+        async def converting(current: Current) -> Plan:
+            plan = await transform(replace(current, value=await self._shown(version, current)))
+            if plan.value is None:
+                return plan
+            value = await self._converter.stored(version, plan.value)
+            unchanged = same(decode(value), decode(current.value))  # a webhook may reorder fields
+            return replace(plan, value=current.value if unchanged else value)
+
+        done = await super().change(action, converting, dry_run=dry_run)
+        return Outcome(await self._shown(version, done), done.revision, done.deleted)
+
+    def _defined(self, action: Action, version: CustomVersion) -> Guard:
+        """Return the condition that the definition is not terminating: no object may outlive it."""
+        entry = self._caches[DEFINITIONS].get(DEFINITIONS.key("", action.resource.kind.qualified))
+        if entry is None or entry.index.metadata.uid != version.uid:
+            raise refusal.not_defined()
+        if entry.index.metadata.deletion_timestamp:
+            why = "create not allowed while custom resource definition is terminating"
+            raise refusal.forbidden(action.resource, action.name, why)
+        return Guard(Compare(entry.key, Target.MOD, "=", entry.revision))
+
+    async def _shown(self, version: CustomVersion, stored: Current | Outcome) -> bytes:
+        [raw] = await self._converter.shown(version, [with_revision(stored.value, stored.revision)])
+        return encode(decode(raw))

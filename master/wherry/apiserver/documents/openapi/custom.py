@@ -1,0 +1,65 @@
+"""The types of custom kinds in the OpenAPI documents.
+
+Version 2 has no `nullable`, no alternatives and no unknown fields. Since old kubectl validates by
+it, a value that uses them is published without structure, and so nothing valid is refused.
+"""
+
+from collections.abc import Sequence
+
+from wherry.kinds.custom.structural import HEAD, PRESERVE, Schema
+from wherry.kinds.custom.validation import JUNCTORS
+from wherry.kinds.resource import Resource
+from wherry.kinds.schema import Definitions
+
+_MODEL = "io.k8s.api.core.v1.ConfigMap"
+"""A kind and its list lend the descriptions of apiVersion, kind and metadata."""
+
+
+def extended(definitions: Definitions, rows: Sequence[Resource], *, v2: bool) -> Definitions:
+    """Return the definitions with those of the custom kinds among `rows`, and of their lists."""
+    types, names = dict(definitions.types), dict(definitions.names)
+
+    def add(row: Resource, kind: str, schema: Schema) -> str:
+        group, version = row.kind.group, row.kind.version
+        name = names[group, version, kind] = ".".join([*reversed(group.split(".")), version, kind])
+        address = [{"group": group, "kind": kind, "version": version}]
+        types.setdefault(name, schema | {"x-kubernetes-group-version-kind": address})
+        return name
+
+    for row in rows:
+        if row.custom is None:
+            continue
+        schema = _with_head(row.custom.published, types[_MODEL])
+        if v2:
+            schema = {"type": "object"} if schema.get(PRESERVE) else _for_v2(schema)
+        if row.field_selectors:
+            schema["x-kubernetes-selectable-fields"] = [
+                {"fieldPath": p} for p in row.field_selectors
+            ]
+        items = {"type": "array", "items": {"$ref": add(row, row.kind.kind, schema)}}
+        listed = {"type": "object", "required": ["items"], "properties": {"items": items}}
+        add(row, row.list_kind, _with_head(listed, types[f"{_MODEL}List"]))
+    return Definitions(definitions.version, types, names)
+
+
+def _with_head(schema: Schema, model: Schema) -> Schema:
+    head = {name: model["properties"][name] for name in HEAD}
+    return schema | {"properties": schema["properties"] | head}
+
+
+def _for_v2(schema: Schema) -> Schema:
+    dropped = JUNCTORS | {"nullable", "default"}
+    if schema.get("nullable") or schema.get(PRESERVE):
+        dropped |= {"type", "items", "properties"}
+    out = {word: value for word, value in schema.items() if word not in dropped}
+    properties = out.get("properties", {})
+    if properties:
+        out["properties"] = {name: _for_v2(each) for name, each in properties.items()}
+    if required := [
+        n for n in out.pop("required", ()) if not properties.get(n, {}).get("nullable")
+    ]:
+        out["required"] = required
+    for word in ("items", "additionalProperties"):
+        if isinstance(out.get(word), dict):
+            out[word] = _for_v2(out[word])
+    return out

@@ -1,0 +1,125 @@
+"""The string formats that Kubernetes validates in custom resources; it ignores all others. Pure."""
+
+import ipaddress
+import re
+from collections.abc import Callable
+from datetime import date
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from wherry.api.duration import parse_duration
+from wherry.kinds.rules import names
+from wherry.kinds.schema import scalar
+
+Format = Callable[[str], bool]
+
+
+def _matches(pattern: str) -> Format:
+    return lambda text: re.fullmatch(pattern, text, re.IGNORECASE | re.ASCII) is not None
+
+
+def _parses(parse: Callable[[str], Any]) -> Format:
+    def test(text: str) -> bool:
+        try:
+            parse(text)
+        except ValueError:
+            return False
+        return True
+
+    return test
+
+
+def _all(*tests: Format) -> Format:
+    return lambda text: all(test(text) for test in tests)
+
+
+def _any(*tests: Format) -> Format:
+    return lambda text: any(test(text) for test in tests)
+
+
+_HEX: Final = "[0-9a-f]"
+_BYTE: Final = r"\s*(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)\s*"
+_ADDRESS: Final = r'([^\s@<>(),;:"]+|"[^"]+")@[^\s@<>(),;:"]+'
+_UNIT: Final = "[nuµm]?s|m|hr?|d|wk?|(nano|micro|milli|sec|min|hour|day|week)[a-z]*"
+_date: Final = _all(_matches(r"\d{4}-\d\d-\d\d"), _parses(date.fromisoformat))
+_time: Final = _matches(r"T([01]\d|2[0-3]):[0-5]\d:[0-5]\d(\.\d+)?(Z|[+-]\d\d:\d\d)")
+
+
+def _uuid(version: str = _HEX, variant: str = _HEX) -> Format:
+    groups = (f"{_HEX}{{8}}", f"{_HEX}{{4}}", f"{version}{_HEX}{{3}}", f"{variant}{_HEX}{{3}}")
+    return _matches("-?".join((*groups, f"{_HEX}{{12}}")))
+
+
+def _hostname(text: str) -> bool:
+    return len(text) <= 255 and all(
+        len(label) <= 63 and label.strip("-") == label and label.replace("-", "").isalnum()
+        for label in text.split(".")
+    )
+
+
+def _mac(text: str) -> bool:
+    """Take 6, 8 or 20 bytes: `00:00:5e:...`, `00-00-5e-...` or `0000.5e00....`."""
+    return any(
+        len(groups := text.split(mark)) * digits in (12, 16, 40)
+        and all(map(_matches(f"{_HEX}{{{digits}}}"), groups))
+        for mark, digits in ((":", 2), ("-", 2), (".", 4))
+    )
+
+
+def _isbn(pattern: str, weights: tuple[int, ...], modulus: int) -> Format:
+    def test(text: str) -> bool:
+        digits = re.sub(r"[\s-]", "", text)
+        if not re.fullmatch(pattern, digits):
+            return False
+        values = map("0123456789X".index, digits)
+        return sum(v * weight for v, weight in zip(values, weights, strict=True)) % modulus == 0
+
+    return test
+
+
+def _credit_card(text: str) -> bool:
+    """Check the length and Luhn's sum."""
+    digits = [int(digit) for digit in reversed(re.sub("[^0-9]", "", text))]
+    total = sum(digits[::2]) + sum(sum(divmod(2 * digit, 10)) for digit in digits[1::2])
+    return 13 <= len(digits) <= 16 and total % 10 == 0
+
+
+_isbn10: Final = _isbn("[0-9]{9}[0-9X]", tuple(range(1, 11)), 11)
+_isbn13: Final = _isbn("[0-9]{13}", (1, 3) * 6 + (1,), 10)
+FORMATS: Final[dict[str, Format]] = {
+    "bsonobjectid": _matches(f"{_HEX}{{24}}"),
+    "byte": _parses(scalar.base64),
+    "cidr": _all(_matches(r"[^%/]+/\d+"), _parses(ipaddress.ip_interface)),
+    "creditcard": _credit_card,
+    "date": _date,
+    "datetime": lambda text: _date(text[:10]) and _time(text[10:]),
+    "duration": _any(_parses(parse_duration), _matches(rf"(\d+\s*({_UNIT})\s*)+")),
+    "email": _matches(f"{_ADDRESS}|[^<>]*<{_ADDRESS}>"),
+    "hexcolor": _matches(f"#?({_HEX}{{3}}){{1,2}}"),
+    "hostname": _hostname,
+    "ipv4": _parses(ipaddress.IPv4Address),
+    "ipv6": _all(_matches("[^%]+"), _parses(ipaddress.IPv6Address)),
+    "isbn": _any(_isbn10, _isbn13),
+    "isbn10": _isbn10,
+    "isbn13": _isbn13,
+    "k8slongname": lambda text: not names.dns1123_subdomain(text),
+    "k8sshortname": lambda text: not names.dns1123_label(text),
+    "mac": _mac,
+    "password": lambda _: True,
+    "rgbcolor": _matches(rf"rgb\({_BYTE},{_BYTE},{_BYTE}\)"),
+    "ssn": _matches(r"\d{3}[- ]\d\d[- ]\d{4}"),
+    "uri": _all(_matches(r"(/|[a-z][-+.a-z0-9]*:)[^\x00-\x1f\x7f]*"), _parses(urlsplit)),
+    "uuid": _uuid(),
+    "uuid3": _uuid("3"),
+    "uuid4": _uuid("4", "[89ab]"),
+    "uuid5": _uuid("5", "[89ab]"),
+}
+"""By name without dashes: `date-time` is `datetime`."""
+_OF_NUMBERS: Final = {"integer": ("int32", "int64"), "number": ("float", "double")}
+
+
+def is_known(typ: str, name: str) -> bool:
+    """Tell whether a format means anything for values of a type."""
+    if typ in ("", "string"):
+        return name.replace("-", "") in FORMATS
+    return name in _OF_NUMBERS.get(typ, ())

@@ -1,0 +1,108 @@
+r"""Kubernetes' dialect of JSONPath, as far as printer columns use it. Pure.
+
+    .spec.size   .labels.example\.com/tier   ['name']      fields
+    [0]   [-1]   [1:3]   [*]   .*   ..name                 elements, and all below
+    [?(@.type=="Ready")]   [?(@.port>80)]   [?(@.ip)]      filters
+
+Libraries follow RFC 9535, which has neither escaped dots nor dashes and slashes in names.
+"""
+
+import operator
+import re
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
+from typing import Any, Final
+
+import orjson
+
+Find = Callable[[Any], Iterable[Any]]
+_LONGEST: Final = 512
+_STEP: Final = r"""(?x)
+    (?P<descend>\.(?=\.))
+  | (?P<all>\.\*|\[\*\])
+  | \.(?P<field>(?:\\.|[^.\[\]\\\s])*)
+  | \['(?P<quoted>[^']*)'\]
+  | \[(?P<index>-?\d+)\]
+  | \[(?P<slice>(?:-?\d+)?:(?:-?\d+)?)\]
+  | \[\?\(\s*@(?P<filter>.*?)\)\]
+"""
+_COMPARISONS: Final = {
+    "==": operator.eq,
+    "!=": operator.ne,
+    "<=": operator.le,
+    ">=": operator.ge,
+    "<": operator.lt,
+    ">": operator.gt,
+}
+
+
+def parse(path: str) -> Find:
+    """Return a function that yields the values at a path.
+
+    Raises:
+        ValueError: the path cannot be read.
+    """
+    if len(path) > _LONGEST or path.count("..") > 1:
+        raise ValueError("the path is too complex")
+    steps, rest = [], path.strip()
+    while rest:
+        found = re.match(_STEP, rest)
+        if found is None or found.lastgroup is None:
+            raise ValueError(f"cannot read {rest!r}")
+        steps.append(_step(found.lastgroup, found[found.lastgroup]))
+        rest = rest[found.end() :]
+
+    def find(value: Any) -> Iterable[Any]:
+        values: Iterable[Any] = (value,)
+        for step in steps:
+            values = chain.from_iterable(map(step, values))
+        return values
+
+    return find
+
+
+def _step(kind: str, text: str) -> Find:
+    if kind in ("field", "quoted"):
+        name = text.replace("\\", "")
+        if not name:
+            return lambda value: (value,)
+        return lambda value: (value[name],) if isinstance(value, dict) and name in value else ()
+    if kind == "index":
+        return _slice(int(text), int(text) + 1 or None)
+    if kind == "slice":
+        return _slice(*(int(end) if end else None for end in text.split(":")))
+    if kind == "filter":
+        return _filter(text)
+    return _children if kind == "all" else _descendants
+
+
+def _slice(start: int | None, stop: int | None) -> Find:
+    return lambda value: value[start:stop] if isinstance(value, list) else ()
+
+
+def _children(value: Any) -> Iterable[Any]:
+    if isinstance(value, dict):
+        return value.values()
+    return value if isinstance(value, list) else ()
+
+
+def _descendants(value: Any) -> Iterator[Any]:
+    yield value
+    for child in _children(value):
+        yield from _descendants(child)
+
+
+def _filter(text: str) -> Find:
+    path, *compared = re.split(f"({'|'.join(_COMPARISONS)})", text, maxsplit=1)
+    find = parse(path)
+    if not compared:
+        return lambda value: (item for item in _children(value) if list(find(item)))
+    compare, literal = _COMPARISONS[compared[0]], compared[1].strip()
+    wanted = literal[1:-1] if literal.startswith("'") else orjson.loads(literal)
+    if not isinstance(wanted, str | int | float):
+        raise ValueError(f"cannot compare with {literal}")  # noqa: TRY004  # the text is wrong
+    return lambda value: (
+        item
+        for item in _children(value)
+        if any(type(each) is type(wanted) and compare(each, wanted) for each in find(item))
+    )

@@ -1,0 +1,27 @@
+"""Regular expressions of users, by RE2. Pure.
+
+Python's `re` has another syntax than Go's, and can take exponential time.
+"""
+
+from functools import lru_cache
+from typing import Any
+
+
+@lru_cache(maxsize=1024)
+def compiled(pattern: str) -> Any:
+    """Return an object with the methods of `re.Pattern`.
+
+    Raises:
+        ValueError: it is no regular expression.
+    """
+    import re2  # a cluster without such patterns never loads it
+
+    options = re2.Options()
+    options.log_errors = False
+    options.never_capture = True
+    try:
+        return re2.compile(pattern, options)
+    except re2.error as error:
+        raise ValueError(
+            f"error parsing regexp: {error.args[0].decode(errors='replace')}"
+        ) from error

@@ -1,0 +1,42 @@
+"""The columns of a custom resource in `kubectl get`: `additionalPrinterColumns`. Pure."""
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from wherry.kinds.columns import UNKNOWN, Cell, Column, Columns, Obj, age, name_of
+from wherry.kinds.custom import jsonpath
+from wherry.kinds.custom.validation import canonical
+
+_AGE: Final = {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}
+
+
+def columns_of(described: Sequence[Obj]) -> Columns:
+    """Return the name and these columns; without any, the name and the age."""
+    described = described or [_AGE]
+    cells = [_cell(each) for each in described]
+    shown = [Column(**{k: v for k, v in each.items() if k != "jsonPath"}) for each in described]
+    return Columns(
+        (Column("Name", format="name"), *shown),
+        lambda obj, now: [name_of(obj), *(cell(obj, now) for cell in cells)],
+    )
+
+
+def _cell(column: Obj) -> Cell:
+    try:
+        find = jsonpath.parse(column["jsonPath"])
+    except ValueError:  # upstream accepts such a definition too; its author got a warning
+        return lambda _obj, _now: None
+    return lambda obj, now: _shown(column["type"], next(iter(find(obj)), None), now)
+
+
+def _shown(typ: str, value: Any, now: float) -> Any:
+    """Return a value as a cell of a type; None if it does not fit."""
+    if typ == "string" and value is not None:
+        return value if isinstance(value, str) else canonical(value).decode()
+    if typ == "date" and isinstance(value, str):
+        text = age(value, now)
+        return "<invalid>" if value and text == UNKNOWN else text
+    if typ == "integer" and type(value) in (int, float) and abs(value) < 2**63:
+        return int(value)
+    fits = (typ, type(value)) in (("number", int), ("number", float), ("boolean", bool))
+    return value if fits else None

@@ -1,0 +1,175 @@
+"""Makes the catalogue's rows of a CustomResourceDefinition, one for each version. Pure."""
+
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+from typing import Final
+
+from wherry.api.errors import Cause
+from wherry.api.kinds import Kind
+from wherry.kinds.cel.validations import Validator
+from wherry.kinds.custom.printer import columns_of
+from wherry.kinds.custom.status import storage_version
+from wherry.kinds.custom.structural import Structural
+from wherry.kinds.custom.validation import ROOT, same, validate
+from wherry.kinds.custom.version import CustomVersion, priority, value_at
+from wherry.kinds.resource import SCALE, STATUS, Resource
+from wherry.kinds.rules import fields, names
+from wherry.kinds.strategy import Object, Strategy
+
+_MOST_REPLICAS: Final = 2**31 - 1
+_BEFORE_RULES: Final = frozenset(
+    f"FieldValue{each}"
+    for each in ("Required", "NotSupported", "TooLong", "TooMany", "TypeInvalid")
+)
+"""CEL rules, and the estimate of their cost, rely on the absence of these faults."""
+_NOT_CHECKED: Final = (
+    "some validation rules were not checked because the object was invalid; "
+    "correct the existing errors to complete validation"
+)
+
+
+class CustomStrategy(Strategy):
+    """Defaults and validates by the schema of one version."""
+
+    generation = True
+    unconditional_update = False
+    status_metadata = ()
+    any_finalizer = True
+
+    def __init__(self, version: CustomVersion) -> None:
+        self._structural = version.structural
+        self._has_status = "status" in version.subresources
+        self._scale = version.subresources.get("scale", {})
+
+    @cached_property
+    def _rules(self) -> Validator:
+        return Validator(self._structural.schema)
+
+    def is_change(self, new: Object, old: Object) -> bool:
+        """Count everything but the metadata."""
+        return not same(new | {"metadata": None}, old | {"metadata": None})
+
+    def default(self, obj: Object) -> None:
+        """Fill in the schema's defaults."""
+        self._structural.default(obj)
+
+    def prepare_create(self, obj: Object) -> None:
+        """Drop the status, unless it is a field like any other."""
+        if self._has_status:
+            super().prepare_create(obj)
+
+    def prepare_update(self, new: Object, old: Object) -> None:
+        """Keep the status, unless it is a field like any other."""
+        if self._has_status:
+            super().prepare_update(new, old)
+
+    def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
+        """Fill in the defaults of the status."""
+        new |= _status(self._structural.default(_status(new)))
+
+    def validate_create(self, obj: Object) -> list[Cause]:
+        """Check everything."""
+        return self._with_rules(validate(self._structural.schema, "", obj), obj, None)
+
+    def validate_update(self, new: Object, old: Object) -> list[Cause]:
+        """Check what has changed."""
+        return self._with_rules(validate(self._structural.schema, "", new, old), new, old)
+
+    def validate_status(self, new: Object, old: Object) -> list[Cause]:
+        """Check what has changed in the status."""
+        schema = {"properties": _status(self._structural.schema.get("properties", {}))}
+        return self._with_rules(validate(schema, "", new, old), new, old)
+
+    def warnings(self, obj: Object) -> Sequence[str]:
+        """Warn of the finalizers that built-in kinds refuse."""
+        return [
+            f'metadata.finalizers: "{name}": prefer a domain-qualified finalizer name '
+            f"{'including a path (/) ' if '.' in name else ''}"
+            "to avoid accidental conflicts with other finalizer writers"
+            for name in obj["metadata"].get("finalizers", ())
+            if names.check_finalizer("", name)
+        ]
+
+    def _with_rules(self, found: Iterator[Cause], new: Object, old: Object | None) -> list[Cause]:
+        wrong = [*found, *self._scale_causes(new)]
+        if not self._rules:
+            return wrong
+        if any(cause.reason in _BEFORE_RULES for cause in wrong):
+            return [*wrong, fields.invalid(ROOT, None, _NOT_CHECKED)]
+        return wrong + self._rules(new, old)
+
+    def _scale_causes(self, obj: Object) -> Iterator[Cause]:
+        for name, path in self._scale.items():
+            value = value_at(obj, path)
+            if value is None:
+                continue
+            if name == "labelSelectorPath":
+                if not isinstance(value, str):
+                    yield fields.invalid(path, value, "should be a string")
+            elif type(value) is not int or value < 0:
+                yield fields.invalid(path, value, "should be a non-negative integer")
+            elif value > _MOST_REPLICAS:
+                yield fields.invalid(
+                    path, value, f"should be less than or equal to {_MOST_REPLICAS}"
+                )
+
+
+def _status(obj: Object) -> Object:
+    return {"status": obj["status"]} if "status" in obj else {}
+
+
+def stored_row(crd: Object) -> Resource:
+    """Return the row of the objects as they lie in the store, in any version. It is not served."""
+    spec = crd["spec"]
+    kind = _kind(spec, storage_version(spec))
+    return Resource(kind, storage_prefix=f"/registry/{kind.group}/{kind.plural}/")
+
+
+def served_rows(crd: Object) -> list[Resource]:
+    """Return the rows of an established definition."""
+    spec, stored = crd["spec"], stored_row(crd)
+    accepted = spec["names"] | {"shortNames": ()} | crd["status"].get("acceptedNames", {})
+    entries = {_kind(spec, entry["name"]): entry for entry in spec["versions"]}
+    schemas = {
+        kind.api_version: Structural(entry["schema"]["openAPIV3Schema"], root=True)
+        for kind, entry in entries.items()
+    }
+
+    def row(kind: Kind, entry: Object) -> Resource:
+        version = CustomVersion(
+            uid=crd["metadata"]["uid"],
+            names=accepted,
+            entry=entry,
+            schemas=schemas,
+            api_version=kind.api_version,
+            storage=stored.kind.api_version,
+            webhook=spec["conversion"].get("webhook") or None,
+        )
+        return Resource(
+            kind,
+            CustomStrategy(version),
+            columns_of(entry.get("additionalPrinterColumns", ())),
+            storage_prefix=stored.storage_prefix,
+            short_names=tuple(accepted["shortNames"]),
+            categories=tuple(accepted.get("categories", ())),
+            subresources=tuple(s for s in (STATUS, SCALE) if s.name in version.subresources),
+            field_selectors=tuple(f["jsonPath"][1:] for f in entry.get("selectableFields", ())),
+            deprecated=_deprecation(spec, kind, entry) if entry.get("deprecated") else "",
+            custom=version,
+        )
+
+    return [row(kind, entry) for kind, entry in entries.items() if entry["served"]]
+
+
+def _kind(spec: Object, version: str) -> Kind:
+    named = spec["names"]
+    return Kind(spec["group"], version, named["kind"], named["plural"], spec["scope"] != "Cluster")
+
+
+def _deprecation(spec: Object, kind: Kind, entry: Object) -> str:
+    current = [v["name"] for v in spec["versions"] if v["served"] and not v.get("deprecated")]
+    best = min([kind.version, *current], key=priority)
+    advice = f"; use {kind.group}/{best} {kind.kind}" if best != kind.version else ""
+    return (
+        entry.get("deprecationWarning") or f"{kind.api_version} {kind.kind} is deprecated{advice}"
+    )

@@ -1,0 +1,114 @@
+"""Decides the status of a CustomResourceDefinition: accepted names and conditions. Pure.
+
+A name is accepted unless another kind of the group has it. A definition is established, and its
+kind served, once all its names are accepted. It stays so if a later change of names conflicts: it
+keeps the names that it had.
+"""
+
+import base64
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from wherry.api.times import format_time
+from wherry.kinds import pem
+from wherry.kinds.columns import has_condition
+
+Object = dict[str, Any]
+Verdict = tuple[bool, str, str]
+"""Status, reason and message of a condition."""
+CLEANUP: Final = "customresourcecleanup.apiextensions.k8s.io"
+"""The finalizer that keeps a definition until its objects are gone."""
+APPROVAL: Final = "api-approved.kubernetes.io"
+_RIVALS: Final = (("plural", "singular", "shortNames"), ("kind", "listKind"))
+"""Fields whose names must differ from each other's within a group."""
+
+
+def storage_version(spec: Object) -> str:
+    """Return the version in which objects are written; "" in an invalid spec."""
+    return next((v.get("name", "") for v in spec.get("versions", ()) if v.get("storage")), "")
+
+
+def is_established(crd: Object) -> bool:
+    """Tell whether the kind is served."""
+    return has_condition(crd, "Established")
+
+
+def reconcile(crd: Object, taken: Sequence[Object], *, now: float) -> Object:
+    """Return the status that a definition should have; `taken`: the names of the group's others."""
+    accepted, verdict = _names(crd, taken)
+    verdicts = {"NamesAccepted": verdict, "Established": _established(crd, named=verdict[0])}
+    if (approved := approval(crd)) is not None:
+        verdicts["KubernetesAPIApprovalPolicyConformant"] = approved
+    if "deletionTimestamp" in crd["metadata"]:
+        verdicts["Terminating"] = (
+            (True, "InstanceDeletionInProgress", "CustomResource deletion is in progress")
+            if CLEANUP in crd["metadata"].get("finalizers", ())
+            else (False, "InstanceDeletionCompleted", "removed all instances")
+        )
+    status = crd.get("status", {})
+    conditions = list(_conditions(status.get("conditions", ()), verdicts, format_time(now)))
+    return {**status, "acceptedNames": accepted, "conditions": conditions}
+
+
+def _names(crd: Object, taken: Sequence[Object]) -> tuple[Object, Verdict]:
+    wanted, had = crd["spec"]["names"], crd.get("status", {}).get("acceptedNames", {})
+    accepted, verdict = dict(wanted), (True, "NoConflicts", "no conflicts found")
+    for rivals in _RIVALS:
+        used = {name for other in taken for field in rivals for name in _listed(other, field)}
+        for field in rivals:
+            if conflicts := (_listed(wanted, field) - _listed(had, field)) & used:
+                accepted[field] = had.get(field)
+                message = ", ".join(f'"{name}" is already in use' for name in sorted(conflicts))
+                verdict = (False, f"{field[0].upper()}{field[1:]}Conflict", message)
+    return {"plural": "", "kind": ""} | {k: v for k, v in accepted.items() if v}, verdict
+
+
+def _listed(names: Object, field: str) -> set[str]:
+    found = names.get(field) or ()
+    return {found} if isinstance(found, str) else set(found)
+
+
+def _established(crd: Object, *, named: bool) -> Verdict:
+    if not is_established(crd):
+        if not named:
+            return False, "NotAccepted", "not all names are accepted"
+        if has_bad_bundle(crd):
+            return False, "InvalidCABundle", "The conversion webhook CABundle is invalid"
+    return True, "InitialNamesAccepted", "the initial names have been accepted"
+
+
+def has_bad_bundle(crd: Object) -> bool:
+    """Tell whether the conversion webhook has a `caBundle` without certificates."""
+    bundle = crd["spec"]["conversion"].get("webhook", {}).get("clientConfig", {}).get("caBundle")
+    return bool(bundle) and not any(pem.blocks(base64.b64decode(bundle)))
+
+
+def approval(crd: Object) -> Verdict | None:
+    """Judge the annotation that Kubernetes' own groups need; None for other groups."""
+    if not f".{crd['spec'].get('group')}".endswith((".k8s.io", ".kubernetes.io")):
+        return None
+    text = crd["metadata"].get("annotations", {}).get(APPROVAL, "")
+    must = f'protected groups must have approval annotation "{APPROVAL}"'
+    see = "see https://github.com/kubernetes/enhancements/pull/1111"
+    if not text:
+        return False, "MissingAnnotation", f"{must}, {see}"
+    if text.startswith("unapproved"):
+        return False, "UnapprovedAnnotation", f'not approved: "{text}"'
+    if all(text.partition("://")):
+        return True, "ApprovedAnnotation", f"approved in {text}"
+    how = 'with either a URL or a reason starting with "unapproved"'
+    return False, "InvalidAnnotation", f"{must} {how}, {see}"
+
+
+def _conditions(old: Sequence[Object], verdicts: dict[str, Verdict], now: str) -> Iterator[Object]:
+    """Yield these conditions, each dated when its status changed; then those of other writers."""
+    dates = {(each.get("type"), each.get("status")): each.get("lastTransitionTime") for each in old}
+    for name, (holds, reason, message) in verdicts.items():
+        yield {
+            "type": name,
+            "status": str(holds),
+            "lastTransitionTime": dates.get((name, str(holds))) or now,
+            "reason": reason,
+            "message": message,
+        }
+    yield from (each for each in old if each.get("type") not in verdicts)

@@ -1,0 +1,121 @@
+"""Structural schemas, and how they prune and default a value. Pure.
+
+    schema   {size: {type: integer, default: 1}, note: {type: string, nullable: true}}
+    sent     {size: null, note: null, colour: red}
+    pruned   {size: null, note: null}    unknown fields go, and nulls without default or nullable
+    default  {size: 1, note: null}
+
+Neither step looks at types, since validation follows. Both are idempotent: they run again after
+each mutating webhook, and on every object that is read from the store.
+"""
+
+from functools import cached_property
+from typing import Any, Final
+
+from wherry.kinds.schema import get_schema
+from wherry.kinds.schema.definitions import OBJECT_META
+from wherry.kinds.schema.problem import Path, Report, format_path
+
+Schema = dict[str, Any]
+PRESERVE: Final = "x-kubernetes-preserve-unknown-fields"
+EMBEDDED: Final = "x-kubernetes-embedded-resource"
+INT_OR_STRING: Final = "x-kubernetes-int-or-string"
+LIST_TYPE: Final = "x-kubernetes-list-type"
+LIST_KEYS: Final = "x-kubernetes-list-map-keys"
+MAP_TYPE: Final = "x-kubernetes-map-type"
+HEAD: Final = ("apiVersion", "kind", "metadata")
+"""The fields that a resource has whatever its schema says."""
+
+
+class Structural:
+    """A place in a schema. Those below it are made at first use: objects use few of them.
+
+    Args:
+        schema: It has passed `schema_rules`.
+        root: It describes a whole object.
+        in_head: It lies in one of the fields `HEAD`, which the schema does not prune.
+    """
+
+    def __init__(self, schema: Schema, *, root: bool = False, in_head: bool = False) -> None:
+        self.schema = schema
+        self.in_head = in_head
+        self.is_resource = root or bool(schema.get(EMBEDDED))
+        self.nullable = bool(schema.get("nullable"))
+        self._preserves = in_head or bool(schema.get(PRESERVE))
+
+    @cached_property
+    def properties(self) -> dict[str, "Structural"]:
+        """The fields of an object."""
+        return {
+            name: Structural(each, in_head=self.in_head or (self.is_resource and name in HEAD))
+            for name, each in self.schema.get("properties", {}).items()
+        }
+
+    @cached_property
+    def values(self) -> "Structural | None":
+        """The values of a map; None if this is no map."""
+        values = self.schema.get("additionalProperties")
+        if isinstance(values, bool):
+            values = {"nullable": True}
+        return None if values is None else Structural(values, in_head=self.in_head)
+
+    @cached_property
+    def items(self) -> "Structural":
+        """The elements of a list; they preserve unknown fields if the list does."""
+        items = self.schema.get("items", {})
+        return Structural(
+            items | {PRESERVE: True} if self._preserves else items, in_head=self.in_head
+        )
+
+    def prune(self, value: Any, path: Path, report: Report) -> Any:
+        """Return a copy without unknown fields; `report` gets them, and wrong types in metadata."""
+        if type(value) is dict:
+            return self._prune_fields(value, path, report)
+        if type(value) is list:
+            return [self.items.prune(item, (path, at), report) for at, item in enumerate(value)]
+        if type(value) is float and value.is_integer() and abs(value) < 2**63:
+            return int(value)  # as Go writes it: its typed clients cannot read 1.0 as an integer
+        return value
+
+    def _prune_fields(self, value: dict[str, Any], path: Path, report: Report) -> dict[str, Any]:
+        out = {}
+        for name, item in value.items():
+            below = self.properties.get(name, self.values)
+            if self.is_resource and name in HEAD:
+                check = get_schema().named(OBJECT_META) if name == "metadata" else _ANYTHING.prune
+                if item is not None:
+                    out[name] = check(item, (path, name), report)
+            elif below is not None:
+                if item is not None or below.nullable or "default" in below.schema:
+                    out[name] = below.prune(item, (path, name), report)
+            elif self._preserves:
+                out[name] = _ANYTHING.prune(item, None, report)
+            else:
+                report.unknown.append(format_path((path, name)))
+        return out
+
+    def default(self, value: Any) -> Any:
+        """Fill in defaults in place; return the value, or the default that replaces a null."""
+        if value is None and not self.nullable and "default" in self.schema:
+            value = self.new_default()
+        if type(value) is dict:
+            for name in self._defaulted:
+                if name not in value:
+                    value[name] = self.properties[name].new_default()
+            for name, item in value.items():
+                if (below := self.properties.get(name, self.values)) is not None:
+                    value[name] = below.default(item)
+        elif type(value) is list:
+            value[:] = map(self.items.default, value)
+        return value
+
+    def new_default(self) -> Any:
+        """Return a copy of the default."""
+        return self.prune(self.schema["default"], None, Report())
+
+    @cached_property
+    def _defaulted(self) -> list[str]:
+        return [name for name, each in self.properties.items() if "default" in each.schema]
+
+
+_ANYTHING: Final = Structural({PRESERVE: True})

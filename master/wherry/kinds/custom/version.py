@@ -1,0 +1,89 @@
+"""`CustomVersion`: one version of a CustomResourceDefinition, as its row carries it. Pure."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any
+
+from wherry.kinds.custom.structural import EMBEDDED, INT_OR_STRING, Schema, Structural
+from wherry.kinds.schema.definitions import OBJECT_META
+
+Object = dict[str, Any]
+
+
+@dataclass(frozen=True, eq=False)
+class CustomVersion:
+    """A definition that changes gets new ones.
+
+    Attributes:
+        uid: Of the definition.
+        names: Its `status.acceptedNames`.
+        entry: This version in its `spec.versions`.
+        schemas: Of all its versions, by apiVersion: a stored object may be of any of them.
+        api_version: Of this version.
+        storage: The apiVersion in which objects are written.
+        webhook: Its `spec.conversion.webhook`; None: versions differ in apiVersion only.
+    """
+
+    uid: str
+    names: Object
+    entry: Object
+    schemas: Mapping[str, Structural]
+    api_version: str
+    storage: str
+    webhook: Object | None
+
+    @property
+    def structural(self) -> Structural:
+        """The schema of this version."""
+        return self.schemas[self.api_version]
+
+    @property
+    def subresources(self) -> Object:
+        """`status` and `scale`, as far as they are served."""
+        return self.entry.get("subresources") or {}
+
+    @cached_property
+    def published(self) -> Schema:
+        """The schema for OpenAPI and server-side apply, with what every resource implicitly has."""
+        return _unfolded(self.structural.schema, root=True)
+
+
+def _unfolded(schema: Schema, *, root: bool = False) -> Schema:
+    out = dict(schema)
+    if "properties" in schema:
+        out["properties"] = {name: _unfolded(each) for name, each in schema["properties"].items()}
+    for word in ("items", "additionalProperties"):
+        if isinstance(schema.get(word), dict):
+            out[word] = _unfolded(schema[word])
+    if schema.get(INT_OR_STRING):
+        out.setdefault("anyOf", [{"type": "integer"}, {"type": "string"}])
+    if root or schema.get(EMBEDDED):
+        text = {"type": "string"}
+        head = {"apiVersion": text, "kind": text, "metadata": {"$ref": OBJECT_META}}
+        out |= {"type": "object", "properties": out.get("properties", {}) | head}
+    return out
+
+
+def priority(version: str) -> tuple[int, int, int, str]:
+    """Sort versions as discovery does: v2, v1, v2beta1, v1beta2, v1beta1, v1alpha1, other."""
+    found = re.fullmatch(r"v([0-9]+)(?:(beta|alpha)([0-9]+))?", version)
+    if found is None:
+        return 3, 0, 0, version
+    major, stage, minor = found.groups()
+    return (None, "beta", "alpha").index(stage), -int(major), -int(minor or 0), version
+
+
+def value_at(obj: Any, path: str) -> Any:
+    """Return the value at a path such as `.spec.replicas`; None if there is none."""
+    for name in path.removeprefix(".").split("."):
+        obj = obj.get(name) if isinstance(obj, dict) else None
+    return obj
+
+
+def with_value(obj: Any, path: str, value: Any) -> Object:
+    """Return `obj` with a value at such a path; only the objects on the way are copied."""
+    name, dot, rest = path.removeprefix(".").partition(".")
+    found = obj if isinstance(obj, dict) else {}
+    return found | {name: with_value(found.get(name), dot + rest, value) if dot else value}

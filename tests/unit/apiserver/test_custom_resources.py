@@ -1,0 +1,246 @@
+"""Custom resources in the registry: the life of a definition, subresources, apply, documents."""
+
+import asyncio
+import random
+from contextlib import suppress
+from typing import Any
+
+import orjson
+import pytest
+from registry_world import ADMIN, World, in_world
+from widgets import CRD, SCALE, V1, V2, define, definition, make, patch, version
+
+from wherry.api.errors import (
+    ConflictError,
+    ForbiddenError,
+    InvalidError,
+    NotFoundError,
+    ServiceUnavailableError,
+    StatusError,
+    UnsupportedMediaError,
+)
+from wherry.apiserver.documents.discovery import Discovery
+from wherry.apiserver.documents.openapi import OpenApi
+from wherry.apiserver.registry.registry import Registry
+from wherry.apiserver.verbs import Action, Context
+from wherry.client.api import PatchType
+from wherry.kinds.catalogue import Catalogue
+from wherry.store.kv import Range, prefix_end
+
+SIZED = "{type: object, properties: {size: {type: integer, maximum: %d}, colour: {type: string}}}"
+
+
+def reasons(crd: Any) -> dict[str, str]:
+    return {each["type"]: each["reason"] for each in crd["status"]["conditions"]}
+
+
+def test_a_definition_goes_after_its_objects() -> None:
+    async def run(w: World) -> None:
+        assert reasons(await define(w))["Established"] == "InitialNamesAccepted"
+        await make(w, "a", metadata={"finalizers": ["held"]})
+        await make(w, "b")
+        await w.api.delete(CRD, V1.qualified)
+        await asyncio.sleep(1)
+        assert [each["metadata"]["name"] for each in await w.objects(V1)] == ["a"]
+        assert (
+            reasons(await w.get(CRD, V1.qualified))["Terminating"] == "InstanceDeletionInProgress"
+        )
+        with pytest.raises(ForbiddenError, match="definition is terminating"):
+            await make(w, "c")
+        await patch(w, metadata={"finalizers": None})
+        await asyncio.sleep(1)
+        assert await w.objects(CRD) == []
+        with pytest.raises(NotFoundError):
+            await w.objects(V1)
+
+    in_world(run)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_no_object_outlives_its_definition(seed: int) -> None:
+    async def late(w: World, n: int) -> None:
+        await asyncio.sleep(n * 0.002)
+        with suppress(ForbiddenError, NotFoundError):
+            await make(w, f"w{n}")
+
+    async def run(w: World) -> None:
+        await define(w)
+        _, marked = await asyncio.gather(
+            asyncio.gather(*(late(w, n) for n in range(20))), w.api.delete(CRD, V1.qualified)
+        )
+        await asyncio.sleep(2)
+        assert await w.objects(CRD) == []
+        prefix, since = (
+            b"/registry/example.test/",
+            orjson.loads(marked)["metadata"]["resourceVersion"],
+        )
+        assert not (await w.store.range(Range(prefix, prefix_end(prefix)))).kvs
+        async for batch in w.store.watch(prefix, prefix_end(prefix), revision=int(since)):
+            assert all(event.deleted for event in batch.events)
+            if not batch.events:
+                break
+
+    in_world(run, slow=True, seed=seed)
+
+
+def test_of_two_definitions_one_gets_a_name_and_the_other_when_it_is_free() -> None:
+    async def run(w: World) -> None:
+        other = Registry(w.store, clock=w.clock, rng=random.Random(2))
+        async with asyncio.TaskGroup() as tasks:
+            running = tasks.create_task(other.run())
+            for plural in ("widgets", "gadgets"):
+                await w.api.create(
+                    CRD, orjson.dumps(definition(names={"plural": plural, "kind": "Widget"}))
+                )
+            await asyncio.sleep(1)
+            waiting = await w.get(CRD, "gadgets.example.test")
+            assert reasons(waiting) == {
+                "NamesAccepted": "ListKindConflict",
+                "Established": "NotAccepted",
+            }
+            await w.api.delete(CRD, V1.qualified)
+            await asyncio.sleep(1)
+            assert [row.kind.plural for row in other.catalogue.rows if row.custom] == ["gadgets"]
+            running.cancel()
+
+    in_world(run, slow=True)
+
+
+def test_a_definition_cannot_replace_a_built_in_kind() -> None:
+    async def run(w: World) -> None:
+        crd = await define(w, group="wherry.io", names={"plural": "subnetleases", "kind": "Mine"})
+        assert reasons(crd)["NamesAccepted"] == "PluralConflict"
+        forced = {"conditions": [{"type": "Established", "status": "True"}]}
+        await patch(w, "subnetleases.wherry.io", CRD, "status", status=forced)
+        await asyncio.sleep(1)
+        assert not any(row.custom for row in w.registry.catalogue.rows)
+
+    in_world(run)
+
+
+def test_a_server_that_starts_never_calls_a_custom_kind_unknown() -> None:
+    async def run(w: World) -> None:
+        await define(w)
+        await make(w)
+        other = Registry(w.store, clock=w.clock, rng=random.Random(2))
+        with pytest.raises(ServiceUnavailableError):
+            other.catalogue.at(V1.group, V1.version, V1.plural)
+        async with asyncio.TaskGroup() as tasks:
+            running = tasks.create_task(other.run())
+            await other.synced.wait()
+            assert other.caches[other.catalogue.of(V1)].count() == 1
+            running.cancel()
+
+    in_world(run)
+
+
+def test_stored_objects_follow_a_changed_schema() -> None:
+    async def run(w: World) -> None:
+        await define(w, version(SIZED % 9))
+        assert (await make(w, spec={"size": 5, "unknown": 1}))["spec"] == {"size": 5}
+        await define(w, version(SIZED.replace("string", "string, default: red") % 3))
+        assert (await w.get(V1, "a", "default"))["spec"] == {"size": 5, "colour": "red"}
+        assert (await patch(w, spec={"colour": "blue"}))["metadata"]["generation"] == 2
+        with pytest.raises(InvalidError, match="less than or equal to 3"):
+            await patch(w, spec={"size": 4})
+
+    in_world(run)
+
+
+def test_status_and_scale() -> None:
+    async def run(w: World) -> None:
+        await define(w, version(SIZED % 9, subresources={"status": {}, "scale": SCALE}))
+        assert "status" not in await make(w, status={"size": 7})
+        told = await patch(
+            w, part="status", spec={"size": 1}, status={"size": 2, "selector": "a=b"}
+        )
+        assert ("spec" in told, told["metadata"]["generation"]) == (False, 1)
+        scale = await patch(w, part="scale", spec={"replicas": 3})
+        assert scale["status"] == {"replicas": 2, "selector": "a=b"}
+        assert (await w.get(V1, "a", "default"))["spec"] == {"size": 3}
+        with pytest.raises(InvalidError, match="less than or equal to 9"):
+            await patch(w, part="scale", spec={"replicas": 10})
+        with pytest.raises(InvalidError, match="should be a non-negative integer"):
+            await patch(w, part="status", status={"size": "many"})
+        with pytest.raises(UnsupportedMediaError):
+            await w.api.patch(V1, "a", b"{}", "default", patch_type=PatchType.STRATEGIC)
+
+    in_world(run)
+
+
+def test_rules_run_after_the_schema() -> None:
+    schema = (
+        "{type: integer, x-kubernetes-validations: [{rule: self >= oldSelf, message: shrinks}]}"
+    )
+
+    async def run(w: World) -> None:
+        await define(w, version(schema))
+        await make(w, spec=2)
+        with pytest.raises(InvalidError, match="shrinks"):
+            await patch(w, spec=1)
+        with pytest.raises(InvalidError, match="some validation rules were not checked"):
+            await patch(w, spec="one")
+
+    in_world(run)
+
+
+PORTS = """
+type: array
+x-kubernetes-list-type: map
+x-kubernetes-list-map-keys: [port, protocol]
+items:
+  type: object
+  required: [port]
+  properties: {port: {type: integer}, protocol: {type: string, default: UDP}, name: {type: string}}
+"""
+
+
+def test_server_side_apply_merges_by_the_schema() -> None:
+    async def run(w: World) -> None:
+        async def apply(manager: str, *ports: Any) -> list[int]:
+            config = {"apiVersion": V1.api_version, "kind": V1.kind, "metadata": {"name": "a"}}
+            action = Action("patch", w.registry.catalogue.of(V1), "default", "a")
+            ctx = Context(ADMIN, field_manager=manager)
+            done = await w.registry.patch(ctx, action, config | {"spec": [*ports]}, PatchType.APPLY)
+            return [each["port"] for each in orjson.loads(done.object)["spec"]]
+
+        await define(w, version(PORTS))
+        await apply("ann", {"port": 1, "name": "a"})
+        assert await apply("bob", {"port": 2}) == [1, 2]
+        with pytest.raises(ConflictError, match=r'\.spec\[port=1,protocol="UDP"\]\.name'):
+            await apply("bob", {"port": 1, "name": "b"})
+        with pytest.raises(StatusError, match="colour: field not declared in schema"):
+            await apply("bob", {"port": 2, "colour": "red"})
+        assert await apply("ann") == [2]
+
+    in_world(run)
+
+
+def test_documents() -> None:
+    schema = "{type: object, required: [a], additionalProperties: true, properties: {a: {type: string, nullable: true}}}"
+
+    async def run(w: World) -> None:
+        await define(
+            w,
+            version(schema, deprecated=True),
+            version(name="v2"),
+            version(name="v3", served=False),
+        )
+        rows = [w.registry.catalogue.of(kind) for kind in (V1, V2)]
+        assert (
+            rows[0].deprecated == "example.test/v1 Widget is deprecated; use example.test/v2 Widget"
+        )
+        openapi, name = OpenApi(Catalogue(rows)), "test.example.v1.Widget"
+        group = Discovery(w.registry.catalogue).group(V1.group)
+        v3 = openapi.group_version("apis/example.test/v1")
+        assert group is not None
+        assert v3 is not None
+        assert [each["version"] for each in orjson.loads(group.body)["versions"]] == ["v2", "v1"]
+        assert b"strategic-merge" not in v3.body
+        spec = orjson.loads(v3.body)["components"]["schemas"][name]["properties"]["spec"]
+        assert spec == version(schema)["schema"]["openAPIV3Schema"]["properties"]["spec"]
+        spec = orjson.loads(openapi.v2_json().body)["definitions"][name]["properties"]["spec"]
+        assert spec == {"type": "object", "additionalProperties": True, "properties": {"a": {}}}
+        assert name.encode() in openapi.v2_protobuf().body
+
+    in_world(run)
