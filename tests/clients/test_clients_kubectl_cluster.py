@@ -31,9 +31,9 @@ def test_what_the_server_says_about_itself(kubectl: Session) -> None:
         """
         $ version                                       # 1.28+
         Client Version: v{build}.*
-        Server Version: v1.33.*wherry
+        Server Version: v1.36.*wherry
         $ version                                       # 1.20-1.27
-        Server Version: *GitVersion:"v1.33.*wherry"*
+        Server Version: *GitVersion:"v1.36.*wherry"*
         $ cluster-info
         *Kubernetes control plane* is running at *{server}*
         $ api-versions

@@ -47,7 +47,7 @@ def deployment(name: str, replicas: int = 2) -> dict[str, Any]:
 def test_kubernetes_objects(official: Any, namespace: str) -> None:
     core = kubernetes.client.CoreV1Api(official)
     apps = kubernetes.client.AppsV1Api(official)
-    assert kubernetes.client.VersionApi(official).get_code().minor == "33"
+    assert kubernetes.client.VersionApi(official).get_code().minor == "36"
     assert all(
         c.status == "True"
         for n in core.list_node().items
@@ -219,7 +219,7 @@ def test_kr8s(hollow: HollowCluster, namespace: str) -> None:
     async def main() -> None:
         async with kr8s_api(hollow, namespace) as api:
             version = await api.version()
-            assert version["minor"] == "33"
+            assert version["minor"] == "36"
             web = await kr8s_objects.Deployment(deployment("web"), api=api)
             await web.create()
             await web.wait("condition=Available")
