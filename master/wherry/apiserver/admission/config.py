@@ -3,16 +3,14 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-from wherry.api import yaml_text
-from wherry.api.errors import ConfigError, StatusError
+from wherry.api.errors import ConfigError
+from wherry.apiserver.config_file import read_config
 from wherry.process.flags import FILE, Flag
-from wherry.process.text import read_text
 
-T = TypeVar("T")
 _NAMES: Final = Flag(metavar="NAME[,NAME...]")
 
 
@@ -71,21 +69,11 @@ def _names(values: Iterable[str]) -> frozenset[str]:
 
 def _configurations(path: Path) -> dict[str, dict[str, Any]]:
     found: dict[str, dict[str, Any]] = {}
-    for entry in _read(path, _File).plugins or ():
+    for entry in read_config(path, _File).plugins or ():
         if entry.name in found:
             raise ConfigError(f"{path}: plugin {entry.name!r} is configured twice")
         if entry.configuration is not None:
             found[entry.name] = entry.configuration
         elif entry.path:
-            found[entry.name] = _read(path.parent / entry.path, dict[str, Any])
+            found[entry.name] = read_config(path.parent / entry.path, dict[str, Any])
     return found
-
-
-def _read(path: Path, form: type[T]) -> T:
-    try:
-        value, duplicates = yaml_text.decode(read_text(path).encode())
-        if duplicates:
-            raise ConfigError(f"{path}: {duplicates[0]}")
-        return msgspec.convert(value, form)
-    except (StatusError, msgspec.ValidationError) as error:
-        raise ConfigError(f"{path}: {error}") from error

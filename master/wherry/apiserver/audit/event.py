@@ -10,13 +10,17 @@ import orjson
 
 from wherry.api.errors import StatusError
 from wherry.api.times import format_time
-from wherry.apiserver.audit.policy import Policy, Stage
+from wherry.apiserver.audit.policy import Policy, Rule, Stage
 from wherry.apiserver.bodies.decode import decode_body
 from wherry.apiserver.verbs import Attributes, User
 
 DECISION: Final = "authorization.k8s.io/decision"
 REASON: Final = "authorization.k8s.io/reason"
 _NOT_AUTHENTICATED: Final = User("")
+_USUAL_BYTES: Final = 16 << 10
+_LONGEST_TEXT: Final = 2048
+_LONGEST_URI: Final = 48 << 10
+"""All that REST accepts: the command of an exec is never cut."""
 
 
 class Record(msgspec.Struct):
@@ -74,19 +78,45 @@ def render(policy: Policy, record: Record, stage: Stage, *, now: float) -> bytes
     if record.impersonated is not None:
         event["impersonatedUser"] = _user(record.impersonated)
     if record.code:
-        event["responseStatus"] = record.status or {"metadata": {}, "code": record.code}
+        event["responseStatus"] = _status(record, rule)
     if record.annotations:
         event["annotations"] = record.annotations
     if asked.resource:
         event["objectRef"] = _reference(record)
-    if asked.resource and rule.level != "Metadata":
-        own = rule.omit_managed_fields
-        omit = policy.omit_managed_fields if own is None else own
-        event |= _objects(record, answer=rule.level == "RequestResponse", omit_managed=omit)
+    line = _line(event)
+    if len(line) > _USUAL_BYTES:
+        event = _shortened(event) | {"requestURI": record.uri[:_LONGEST_URI]}
+        line = _line(event)
+    if not asked.resource or rule.level == "Metadata":
+        return line
+    own = rule.omit_managed_fields
+    omit = policy.omit_managed_fields if own is None else own
+    return _line(
+        event | _objects(record, answer=rule.level == "RequestResponse", omit_managed=omit)
+    )
+
+
+def _line(event: dict[str, Any]) -> bytes:
     try:
         return orjson.dumps(event, option=orjson.OPT_APPEND_NEWLINE)
     except orjson.JSONEncodeError:  # a huge integer in a body must not hide its request
         return json.dumps(event).encode() + b"\n"
+
+
+def _shortened(value: Any) -> Any:
+    """Cut long texts: with names of megabytes, a client could rotate the whole log away."""
+    if isinstance(value, dict):
+        return {key: _shortened(item) for key, item in value.items()}
+    return value[:_LONGEST_TEXT] if isinstance(value, str) else value
+
+
+def _status(record: Record, rule: Rule) -> dict[str, Any]:
+    """Return the Status. Messages of validation quote the object, which may be a Secret."""
+    if record.status is None:
+        return {"metadata": {}, "code": record.code}
+    told = rule.level == "RequestResponse" or record.code in (401, 403, 404, 429)
+    fields = ("metadata", "status", "reason", "code", *(("message",) if told else ()))
+    return {field: record.status.get(field) for field in fields}
 
 
 def _time(epoch_s: float) -> str:

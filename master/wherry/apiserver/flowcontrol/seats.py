@@ -2,7 +2,7 @@
 
 A request that runs takes one seat. The server's seats are divided among the priority levels by
 their shares, and a level can always use its own. Beyond these it borrows what others have idle
-and lendable. With the defaults and 600 seats, `global-default` has 49 and can borrow 320 more;
+and lendable. With the defaults and 600 seats, `global-default` has 49 and can borrow 317 more;
 `leader-election` lends none of its 25. A lender does not wait for its seats to come back, so the
 total may be exceeded until the borrowers' requests end.
 

@@ -1,11 +1,14 @@
 """Fills the audit log's `Record` from an HTTP request and its reply."""
 
 from functools import partial
+from ipaddress import ip_address
 
 from wherry.apiserver.audit.event import Record
 from wherry.apiserver.rest.info import PROXY
 from wherry.apiserver.serving.filters import Filters
 from wherry.http.message import JSON, Reply, Request, Response
+
+_MOST_PROXIES = 10
 
 
 def describe(record: Record, request: Request) -> None:
@@ -14,7 +17,7 @@ def describe(record: Record, request: Request) -> None:
     record.audit_id, record.uri = request.audit_id, request.target
     record.user_agent = headers.get("user-agent", "")
     forwarded = headers.get("x-forwarded-for", "").replace(",", " ").split()
-    record.source_ips = [*forwarded, request.peer.address]
+    record.source_ips = [*filter(_is_address, forwarded[-_MOST_PROXIES:]), request.peer.address]
     record.body, record.content_type = request.body, headers.get("content-type", "")
 
 
@@ -29,3 +32,11 @@ def log_reply(filters: Filters, record: Record, reply: Reply | None) -> None:
     else:
         filters.log(record, "ResponseStarted")
         reply.ended = partial(filters.log, record, "ResponseComplete")
+
+
+def _is_address(text: str) -> bool:
+    try:
+        ip_address(text)
+    except ValueError:
+        return False
+    return "%" not in text  # the zone of an IPv6 address is free text

@@ -1,5 +1,6 @@
 """The verbs over REST: options and bodies in, objects and streams out."""
 
+import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -114,7 +115,8 @@ class Objects:
         if options.timeout_s is None:
             options = replace(options, timeout_s=self._watch_s())
         if action.name:  # the deprecated /watch/.../NAME
-            options = replace(options, fields=f"metadata.name={action.name}")
+            name = re.sub(r"[\\,=]", r"\\\g<0>", action.name)
+            options = replace(options, fields=f"metadata.name={name}")
         check_selectors(resource, options.labels, options.fields)
         renderer = WatchRenderer(resource, form, include=include_object(query, form))
 
