@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry
 
 from wherry.api.clock import Clock
 from wherry.apiserver.access.gate import Gate
+from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.serving.metrics import Metrics
@@ -55,6 +56,8 @@ async def running_apiserver(
     dialer: Any = None,
     clock: Clock | None = None,
     access: Callable[[Registry], Gate] | None = None,
+    audit: AuditLog | None = None,
+    fairness: bool = False,
 ) -> AsyncIterator[Running]:
     """Run a server until the block ends; it is ready when the block begins.
 
@@ -73,12 +76,14 @@ async def running_apiserver(
             secure_port=secure_port,
             grpc_port=grpc_port,
             limits=limits or Limits(drain_s=2),
+            fairness=fairness,
         ),
         store,
         registry,
         access(registry) if access is not None else gate,
         clock=clock,
         dialer=dialer,
+        audit=audit,
         metrics=Metrics(CollectorRegistry()),
     )
     async with asyncio.TaskGroup() as tasks:

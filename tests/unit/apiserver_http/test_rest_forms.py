@@ -135,3 +135,15 @@ def test_what_nobody_can_read_stays_in_one_line() -> None:
         assert isinstance(reply, Response)
         assert len(bytes(reply.body).splitlines()) == lines
         assert content(reply) == {"data": "x" * size}
+
+
+@pytest.mark.parametrize(("accept", "code"), [(TABLE.partition(",")[0], 406), (TABLE, 201)])
+def test_a_review_is_no_table(accept: str, code: int) -> None:
+    async def story(world: World) -> None:
+        url = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
+        body = {"spec": {"nonResourceAttributes": {"path": "/", "verb": "get"}}}
+        reply = await world.ask("POST", url, body, accept=accept)
+        assert isinstance(reply, Response)
+        assert reply.status == code
+
+    in_world(story)
