@@ -1,5 +1,6 @@
 """One store (with fsync) and one API server as processes of their own, and their clients."""
 
+import os
 import shutil
 import signal
 import socket
@@ -22,12 +23,20 @@ from wherry.process.clock import SystemClock
 
 LOCALHOST = "127.0.0.1"
 START_S = 30.0
+SOURCE_ROOTS = ("proto", "master", "node", "overlay")
+USER = "developer"
+"""Has a certificate and no rights."""
 
 
 class Servers:
-    """Both processes. `cores` are those that they may use; `stop` also after a failed `start`."""
+    """Both processes. `cores` are those that they may use; `stop` also after a failed `start`.
 
-    def __init__(self, cores: set[int], workers: int = 1) -> None:
+    `source` is another tree of this repository, whose code they run.
+    """
+
+    def __init__(self, cores: set[int], workers: int = 1, source: Path | None = None) -> None:
+        roots = os.pathsep.join(f"{source}/{root}" for root in SOURCE_ROOTS)
+        self._environment = os.environ | {"PYTHONPATH": roots} if source else None
         self.directory = Path(tempfile.mkdtemp(prefix="wherry-bench-"))
         self._cores = cores
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -37,8 +46,8 @@ class Servers:
         self._workers = workers
         self.cold_start_s = 0.0
 
-    def start(self) -> None:
-        """Start both, and wait until they are ready.
+    def start(self, *flags: str) -> None:
+        """Start both, and wait until they are ready; `flags` are for the API server.
 
         Raises:
             SystemExit: they are not, in time.
@@ -53,6 +62,7 @@ class Servers:
             *("--tls-cert-file", f"{self.directory}/apiserver.crt"),
             *("--tls-private-key-file", f"{self.directory}/apiserver.key"),
             *("--client-ca-file", f"{self.directory}/ca.crt"),
+            *flags,
         )
         self._wait()
         self.cold_start_s = time.perf_counter() - began
@@ -72,9 +82,14 @@ class Servers:
         files, address = self._tls("admin"), f"{LOCALHOST}:{self._grpc_port}"
         return GrpcApi([address], ca=files.ca, cert=files.cert, key=files.key, rng=SystemRandom())
 
-    def connection(self) -> Connection:
-        """Return a new keep-alive connection as administrator."""
-        return Connection(LOCALHOST, self.port, self.tls, timeout_s=60)
+    def connection(self, user: str = "admin") -> Connection:
+        """Return a new keep-alive connection as administrator, or as `USER`."""
+        tls = self.tls if user == "admin" else client_context(self._tls(user))
+        return Connection(LOCALHOST, self.port, tls, timeout_s=60)
+
+    def apiserver_cpu_s(self) -> float:
+        """Return the API server's CPU seconds, finer than /proc has them (clock_getcpuclockid(3))."""
+        return time.clock_gettime(~self._processes["apiserver"].pid << 3 | 2)
 
     def cpu_s(self) -> float:
         """Return the CPU seconds that both have used, further workers included."""
@@ -97,6 +112,7 @@ class Servers:
         self._write("ca", ca)
         server = Subject("kube-apiserver", hosts=(LOCALHOST, "localhost"), server=True)
         self._write("apiserver", issue(ca, server, now_s=now_s))
+        self._write(USER, issue(ca, Subject(USER), now_s=now_s))
         self._write("admin", issue(ca, Subject("admin", ("system:masters",)), now_s=now_s))
 
     def _write(self, name: str, pair: KeyPair) -> None:
@@ -114,6 +130,7 @@ class Servers:
                 [*pinned, sys.executable, "-m", "wherry.cli", name, "--health-port", "0", *flags],
                 stdout=log,
                 stderr=log,
+                env=self._environment,
             )
         self._processes[name] = process
 

@@ -1,0 +1,128 @@
+"""What RBAC, the default admission plugins and the audit log add to a request; the speed of CEL rules.
+
+Three API servers take turns with short batches of the same requests: an earlier revision, asked by
+an administrator; this tree with 1,000 roles and bindings, asked by a user whom one of them
+authorizes; and the same with an audit log. A figure is the median difference of their CPU times
+within a turn, so a machine that is busy now and then moves it little.
+"""
+
+import argparse
+import asyncio
+import os
+import statistics
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import _custom_rules
+import uvloop
+from _api_load import CONFIG_MAPS, PODS, ask, config_map, pod
+from _api_server import SOURCE_ROOTS, USER, Servers
+from _report import Report
+
+from lablib.chaos.rest import Connection
+
+BEFORE = "4624ecd"
+"""The last revision without RBAC and named plugins."""
+ROLES, CLIENTS, BATCH = 1000, 8, 48
+RBAC = "/apis/rbac.authorization.k8s.io/v1"
+Request = Callable[[int], tuple[Any, ...]]
+"""The arguments of `ask` for the request with a number."""
+OPERATIONS: dict[str, tuple[Request, float]] = {
+    "create ConfigMap": (lambda n: ("POST", CONFIG_MAPS, config_map(n)), 0.10),
+    "update ConfigMap": (lambda n: ("PUT", f"{CONFIG_MAPS}/cm-{n}", config_map(n, n + 1)), 0.10),
+    "get ConfigMap": (lambda n: ("GET", f"{CONFIG_MAPS}/cm-{n}"), 0.02),
+    "create Pod": (lambda n: ("POST", PODS, pod(n)), 0.10),
+}
+
+
+class Side:
+    """An API server, and one user's connections to it."""
+
+    def __init__(self, servers: Servers, user: str) -> None:
+        self._servers = servers
+        self._connections = [servers.connection(user) for _ in range(CLIENTS)]
+
+    async def cost_ms(self, request: Request, numbers: range) -> float:
+        """Send the requests; return the API server's CPU time for one."""
+        left = iter(numbers)
+
+        async def client(connection: Connection) -> None:
+            for number in left:
+                await ask(connection, *request(number))
+
+        used = self._servers.apiserver_cpu_s()
+        await asyncio.gather(*map(client, self._connections))
+        return (self._servers.apiserver_cpu_s() - used) / len(numbers) * 1000
+
+
+def _role(number: int) -> tuple[str, str, object]:
+    resources = ["configmaps", "pods"] if number == ROLES - 1 else [f"things-{number}"]
+    rule = {"apiGroups": [""], "resources": resources, "verbs": ["get", "create", "update"]}
+    role = {"metadata": {"name": f"role-{number}"}, "rules": [rule]}
+    return "POST", f"{RBAC}/clusterroles", role
+
+
+def _binding(number: int) -> tuple[str, str, object]:
+    """Bind every hundredth role to the user; only the last of these allows the requests."""
+    binding = {
+        "metadata": {"name": f"binding-{number}"},
+        "roleRef": {"kind": "ClusterRole", "name": f"role-{number}"},
+        "subjects": [{"kind": "User", "name": USER if number % 100 == 99 else f"user-{number}"}],
+    }
+    return "POST", f"{RBAC}/clusterrolebindings", binding
+
+
+async def compare(report: Report, servers: list[Servers], turns: int) -> None:
+    for each in servers:
+        admin = Side(each, "admin")
+        for request in (_role, _binding):
+            await admin.cost_ms(request, range(ROLES))
+        await ask(each.connection(), "GET", f"{RBAC}/clusterrolebindings?limit=1")  # all are cached
+    sides = [Side(*pair) for pair in zip(servers, ("admin", USER, USER), strict=True)]
+    for name, (request, goal_ms) in OPERATIONS.items():
+        costs: dict[Side, list[float]] = {side: [] for side in sides}
+        for turn in range(turns):
+            for side in sides[turn % 3 :] + sides[: turn % 3]:
+                costs[side].append(
+                    await side.cost_ms(request, range(turn * BATCH, (turn + 1) * BATCH))
+                )
+        before, now, audited = costs.values()
+        report.add(f"{name}: before", statistics.median(before), "ms/op")
+        report.add(f"{name}: added since", _added(before, now), "ms/op", f"<= {goal_ms}")
+        report.add(f"{name}: added by audit at Metadata", _added(now, audited), "ms/op", "<= 0.03")
+
+
+def _added(without: list[float], with_it: list[float]) -> float:
+    return statistics.median(b - a for a, b in zip(without, with_it, strict=True))
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--json", type=Path)
+    parser.add_argument("--before", default=BEFORE, help="the git revision to compare with")
+    parser.add_argument("--turns", type=int, default=30, help="batches of each request")
+    options = parser.parse_args()
+    report = Report("admission")
+    report.add("custom resources validated by 20 rules", _custom_rules.rate(), "1/s", ">= 2000")
+    with ExitStack() as stack:
+        old = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        archive = subprocess.check_output(["git", "archive", options.before, *SOURCE_ROOTS])
+        subprocess.run(["tar", "-x", "-C", old], input=archive, check=True)
+        servers = [Servers(os.sched_getaffinity(0), source=source) for source in (old, None, None)]
+        for each in servers:
+            stack.callback(each.stop)
+        before, now, audited = servers
+        before.start()
+        now.start()
+        audited.start("--audit-log-path", f"{audited.directory}/audit.log")
+        uvloop.run(compare(report, servers, options.turns))
+    return report.finish(options.json)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
