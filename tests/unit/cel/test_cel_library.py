@@ -76,6 +76,8 @@ EXAMPLES = {
     "semver('1.0.0-a.2').isLessThan(semver('1.0.0-a.11'))": True,
     "['my-name', 'My'].map(n, format.dns1123Label().validate(n).hasValue())": [False, True],
     "format.named('dns1123LabelPrefix').value().validate('my-').hasValue()": False,
+    "['uri', 'uuid', 'byte', 'date', 'datetime', 'labelValue']"
+    ".filter(f, !format.named(f).value().validate('2021-01-01').hasValue())": ["date", "labelValue"],
     "format.named('unknown').hasValue()": False,
     "jsonpatch.escapeKey('k8s.io/my~label')": "k8s.io~1my~0label",
     "sets.contains([1, 2, 3], [2]) && sets.equivalent([1], [1, 1]) && !sets.intersects([1], [])": True,

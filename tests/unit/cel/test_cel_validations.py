@@ -44,7 +44,7 @@ PAIRS = keyed(obj(k=TEXT, v=INT))
     [
         ({"type": "number"}, "self / 2.0 > 1", 3, 2),
         (TEXT | {"format": "byte"}, "self == b'a\\x00b'", "YQBi", "YQ=="),
-        (TEXT | {"format": "duration"}, "self < duration('1h')", "59m", "61m"),
+        (TEXT | {"format": "duration"}, "self < duration('1h')", "0.9h", "1 day"),
         (TEXT | {"format": "date"}, "self.getFullYear() == 2020", "2020-01-01", "2019-12-31"),
         (TEXT | {"format": "date-time"}, "self.getHours() == 1",
          "2020-01-01T02:00:00+01:00", "2020-01-01T02:00:00Z"),

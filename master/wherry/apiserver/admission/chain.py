@@ -148,6 +148,10 @@ class View(Lookup, Protocol):
         """Return every version in which the objects of a request's resource are served."""
         ...
 
+    async def shown(self, resource: Resource, entries: Sequence[Entry]) -> list[Object]:
+        """Return stored objects as a client reads them in the version of `resource`."""
+        ...
+
     async def convert(self, obj: Object, source: Resource, target: Resource) -> Object:
         """Return an object in another of these versions; `obj` is left as it is."""
         ...

@@ -117,6 +117,15 @@ class Parts:
             return [resource, *(r for r in alike if r.kind != resource.kind)]
         return [resource, *(r for r in rows if r.conversion and r.stored_as == resource.kind)]
 
+    async def shown(self, resource: Resource, entries: Sequence[Entry]) -> list[Object]:
+        """Return stored objects as a client reads them in the version of `resource`."""
+        raws: Sequence[bytes] = [entry.object for entry in entries]
+        if resource.custom is not None:
+            raws = await self.converter.shown(resource.custom, raws)
+        elif resource.conversion is not None:
+            raws = [resource.conversion.shown(raw) for raw in raws]
+        return [orjson.loads(raw) for raw in raws]
+
     async def convert(self, obj: Object, source: Resource, target: Resource) -> Object:
         """Return an object in another of these versions."""
         if target.custom is not None:

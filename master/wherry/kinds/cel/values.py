@@ -14,8 +14,8 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 from google.protobuf.wrappers_pb2 import BytesValue, StringValue
 
-from wherry.api.duration import parse_duration
 from wherry.kinds.cel.types import Type, escape
+from wherry.kinds.custom.formats import duration_s
 
 Encoder = Callable[[Any], Any]
 
@@ -23,7 +23,7 @@ _PARSERS: Final[dict[str, Encoder]] = {
     "double": float,
     "int": int,
     "bytes": base64.b64decode,
-    "duration": lambda text: timedelta(seconds=parse_duration(text)),
+    "duration": lambda text: timedelta(seconds=duration_s(text)),
     "timestamp": lambda text: datetime.fromisoformat(text.upper()),
 }
 

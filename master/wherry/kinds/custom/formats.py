@@ -40,7 +40,33 @@ def _any(*tests: Format) -> Format:
 _HEX: Final = "[0-9a-f]"
 _BYTE: Final = r"\s*(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)\s*"
 _ADDRESS: Final = r'([^\s@<>(),;:"]+|"[^"]+")@[^\s@<>(),;:"]+'
-_UNIT: Final = "[nuµm]?s|m|hr?|d|wk?|(nano|micro|milli|sec|min|hour|day|week)[a-z]*"
+_UNITS_S: Final = {
+    "ns|nano.*": 1e-9,
+    "[uµ]s|micro.*": 1e-6,
+    "ms|milli.*": 1e-3,
+    "s|sec.*": 1,
+    "m|min.*": 60,
+    "hr?|hour.*": 3600,
+    "d|day.*": 86400,
+    "wk?|week.*": 7 * 86400,
+}
+_AMOUNT: Final = r"([0-9]+)\s*([a-zµ]+)\s*"
+
+
+def duration_s(text: str) -> float:
+    """Parse the format `duration`, which is Go's or `1 week 2d`; raises `ValueError`."""
+    if not re.fullmatch(f"(?:{_AMOUNT})+", text.lower()):
+        return parse_duration(text)
+    return sum(float(n) * _unit_s(unit) for n, unit in re.findall(_AMOUNT, text.lower()))
+
+
+def _unit_s(unit: str) -> float:
+    for pattern, seconds in _UNITS_S.items():
+        if re.fullmatch(pattern, unit):
+            return seconds
+    raise ValueError(f"unknown unit {unit!r}")
+
+
 _date: Final = _all(_matches(r"\d{4}-\d\d-\d\d"), _parses(date.fromisoformat))
 _time: Final = _matches(r"T([01]\d|2[0-3]):[0-5]\d:[0-5]\d(\.\d+)?(Z|[+-]\d\d:\d\d)")
 
@@ -93,7 +119,7 @@ FORMATS: Final[dict[str, Format]] = {
     "creditcard": _credit_card,
     "date": _date,
     "datetime": lambda text: _date(text[:10]) and _time(text[10:]),
-    "duration": _any(_parses(parse_duration), _matches(rf"(\d+\s*({_UNIT})\s*)+")),
+    "duration": _parses(duration_s),
     "email": _matches(f"{_ADDRESS}|[^<>]*<{_ADDRESS}>"),
     "hexcolor": _matches(f"#?({_HEX}{{3}}){{1,2}}"),
     "hostname": _hostname,

@@ -19,6 +19,7 @@ from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.cel.admission import MUTATIONS
 from wherry.kinds.cel.cost import Budget
 from wherry.kinds.cel.errors import ExpressionError
+from wherry.kinds.resource import Resource
 
 
 class MutatingAdmissionPolicy(PolicyPlugin):
@@ -76,7 +77,10 @@ async def _mutate(
     activation = await invocation.activation(asked, request, view)
     text = mutation.get(field, {}).get("expression", "")
     value = _as_json(invocation.policy.expressions.evaluate(text, purpose, activation, budget))
-    changed = _patched(asked["object"], value) if field == "jsonPatch" else _applied(asked, value)
+    if field == "jsonPatch":
+        changed = _patched(asked["object"], value)
+    else:
+        changed = _applied(asked, value, invocation.version)
     if changed != asked["object"]:
         await replace_object(request, changed, invocation.version, view)
 
@@ -100,13 +104,14 @@ def _patched(obj: Object, operations: Any) -> Object:
         ) from error
 
 
-def _applied(asked: Object, configuration: Any) -> Object:
+def _applied(asked: Object, configuration: Any, version: Resource) -> Object:
     gvk = (asked["kind"]["group"], asked["kind"]["version"], asked["kind"]["kind"])
+    custom = version.custom if gvk[2] == version.kind.kind else None  # not for its Scale
     if not isinstance(configuration, dict):
         raise ExpressionError("invalid ApplyConfiguration: the value is not an Object")
-    if wrong := problems(configuration, gvk):
+    if wrong := problems(configuration, gvk, custom):
         raise ExpressionError(f"failed to convert patch object to typed object: {', '.join(wrong)}")
-    typ = type_of(gvk)
+    typ = type_of(gvk, custom)
     if atomic := ", ".join(_atomic(configuration, typ, "")):
         raise ExpressionError(
             f"invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {atomic}"

@@ -23,8 +23,7 @@ KINDS: Final = frozenset({*POLICY_OF, *POLICY_OF.values()})
 
 
 def _served(param_kind: Object, view: View) -> Resource | None:
-    rows = {(row.kind.api_version, row.kind.kind): row for row in view.catalogue.rows}
-    row = rows.get((param_kind["apiVersion"], param_kind["kind"]))
+    row = view.catalogue.find(param_kind["apiVersion"], param_kind["kind"])
     return row if row is not None and "watch" in row.verbs else None
 
 
@@ -70,7 +69,7 @@ async def collect(
         raise BadRequestError(
             "no params found for policy binding with `Deny` parameterNotFoundAction"
         )
-    return [await view.convert(orjson.loads(entry.object), stored, row) for entry in entries]
+    return [*await view.shown(row, entries)]
 
 
 class ParamAccess(Plugin):

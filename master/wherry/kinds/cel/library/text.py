@@ -10,6 +10,7 @@ from wherry.kinds.cel.errors import ExpressionError
 from wherry.kinds.cel.library.function import Table
 from wherry.kinds.cel.library.url import is_url
 from wherry.kinds.cel.values import encode
+from wherry.kinds.custom.formats import FORMATS
 from wherry.kinds.rules import names
 
 
@@ -47,6 +48,10 @@ _FORMATS: Final[dict[str, names.NameRule]] = {
     "qualifiedName": names.qualified_name,
     "labelValue": names.label_value,
     "uri": _saying("invalid URI for request", is_url),
+    "uuid": _saying("does not match the UUID format", FORMATS["uuid"]),
+    "byte": _saying("invalid base64", FORMATS["byte"]),
+    "date": _saying("invalid date", FORMATS["date"]),
+    "datetime": _saying("invalid datetime", FORMATS["datetime"]),
 }
 TABLE: Final[Table] = {
     "<string>.find(string) string": lambda text, pattern: "".join(_find_all(text, pattern, 1)),
