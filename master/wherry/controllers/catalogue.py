@@ -25,6 +25,7 @@ from wherry.controllers.namespace import NamespaceController
 from wherry.controllers.node_lifecycle import NodeLifecycleController
 from wherry.controllers.on_demand import OnDemand
 from wherry.controllers.podgc import PodGC
+from wherry.controllers.policy_status import PolicyStatusController
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
 from wherry.controllers.resource_quota import ResourceQuotaController
 from wherry.controllers.role_aggregation import ClusterRoleAggregationController
@@ -213,6 +214,7 @@ CONTROLLERS: Final = (
     Row("taint-eviction-controller", _plain(TaintEvictionController), account="node-controller"),
     Row("token-cleaner-controller", _plain(TokenCleaner), "tokencleaner", account="token-cleaner"),
     Row("ttl-after-finished-controller", _plain(TTLAfterFinishedController), "ttl-after-finished"),
+    Row("validatingadmissionpolicy-status-controller", _plain(PolicyStatusController), workers=1),
 )
 
 

@@ -1,13 +1,19 @@
 """Validating and mutating admission policies, in a registry."""
 
+import asyncio
+from random import Random
+
 import orjson
 import pytest
+import widgets
 from registry_world import ADMIN, in_world
 
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError, StatusError
 from wherry.apiserver.cache import storage
 from wherry.apiserver.verbs import Action, Context, User
+from wherry.controllers.component import ControllerManager
+from wherry.controllers.config import ControllerManagerConfig
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Put
 
@@ -297,5 +303,56 @@ def test_a_mutation_that_fails(text, message):
         await mutating(w, text)
         with pytest.raises(ForbiddenError, match=f"^policy {BOUND} denied request: .*{message}"):
             await deploy(w)
+
+    in_world(story)
+
+
+SIZED = "{type: object, properties: {size: {type: integer}}}"
+
+
+def test_custom_resources_are_mutated_and_serve_as_parameters_in_any_version():
+    async def story(w):
+        await widgets.define(w, widgets.version(SIZED), widgets.version(SIZED, "v2"))
+        await mutating(w, "Object{spec: Object.spec{size: 2}}", **matching("widgets"))
+        await widgets.make(w)
+        await validating(
+            w,
+            "params.apiVersion == 'example.test/v2' && object.spec.replicas == params.spec.size",
+            {"paramRef": {"name": "a", "parameterNotFoundAction": "Deny"}},
+            paramKind={"apiVersion": "example.test/v2", "kind": "Widget"},
+        )
+        assert (await verdict(w, 1)).startswith("422 failed expression")
+        assert await verdict(w, 2) == "admitted"
+
+    in_world(story)
+
+
+def test_the_status_has_the_type_errors_of_each_matched_kind():
+    async def type_checking(w):
+        await asyncio.sleep(5)
+        return (await w.get(VALIDATING[0], "p"))["status"]["typeChecking"]
+
+    async def story(w):
+        await widgets.define(w, widgets.version(SIZED))
+        spec = matching("deployments")
+        spec["matchConstraints"]["resourceRules"][0] |= {
+            "apiGroups": ["apps", "example.test"],
+            "apiVersions": ["v1"],
+            "resources": ["deployments", "widgets"],
+        }
+        await validating(w, "object.spec.replicas > '1'", **spec)
+        config = ControllerManagerConfig("m", leader_elect=False)
+        manager = ControllerManager(config, w.api, clock=w.clock, rng=Random(1))
+        async with asyncio.TaskGroup() as tasks:
+            running = tasks.create_task(manager.run())
+            [found] = (await type_checking(w))["expressionWarnings"]
+            assert found["fieldRef"] == "spec.validations[0].expression"
+            deployment, widget = found["warning"].split("\nexample.test/v1, Kind=Widget: ")
+            assert "found no matching overload for '_>_' applied to '(int, string)'" in deployment
+            assert "undefined field 'replicas'" in widget
+            mended = {"spec": {"validations": [{"expression": "object.metadata.labels.a == 'b'"}]}}
+            await w.api.patch(VALIDATING[0], "p", orjson.dumps(mended))
+            assert await type_checking(w) == {}
+            running.cancel()
 
     in_world(story)
