@@ -91,7 +91,6 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     snapshots_in = snapshots.snapshot_dir or flags.data_dir.absolute().parent / "snapshots"
 
     async def main(runtime: Runtime) -> None:
-        gc.set_threshold(50_000, 20, 50)  # what is read from disk stays
         peers = parse_cluster(flags.initial_cluster or f"{name}={flags.listen_peer}")
         tls = _tls_files(flags.ca_file, flags.cert_file, flags.key_file)
         disk = Directory(flags.data_dir)
