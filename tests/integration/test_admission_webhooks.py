@@ -14,7 +14,13 @@ from extension_server import SERVICE, Agent, Json, serve_as_pod, server_tls, ser
 from registry_world import ADMIN
 
 from wherry.api import kinds
-from wherry.api.errors import ConflictError, ForbiddenError, InternalError, InvalidError, StatusError
+from wherry.api.errors import (
+    ConflictError,
+    ForbiddenError,
+    InternalError,
+    InvalidError,
+    StatusError,
+)
 from wherry.api.kinds import CONFIG_MAP, POD, Kind
 from wherry.api.kinds import MUTATING_WEBHOOK_CONFIGURATION as MUTATING
 from wherry.api.kinds import VALIDATING_WEBHOOK_CONFIGURATION as VALIDATING
@@ -75,7 +81,10 @@ class Cluster:
         self.answers[name] = answer
         hook = {
             "name": f"{name}.example.test",
-            "clientConfig": {"url": f"https://127.0.0.1:{self.port}/{name}", "caBundle": self.bundle},
+            "clientConfig": {
+                "url": f"https://127.0.0.1:{self.port}/{name}",
+                "caBundle": self.bundle,
+            },
             "rules": rule("configmaps"),
             "sideEffects": "None",
             "admissionReviewVersions": ["v1"],
@@ -166,7 +175,11 @@ async def test_every_operation_is_seen_once_with_its_objects(c: Cluster) -> None
     await c.api.create(POD, b"{}", "default", name="p", subresource="eviction")
     await c.api.delete(POD, "p", "default", grace_s=0)
     assert [
-        (a["operation"], a.get("subResource"), *((a[o] or {}).get("kind") for o in ("object", "oldObject")))
+        (
+            a["operation"],
+            a.get("subResource"),
+            *((a[o] or {}).get("kind") for o in ("object", "oldObject")),
+        )
         for a in c.asked
     ] == [
         ("CREATE", None, "Pod", None),
@@ -183,7 +196,10 @@ async def test_every_operation_is_seen_once_with_its_objects(c: Cluster) -> None
 
 @story
 async def test_scale_and_status_can_be_mutated(c: Cluster) -> None:
-    kind, template = kinds.REPLICATION_CONTROLLER, {"metadata": {"labels": {"a": "b"}}, "spec": SPEC}
+    kind, template = (
+        kinds.REPLICATION_CONTROLLER,
+        {"metadata": {"labels": {"a": "b"}}, "spec": SPEC},
+    )
     await c.hook(MUTATING, "a", patch("/spec/replicas", 3), rules=rule("*/scale"))
     await c.hook(MUTATING, "b", patch("/status/replicas", 2), rules=rule("*/status"))
     await c.create(kind, "r", spec={"template": template})

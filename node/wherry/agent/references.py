@@ -158,7 +158,7 @@ class ReferenceCache:
     ) -> None:
         for key, held in list(table.items()):
             held.holders.discard(uid)
-            if not held.holders:
+            if not held.holders and table.get(key) is held:  # another pod may have ended meanwhile
                 held.task.cancel()
                 del table[key]
                 await self._checkpoint.forget_object(view, key)
