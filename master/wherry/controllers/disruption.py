@@ -9,9 +9,11 @@ Source: kubernetes `pkg/controller/disruption/disruption.go`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from wherry.api.errors import NotFoundError
 from wherry.api.kinds import (
     DEPLOYMENT,
     POD,
@@ -23,6 +25,7 @@ from wherry.api.kinds import (
 from wherry.api.objects import Condition, OwnerReference, Pod
 from wherry.api.times import format_time, parse_time
 from wherry.controllers.conditions import find
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, CustomObject, referenced_kind
 from wherry.controllers.framework import (
     NAMESPACE_INDEX,
     Action,
@@ -279,7 +282,18 @@ def _workload_keys(caches: Caches, old: _Sized | None, new: _Sized | None) -> se
     some = new if new is not None else old
     if sizes[0] == sizes[1] or some is None:
         return set()
-    budgets = caches[POD_DISRUPTION_BUDGET].by_index(NAMESPACE_INDEX, some.metadata.namespace)
+    return _budgets_in(caches, some.metadata.namespace)
+
+
+def _custom_keys(caches: Caches, old: CustomObject | None, new: CustomObject | None) -> set[str]:
+    """Wake the namespace's budgets when a custom resource may have been scaled."""
+    if new is None or (old is not None and old.metadata.generation == new.metadata.generation):
+        return set()
+    return _budgets_in(caches, new.metadata.namespace)
+
+
+def _budgets_in(caches: Caches, namespace: str) -> set[str]:
+    budgets = caches[POD_DISRUPTION_BUDGET].by_index(NAMESPACE_INDEX, namespace)
     return {b.metadata.key for b in budgets}
 
 
@@ -311,6 +325,18 @@ def _scale_of(caches: Caches, owner: OwnerReference, namespace: str) -> Scale | 
     return None
 
 
+async def _custom_scales(env: Environment, pods: Iterable[Pod], namespace: str) -> dict[str, Scale]:
+    """Read the scale subresources of the custom resources that control these pods."""
+    found = {}
+    for owner in {o.uid: o for pod in pods if (o := pod.metadata.controller)}.values():
+        if kind := referenced_kind(env.caches, owner.api_version, owner.kind):
+            with suppress(NotFoundError):
+                scale = await env.fetch_object(kind, owner.name, namespace, subresource="scale")
+                uid = scale["metadata"]["uid"]
+                found[uid] = Scale(uid, scale["spec"].get("replicas", 0))
+    return found
+
+
 class DisruptionController:
     """Runs `reconcile` for each budget."""
 
@@ -320,6 +346,7 @@ class DisruptionController:
         self.sources = (
             Source(POD_DISRUPTION_BUDGET, own_key),
             Source(POD, _pod_keys),
+            Source(EVERY_CUSTOM_KIND, _custom_keys),
             *(Source(kind, _workload_keys) for kind in _SCALED),
         )
         self.indices = (
@@ -338,4 +365,5 @@ class DisruptionController:
             for pod in env.caches[POD].by_index(NAMESPACE_INDEX, namespace)
             if budget.covers(pod.metadata.labels)
         ]
-        return reconcile(budget, pods, _scales(env.caches, pods), env.now)
+        scales = _scales(env.caches, pods) | await _custom_scales(env, pods, namespace)
+        return reconcile(budget, pods, scales, env.now)

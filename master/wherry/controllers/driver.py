@@ -81,7 +81,11 @@ class Pass:
         """Read an object's metadata from the server."""
         try:
             return _decode(await self.api.get(kind, name, namespace))
-        except NotFoundError:
+        except NotFoundError as error:
+            if (
+                not error.name
+            ):  # this server does not know the kind, which says nothing of the object
+                raise
             return None
 
     async def fetch_all(self, kind: Kind, namespace: str) -> Sequence[Meta]:
@@ -98,10 +102,12 @@ class Pass:
         return found
 
     async def fetch_objects(
-        self, kind: Kind, namespace: str, *, labels: str = ""
+        self, kind: Kind, namespace: str, *, labels: str = "", fields: str = ""
     ) -> Sequence[Json]:
-        """Read all objects of a namespace that a label selector matches from the server."""
-        return [orjson.loads(raw) for raw in await _read_all(self.api, kind, namespace, labels)]
+        """Read all objects of a namespace that the selectors match from the server."""
+        return [
+            orjson.loads(raw) for raw in await _read_all(self.api, kind, namespace, labels, fields)
+        ]
 
 
 async def fetch_all(api: Api, kind: Kind, namespace: str) -> list[Meta]:
@@ -109,11 +115,15 @@ async def fetch_all(api: Api, kind: Kind, namespace: str) -> list[Meta]:
     return [_decode(raw) for raw in await _read_all(api, kind, namespace)]
 
 
-async def _read_all(api: Api, kind: Kind, namespace: str, labels: str = "") -> list[bytes]:
+async def _read_all(
+    api: Api, kind: Kind, namespace: str, labels: str = "", fields: str = ""
+) -> list[bytes]:
     found: list[bytes] = []
     token = ""
     while True:
-        page = await api.list(kind, namespace, labels=labels, limit=PAGE, continue_token=token)
+        page = await api.list(
+            kind, namespace, labels=labels, fields=fields, limit=PAGE, continue_token=token
+        )
         found += page.items
         token = page.continue_token
         if not token:
@@ -158,7 +168,7 @@ class Driver:
         for index in controller.indices:
             caches.want_index(index)
         for source in controller.sources:
-            caches.want(source.kind).add_listener(self._listener(source))
+            caches.listen(source.kind, self._listener(source))
 
     async def run(self) -> None:
         """Work until cancelled; the caches must be synced."""

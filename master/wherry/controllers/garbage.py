@@ -1,7 +1,6 @@
 """Garbage collector: deletes objects whose owners are gone. Pure.
 
-The graph is not built: it *is* the caches. An object's owners stand in its
-ownerReferences, its dependents are found by an index on the owner's uid. For one object:
+`owner_graph` finds the dependents of an owner, custom resources included. For one object:
 
     being deleted, finalizer `foregroundDeletion`  its dependents are deleted (their pass);
                                                    when none blocks it any more: finalizer off
@@ -29,8 +28,9 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Final
 
-from wherry.api.kinds import EVENT, Kind
-from wherry.api.objects import Meta, ObjectMeta, OwnerReference
+from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, Kind
+from wherry.api.objects import ObjectMeta, OwnerReference
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds
 from wherry.controllers.framework import (
     Action,
     Caches,
@@ -39,18 +39,17 @@ from wherry.controllers.framework import (
     Environment,
     Index,
     Keys,
-    Kinds,
     Patch,
     Result,
     Source,
     reference,
 )
+from wherry.controllers.owner_graph import OwnerGraph, owner_uids
 from wherry.controllers.ownership import without_owners
 from wherry.kinds.catalogue import KINDS
 
 FOREGROUND: Final = "foregroundDeletion"
 ORPHAN: Final = "orphan"
-OWNERS: Final = "ownerUIDs"
 _REMEMBERED: Final = 500
 
 
@@ -153,40 +152,27 @@ def _without_finalizer(kind: Kind, meta: ObjectMeta, finalizer: str) -> Patch:
     )
 
 
-def owner_uids(obj: Any) -> Iterable[str]:
-    """Index by every owner's uid."""
-    return [ref.uid for ref in obj.metadata.owner_references]
-
-
-def _key(kind: Kind, meta: ObjectMeta) -> str:
-    return f"{kind.qualified}:{meta.key}"
-
-
 def _waits(meta: ObjectMeta) -> bool:
     """Tell whether an object is kept until its dependents are deleted."""
     return meta.deleting and FOREGROUND in meta.finalizers
-
-
-def _owned(caches: Caches, kinds: Iterable[Kind], uid: str) -> list[tuple[Kind, ObjectMeta]]:
-    return [(kind, obj.metadata) for kind in kinds for obj in caches[kind].by_index(OWNERS, uid)]
 
 
 def _blocks(meta: ObjectMeta, uid: str) -> bool:
     return any(r.uid == uid and r.block_owner_deletion for r in meta.owner_references)
 
 
-def _dependents(caches: Caches, kinds: Sequence[Kind], owner: ObjectMeta) -> list[Dependent]:
+def _dependents(caches: Caches, graph: OwnerGraph, owner: ObjectMeta) -> list[Dependent]:
     return [
         Dependent(
             kind,
             meta,
-            _blocks(meta, owner.uid) and not _waits_for(caches, kinds, meta, owner.uid),
+            _blocks(meta, owner.uid) and not _waits_for(caches, graph, meta, owner.uid),
         )
-        for kind, meta in _owned(caches, kinds, owner.uid)
+        for kind, meta in graph.owned_by(caches, owner.uid)
     ]
 
 
-def _waits_for(caches: Caches, kinds: Sequence[Kind], first: ObjectMeta, uid: str) -> bool:
+def _waits_for(caches: Caches, graph: OwnerGraph, first: ObjectMeta, uid: str) -> bool:
     """Tell whether `first` waits in the foreground for `uid`, perhaps by way of others."""
     todo, seen = [first], {first.uid}
     while todo:
@@ -195,7 +181,7 @@ def _waits_for(caches: Caches, kinds: Sequence[Kind], first: ObjectMeta, uid: st
             continue
         if meta.uid == uid:
             return True
-        blocking = [m for _, m in _owned(caches, kinds, meta.uid) if _blocks(m, meta.uid)]
+        blocking = [m for _, m in graph.owned_by(caches, meta.uid) if _blocks(m, meta.uid)]
         if any(dependent.uid == uid for dependent in blocking):
             return True
         todo += [dependent for dependent in blocking if dependent.uid not in seen]
@@ -207,14 +193,18 @@ class GarbageCollector:
     """Runs `reconcile` for every object of every kind but Events, which own and are owned by nothing."""
 
     name = "garbage-collector-controller"
+    indices: tuple[Index, ...] = ()
 
     def __init__(self, kinds: Sequence[Kind] = KINDS) -> None:
         self._kinds = [kind for kind in kinds if kind != EVENT]
-        self._by_name = {kind.qualified: kind for kind in self._kinds}
-        self._find = Kinds()
+        self._graph = OwnerGraph(self._kinds)
+        self._unresolved: set[str] = set()
+        """Keys of objects with an owner whose kind is not served."""
         self._absent: dict[tuple[Kind, str, str, str], OwnerState] = {}
-        self.sources = tuple(Source(kind, self._keys(kind)) for kind in self._kinds)
-        self.indices = tuple(Index(kind, OWNERS, owner_uids) for kind in self._kinds)
+        self.sources = (
+            *(Source(kind, self._keys(kind)) for kind in (*self._kinds, EVERY_CUSTOM_KIND)),
+            Source(CUSTOM_RESOURCE_DEFINITION, lambda *_: sorted(self._unresolved)),
+        )
 
     def _keys(self, kind: Kind) -> Keys:
         """Wake what a change may concern: the object, those it owns, and those it may hold back."""
@@ -222,11 +212,12 @@ class GarbageCollector:
         def keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
             if new is not None and not self._concerns(old, new):
                 return ()
-            found: set[str] = set()
-            if new is not None:
-                found.add(_key(kind, new.metadata))
+            self._graph.follow(kind, old, new)
+            key = self._graph.key(kind, new or old)
+            self._unresolved.discard(key)
+            found = set() if new is None else {key}
             for gone in self._gone_or_going(old, new):
-                found.update(_key(k, m) for k, m in _owned(caches, self._kinds, gone.metadata.uid))
+                found.update(self._graph.keys_owned_by(gone.metadata.uid))
             for obj in (old, new):
                 found.update(self._waiting_owners(caches, obj) if obj is not None else ())
             return found
@@ -267,13 +258,13 @@ class GarbageCollector:
                     continue
                 seen.add(owner.uid)
                 todo.append(owner)
-                yield _key(kind, owner)
+                yield self._graph.key(kind, caches[kind].get(owner.key))
 
     def _cached(
         self, caches: Caches, meta: ObjectMeta, ref: OwnerReference
     ) -> tuple[Kind | None, ObjectMeta | None]:
         """Return an owner as the caches have it."""
-        kind = self._find.find(ref.api_version, ref.kind)
+        kind = self._graph.kind_of(caches, ref)
         if kind is None or kind not in caches:
             return None, None
         prefix = f"{meta.namespace}/" if kind.namespaced else ""
@@ -282,22 +273,20 @@ class GarbageCollector:
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """See `reconcile` of this module; the key is `pods:namespace/name`."""
-        if not env.current:
+        found = self._graph.get(env.caches, key)
+        if found is None or not env.current:
             return Result()
-        name, _, object_key = key.partition(":")
-        kind = self._by_name[name]
-        obj: Meta | None = env.caches[kind].get(object_key)
-        if obj is None:
-            return Result()
-        meta = obj.metadata
+        kind, meta = found[0], found[1].metadata
+        if not all(self._graph.kind_of(env.caches, ref) for ref in meta.owner_references):
+            self._unresolved.add(key)
         if meta.deleting:
             return reconcile(kind, meta, (), await self._left(env, meta))
         if all(self._looks_solid(env.caches, meta, ref) for ref in meta.owner_references):
             return Result()
-        if not kind.namespaced and (lost := self._namespaced_owners(meta)):
+        if not kind.namespaced and (lost := self._namespaced_owners(env.caches, meta)):
             return Result([_misplaced(kind, meta, ref) for ref in lost])
         owners = [await self._state(env, meta, ref) for ref in meta.owner_references]
-        return reconcile(kind, meta, owners, _dependents(env.caches, self._kinds, meta))
+        return reconcile(kind, meta, owners, _dependents(env.caches, self._graph, meta))
 
     async def _left(self, env: Environment, meta: ObjectMeta) -> list[Dependent]:
         """Return the dependents of an object that is being deleted.
@@ -305,13 +294,14 @@ class GarbageCollector:
         Dependents to be orphaned are read from the server, because a cache may not show them yet
         and they would be deleted without their owner.
         """
-        found = _dependents(env.caches, self._kinds, meta)
+        found = _dependents(env.caches, self._graph, meta)
         if ORPHAN not in meta.finalizers:
             return found
         known = {dependent.meta.uid for dependent in found}
-        for kind in self._kinds:
+        revisions = {k: env.caches[k].revision for k in (*self._kinds, *custom_kinds(env.caches))}
+        for kind, revision in revisions.items():
             possible = kind.namespaced or not meta.namespace
-            if not possible or env.caches[kind].revision >= int(meta.resource_version):
+            if not possible or revision >= int(meta.resource_version):
                 continue
             found += [
                 Dependent(kind, obj.metadata, blocks=True)
@@ -322,16 +312,20 @@ class GarbageCollector:
 
     def _looks_solid(self, caches: Caches, meta: ObjectMeta, ref: OwnerReference) -> bool:
         kind, owner = self._cached(caches, meta, ref)
-        return kind is None or (owner is not None and not _waits(owner))
+        if kind is None:
+            return ref.uid not in self._graph.deleted
+        return owner is not None and not _waits(owner)
 
-    def _namespaced_owners(self, meta: ObjectMeta) -> list[OwnerReference]:
+    def _namespaced_owners(self, caches: Caches, meta: ObjectMeta) -> list[OwnerReference]:
         """Return the owners that an object without a namespace cannot have."""
-        found = [(ref, self._find.find(ref.api_version, ref.kind)) for ref in meta.owner_references]
+        found = [(ref, self._graph.kind_of(caches, ref)) for ref in meta.owner_references]
         return [ref for ref, kind in found if kind is not None and kind.namespaced]
 
     async def _state(self, env: Environment, meta: ObjectMeta, ref: OwnerReference) -> OwnerState:
         """Ask the server what has become of an owner."""
-        kind = self._find.find(ref.api_version, ref.kind)
+        if ref.uid in self._graph.deleted:
+            return OwnerState.ABSENT
+        kind = self._graph.kind_of(env.caches, ref)
         if kind is None:
             return OwnerState.SOLID
         namespace = meta.namespace if kind.namespaced else ""

@@ -13,9 +13,11 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from wherry.api.kinds import EVENT, NAMESPACE, POD, Kind
+from wherry.api.errors import NotFoundError
+from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, NAMESPACE, POD, Kind
 from wherry.api.objects import Condition, Meta
 from wherry.controllers.conditions import condition, find, to_json, without
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds
 from wherry.controllers.framework import (
     Action,
     Caches,
@@ -35,6 +37,7 @@ FINALIZER: Final = "kubernetes"
 AGAIN_S: Final = 5.0
 """When to look again at content that goes in its own time; a deletion wakes it sooner."""
 _WAKE_S: Final = 0.05
+_BEHIND_S: Final = 0.5
 _FINE: Final = {
     "NamespaceDeletionDiscoveryFailure": (
         "ResourcesDiscovered",
@@ -159,6 +162,18 @@ def _emptied(caches: Caches, old: Any, new: Any) -> Sequence[str]:
     return (old.metadata.namespace,) if deleting else ()
 
 
+async def _custom_kinds(env: Environment) -> list[Kind] | None:
+    """Return the custom kinds that a namespace may hold; None while the cache may miss one."""
+    try:
+        defined = await env.fetch_all(CUSTOM_RESOURCE_DEFINITION, "")
+    except NotFoundError:  # an API server of the last release
+        defined = ()
+    revision = env.caches[CUSTOM_RESOURCE_DEFINITION].revision
+    if any(int(each.metadata.resource_version) > revision for each in defined):
+        return None
+    return [kind for kind in custom_kinds(env.caches) if kind.namespaced]
+
+
 class NamespaceController:
     """Empties and finalizes namespaces."""
 
@@ -170,6 +185,7 @@ class NamespaceController:
         watched = (kind for kind in self._kinds if kind != EVENT)
         self.sources = (
             Source(NAMESPACE, own_key),
+            Source(EVERY_CUSTOM_KIND, _emptied, _WAKE_S),
             *(Source(kind, _emptied, _WAKE_S) for kind in watched),
         )
 
@@ -180,5 +196,8 @@ class NamespaceController:
             return Result()
         content = {POD: await env.fetch_all(POD, key)}
         if not content[POD]:
-            content = {kind: await env.fetch_all(kind, key) for kind in self._kinds}
+            custom = await _custom_kinds(env)
+            if custom is None:
+                return Result(again_s=_BEHIND_S)
+            content = {kind: await env.fetch_all(kind, key) for kind in (*self._kinds, *custom)}
         return reconcile(namespace, content, failure=env.failure, now=env.now)

@@ -11,8 +11,17 @@ Source: kubernetes `pkg/controller/resourcequota`.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from wherry.api.kinds import EVENT, PERSISTENT_VOLUME_CLAIM, POD, RESOURCE_QUOTA, SERVICE, Kind
+from wherry.api.kinds import (
+    CUSTOM_RESOURCE_DEFINITION,
+    EVENT,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+    RESOURCE_QUOTA,
+    SERVICE,
+    Kind,
+)
 from wherry.api.objects import Pod
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds
 from wherry.controllers.framework import (
     NAMESPACE_INDEX,
     Caches,
@@ -101,6 +110,14 @@ def _changed(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     return () if old is None else _quotas(caches, new or old)
 
 
+def _defined(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    """Wake the quotas that count a custom kind whose definition has changed."""
+    name = f"count/{(new or old).metadata.name}"
+    return [
+        q.metadata.key for q in caches[RESOURCE_QUOTA].values() if name in q.spec.get("hard", ())
+    ]
+
+
 def _quotas(caches: Caches, obj: Any) -> list[str]:
     found = caches[RESOURCE_QUOTA].by_index(NAMESPACE_INDEX, obj.metadata.namespace)
     return [quota.metadata.key for quota in found]
@@ -119,6 +136,8 @@ class ResourceQuotaController:
         self._kinds = [kind for kind in kinds if kind.namespaced and kind != EVENT]
         self.sources = (
             Source(RESOURCE_QUOTA, _uncounted),
+            Source(CUSTOM_RESOURCE_DEFINITION, _defined),
+            Source(EVERY_CUSTOM_KIND, _freed, _DELAY_S),
             *(Source(kind, _WAKES.get(kind, _freed), _DELAY_S) for kind in self._kinds),
         )
 
@@ -127,7 +146,8 @@ class ResourceQuotaController:
         quota: ResourceQuota | None = env.caches[RESOURCE_QUOTA].get(key)
         if quota is None or quota.metadata.deleting:
             return Result()
-        counted = [k for k in self._kinds if tracked(k, quota.spec.get("hard", {}))]
+        kinds = (*self._kinds, *custom_kinds(env.caches))
+        counted = [k for k in kinds if k.namespaced and tracked(k, quota.spec.get("hard", {}))]
         namespace, _ = split_key(key)
         content = {kind: await env.fetch_objects(kind, namespace) for kind in counted}
         return reconcile(quota, content, now=env.now)

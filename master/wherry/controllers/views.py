@@ -24,6 +24,7 @@ from wherry.api.objects import (
 )
 from wherry.controllers.autoscaler_views import HorizontalPodAutoscaler
 from wherry.controllers.batch_views import CronJob, Job
+from wherry.controllers.custom_kinds import Definition
 
 
 class ReplicaSetSpec(View, frozen=True):
@@ -456,6 +457,7 @@ VIEWS: dict[Kind, type[View]] = {
     kinds.HORIZONTAL_POD_AUTOSCALER: HorizontalPodAutoscaler,
     kinds.JOB: Job,
     kinds.CRON_JOB: CronJob,
+    kinds.CUSTOM_RESOURCE_DEFINITION: Definition,
 }
 """The view of each kind in the shared caches; every other kind is cached as `Meta`."""
 

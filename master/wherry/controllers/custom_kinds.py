@@ -1,0 +1,91 @@
+"""The custom kinds that controllers know, from the cache of CustomResourceDefinitions. Pure."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
+from wherry.api.objects import Condition, ObjectMeta, View
+from wherry.controllers.framework import Caches
+from wherry.kinds.catalogue import BUILT_IN
+
+EVERY_CUSTOM_KIND: Final = Kind("*", "*", "*", "*")
+"""As the kind of a `Source`: the objects of all custom kinds, as `CustomObject`."""
+GROUP_KIND: Final = "groupKind"
+_BUILT_IN: Final = frozenset(kind.qualified for kind in BUILT_IN)
+
+
+class CustomObject(View, frozen=True):
+    """An object of any custom kind."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    api_version: str = ""
+    kind: str = ""
+
+
+class _Names(View, frozen=True):
+    plural: str = ""
+    kind: str = ""
+
+
+class _Version(View, frozen=True):
+    name: str = ""
+    served: bool = False
+    storage: bool = False
+
+
+class _Spec(View, frozen=True):
+    group: str = ""
+    scope: str = ""
+    names: _Names = _Names()
+    versions: tuple[_Version, ...] = ()
+
+
+class _Status(View, frozen=True):
+    conditions: tuple[Condition, ...] = ()
+
+
+class Definition(View, frozen=True):
+    """A CustomResourceDefinition without its schemas."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: _Spec = _Spec()
+    status: _Status = _Status()
+
+    def served(self, preferred: str = "") -> Kind | None:
+        """Return its kind, if that is served; by default as it is stored, which needs no webhook."""
+        spec, conditions = self.spec, self.status.conditions
+        versions = [each for each in spec.versions if each.served]
+        established = any((c.type, c.status) == ("Established", "True") for c in conditions)
+        if not (versions and established) or self.metadata.name in _BUILT_IN:
+            return None
+        best = max(versions, key=lambda each: (each.name == preferred, each.storage))
+        return Kind(
+            spec.group, best.name, spec.names.kind, spec.names.plural, spec.scope != "Cluster"
+        )
+
+
+def group_kind(api_version: str, kind: str) -> str:
+    """Return `example.com/Widget`, which names a kind in all its versions."""
+    return f"{api_version.rpartition('/')[0]}/{kind}"
+
+
+def group_kind_index(definition: Definition) -> Iterable[str]:
+    """Index served definitions by `group_kind`."""
+    kind = definition.served()
+    return () if kind is None else (group_kind(kind.api_version, kind.kind),)
+
+
+def custom_kinds(caches: Caches) -> list[Kind]:
+    """Return all that are served."""
+    return [kind for each in caches[CUSTOM_RESOURCE_DEFINITION].values() if (kind := each.served())]
+
+
+def custom_kind(caches: Caches, name: str, version: str = "") -> Kind | None:
+    """Return the kind of a `group_kind`; without a version, in that of its cache."""
+    found: Iterable[Definition] = caches[CUSTOM_RESOURCE_DEFINITION].by_index(GROUP_KIND, name)
+    return next((each.served(version) for each in found), None)
+
+
+def referenced_kind(caches: Caches, api_version: str, kind: str) -> Kind | None:
+    """Return the kind that a reference names, in its version if that is served."""
+    return custom_kind(caches, group_kind(api_version, kind), api_version.rpartition("/")[2])

@@ -1,0 +1,71 @@
+"""The garbage collector's graph: finds the dependents of an owner among all kinds. Pure.
+
+An object's owners stand in its ownerReferences; this is the other direction. It holds only keys,
+`pods:namespace/name` or `example.com/Widget:namespace/name`, and the objects stay in the caches.
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+from wherry.api.kinds import Kind
+from wherry.api.objects import ObjectMeta, OwnerReference
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kind, group_kind
+from wherry.controllers.framework import Caches, Kinds
+
+
+def owner_uids(obj: Any) -> set[str]:
+    """Return the uid of every owner of an object, which may be None."""
+    return set() if obj is None else {ref.uid for ref in obj.metadata.owner_references}
+
+
+class OwnerGraph:
+    """Of these built-in kinds, and all custom ones."""
+
+    def __init__(self, kinds: Iterable[Kind]) -> None:
+        self._by_name = {kind.qualified: kind for kind in kinds}
+        self._built_in = Kinds()
+        self._dependents: dict[str, dict[str, None]] = {}
+        self.deleted: set[str] = set()
+        """Uids of custom objects that were seen to go, while they have dependents. The server
+        cannot be asked for them once their definition is gone too."""
+
+    def follow(self, kind: Kind, old: Any, new: Any) -> None:
+        """Take note of a change in the caches."""
+        key, before, after = self.key(kind, new or old), owner_uids(old), owner_uids(new)
+        for uid in after - before:
+            self._dependents.setdefault(uid, {})[key] = None
+        for uid in (before - after) & self._dependents.keys():
+            self._dependents[uid].pop(key, None)
+            if not self._dependents[uid]:
+                del self._dependents[uid]
+                self.deleted.discard(uid)
+        if new is None and kind == EVERY_CUSTOM_KIND and old.metadata.uid in self._dependents:
+            self.deleted.add(old.metadata.uid)
+
+    def key(self, kind: Kind, obj: Any) -> str:
+        """Return the key of a cached object."""
+        built_in = kind.qualified in self._by_name
+        name = kind.qualified if built_in else group_kind(obj.api_version, obj.kind)
+        return f"{name}:{obj.metadata.key}"
+
+    def get(self, caches: Caches, key: str) -> tuple[Kind, Any] | None:
+        """Return the object of a key, with its kind."""
+        name, _, object_key = key.partition(":")
+        kind = self._by_name.get(name) or custom_kind(caches, name)
+        if kind is None or (obj := caches[kind].get(object_key)) is None:
+            return None
+        return kind, obj
+
+    def keys_owned_by(self, uid: str) -> Iterable[str]:
+        """Return the keys of an owner's dependents."""
+        return self._dependents.get(uid, ())
+
+    def owned_by(self, caches: Caches, uid: str) -> list[tuple[Kind, ObjectMeta]]:
+        """Return an owner's dependents."""
+        found = filter(None, (self.get(caches, key) for key in self.keys_owned_by(uid)))
+        return [(kind, obj.metadata) for kind, obj in found if uid in owner_uids(obj)]
+
+    def kind_of(self, caches: Caches, ref: OwnerReference) -> Kind | None:
+        """Return the kind of an owner, None if it is not served."""
+        address = ref.api_version, ref.kind
+        return self._built_in.find(*address) or custom_kind(caches, group_kind(*address))
