@@ -71,7 +71,7 @@ class Entry(_Struct, frozen=True, gc=False):
     @property
     def value(self) -> bytes:
         """Return the bytes as stored."""
-        return HEAD + self.object[self.object.index(b",") + 1 :]
+        return without_revision(self.object)
 
 
 def encode(obj: dict[str, Any]) -> bytes:
@@ -92,6 +92,11 @@ def encode(obj: dict[str, Any]) -> bytes:
 def with_revision(value: bytes, revision: int) -> bytes:
     """Splice the resourceVersion into stored bytes."""
     return b'{"metadata":{"resourceVersion":"%d",%b' % (revision, value[len(HEAD) :])
+
+
+def without_revision(obj: bytes) -> bytes:
+    """Undo `with_revision`."""
+    return HEAD + obj[obj.index(b",") + 1 :]
 
 
 def at_revision(obj: bytes, revision: int) -> bytes:

@@ -13,7 +13,7 @@ import orjson
 
 from wherry.api import kinds
 from wherry.apiserver import refusal
-from wherry.apiserver.cache.storage import decode, encode, with_revision
+from wherry.apiserver.cache.storage import decode, with_revision, without_revision
 from wherry.apiserver.custom.conversion import Converter
 from wherry.apiserver.custom.selection import SelectedWatch, custom_terms, matches
 from wherry.apiserver.registry.plan import Current, Guard, Plan, Transform
@@ -157,4 +157,4 @@ class ConvertingWriter(Writer):
 
     async def _shown(self, version: CustomVersion, stored: Current | Outcome) -> bytes:
         [raw] = await self._converter.shown(version, [with_revision(stored.value, stored.revision)])
-        return encode(decode(raw))
+        return without_revision(raw)

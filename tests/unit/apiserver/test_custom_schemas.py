@@ -1,0 +1,211 @@
+"""Schemas of custom kinds: which are taken, and how they prune, default, validate and print."""
+
+import copy
+from contextlib import suppress
+from typing import Any
+
+import pytest
+import yaml
+from hypothesis import given
+from hypothesis import strategies as st
+from widgets import CRD, definition, version
+
+from wherry.api.errors import StatusError
+from wherry.apiserver.registry import prepare
+from wherry.apiserver.verbs import ANONYMOUS, Action, Context
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.custom.formats import FORMATS
+from wherry.kinds.custom.printer import columns_of
+from wherry.kinds.custom.rows import served_rows
+from wherry.kinds.custom.structural import EMBEDDED, PRESERVE, Structural
+from wherry.kinds.custom.validation import same, validate
+from wherry.kinds.schema.problem import Report
+
+
+def load(text: str) -> Any:
+    return yaml.safe_load(text.replace("x-", "x-kubernetes-"))
+
+
+def settled(schema: Any, value: Any) -> Any:
+    structural = Structural(schema)
+    return structural.default(structural.prune(value, None, Report()))
+
+
+def accepted(crd: Any) -> Any:
+    action = Action("create", BUILT_IN[CRD])
+    checked = prepare.check_types(Context(ANONYMOUS), action.resource, crd)
+    prepare.finish_create(action, prepare.begin_create(action, checked, now=0, uid="u"))
+    return checked
+
+
+KEYED = (
+    "{type: array, x-list-type: map, x-list-map-keys: [k], items: {properties: {v: {maximum: 1}}}}"
+)
+# fmt: off
+SETTLED = [
+    ("{properties: {a: {}}}", "{a: {b: 1}, c: 2}", "{a: {}}"),
+    ("{properties: {a: {}}, x-preserve-unknown-fields: true}", "{a: {b: 1}, c: [{d: null}]}", "{a: {}, c: [{d: null}]}"),
+    ("{properties: {a: {}, b: {default: 1}, c: {default: 1, nullable: true}}}", "{a: null, b: null, c: null}", "{b: 1, c: null}"),
+    ("{properties: {a: {default: {}, properties: {b: {default: 1}}}}}", "{}", "{a: {b: 1}}"),
+    ("{additionalProperties: {items: {default: 1}}}", "{a: [null, 2.0], b: null}", "{a: [1, 2]}"),
+    ("{x-embedded-resource: true}", "{kind: K, metadata: {name: a, b: c}, d: 1}", "{kind: K, metadata: {name: a}}"),
+]
+VALUES = [
+    ("{type: integer}", "1", "true", 'must be of type integer: "boolean"'),
+    ("{type: integer, format: int32}", "2147483647", "2147483648", "with format int32"),
+    ("{x-int-or-string: true}", "5%", "1.5", "must be of type integer,string"),
+    ("{type: number, minimum: 0, exclusiveMinimum: true}", "1", "0", "should be greater than 0"),
+    ("{multipleOf: 0.1}", "0.3", "0.35", "should be a multiple of 0.1"),
+    ("{enum: [1, a]}", "1", "true", 'Unsupported value: true: supported values: "1", "a"'),
+    ("{maxLength: 2}", "äö", "abc", "Too long"),
+    (r"{pattern: '^(\pL+)+$'}", "ä", f'"{"a" * 64}\\n"', "should match"),
+    ("{format: date-time}", "'2024-02-29T10:00:00.5+01:00'", "'2023-02-29T10:00:00Z'", "must be of type date-time"),
+    ("{items: {type: string}}", "[a]", "[null]", 'spec[0] in body must be of type string: "null"'),
+    ("{minItems: 1}", "[1]", "[]", "should have at least 1 items"),
+    ("{maxProperties: 0}", "{}", "{a: 1}", "Too many: 1"),
+    ("{x-list-type: set}", "[1, true]", "[1, 1]", "spec[1]: Duplicate value: 1"),
+    (KEYED, "[{k: a}, {k: b}]", "[{k: a}, {k: a, v: 1}]", 'Duplicate value: {"k":"a"}'),
+    ("{oneOf: [{required: [a]}, {required: [b]}]}", "{a: 1}", "{a: 1, b: 1}", "Found 2 valid alternatives"),
+    ("{anyOf: [{required: [a]}, {required: [b]}]}", "{b: 1}", "{}", "at least one schema (anyOf)"),
+    ("{allOf: [{not: {enum: [a]}}]}", "b", "a", "must not validate the schema (not)"),
+    ("{x-embedded-resource: true}", "{apiVersion: v1, kind: Pod}", "{kind: Pod}", "spec.apiVersion: Required value"),
+]
+SCHEMAS = [
+    ("{}", "spec.validation.openAPIV3Schema.properties[spec].type: Required value: must not be empty"),
+    ("{type: array}", "items: Required value: must be specified"),
+    ("{type: array, items: [{type: string}]}", "items must be a schema object and not an array"),
+    ("{type: array, items: {type: 1}}", "cannot unmarshal number"),
+    ("{type: object, $ref: a}", "$ref is not supported"),
+    ("{type: string, pattern: '(?=a)'}", "must be a valid regular expression"),
+    ("{type: string, anyOf: [{type: string}]}", "anyOf[0].type: Forbidden: must be empty to be structural"),
+    ("{type: string, default: 1}", "must be of type string"),
+    ("{type: object, default: {a: 1}}", "must not have unknown fields"),
+    ("{type: integer, default: 0, x-validations: [{rule: self > 0}]}", "failed rule: self > 0"),
+    (KEYED, "entries must all be names of item properties"),
+]
+DEFINITIONS = [
+    (definition(group="example"), "should be a domain with at least one dot"),
+    (definition(group="example.k8s.io"), "protected groups must have approval annotation"),
+    (definition() | {"metadata": {"name": "a"}}, 'must be spec.names.plural+"."+spec.group'),
+    (definition(version(storage=False)), "exactly one version marked as storage version"),
+    (definition(version(), version("{}", "v2")), "spec.versions[1].schema.openAPIV3Schema.properties[spec].type"),
+    (definition(conversion={"strategy": "Webhook"}), "required when strategy is set to Webhook"),
+    (definition(version(subresources={"scale": {"specReplicasPath": ".a"}})), "should be a json path under .spec"),
+    (definition(version(selectableFields=[{"jsonPath": ".spec"}])), "must point to a field of type string"),
+    *((definition(version(yaml.dump(load(schema)))), message) for schema, message in SCHEMAS),
+]
+TEXTS = [
+    ("byte", "YQ==", "a"), ("cidr", "10.0.0.1/8", "10.0.0.1"), ("creditcard", "4111 1111 1111 1111", "4111111111111112"),
+    ("duration", "3 days", "3"), ("email", "Ann <a@b.test>", "a"), ("hostname", "a-b.test", "a-.test"),
+    ("ipv4", "10.0.0.1", "::1"), ("isbn", "978-0321751041", "0321751044"), ("mac", "0000.5e00.5301", "00:00:5e"),
+    ("uri", "urn:a", "a/b"), ("uuid4", "0000000A-0000-4000-8000-000000000000", "0" * 32),
+]
+CELLS = [
+    ('.list[?(@.type == "Ready")].count', "integer", 2), (".list[?(@.count<2)].type", "string", "Old"),
+    (".list[-1:].count", "string", "2"), (".list[*].count", "boolean", None), (".list[2]", "string", None),
+    (r".a\.test/b", "string", '["c"]'), ("..since", "date", "60s"), (".list[", "string", None),
+]
+# fmt: on
+
+
+@pytest.mark.parametrize(("schema", "sent", "stored"), SETTLED)
+def test_pruning_and_defaulting(schema: str, sent: str, stored: str) -> None:
+    assert same(settled(load(schema), load(sent)), load(stored))
+
+
+NAMES = st.sampled_from(["a", "b", "metadata"])
+JSON = st.recursive(
+    st.sampled_from([None, 1, 2.0, "text"]),
+    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(NAMES, inner),
+    max_leaves=4,
+)
+
+
+@st.composite
+def schema_and_value(draw: st.DrawFn, depth: int = 3) -> tuple[Any, Any]:
+    """Draw a schema, and a value that mostly has its shape, with nulls and unknown fields."""
+    schema: Any = dict.fromkeys(
+        draw(st.sets(st.sampled_from(["nullable", PRESERVE, EMBEDDED]))), True
+    )
+    value = draw(JSON)
+    if depth:
+        below, inner = draw(schema_and_value(depth - 1))
+        word = draw(st.sampled_from(["properties", "additionalProperties", "items"]))
+        schema[word] = {"a": below, "c": below} if word == "properties" else below
+        value = [inner, value] if word == "items" else {"a": inner, draw(NAMES): value}
+    if value is not None and draw(st.booleans()):
+        schema["default"] = copy.deepcopy(value)
+    return schema, value
+
+
+@given(schema_and_value())
+def test_pruning_and_defaulting_are_idempotent(drawn: tuple[Any, Any]) -> None:
+    schema, value = copy.deepcopy(drawn)
+    structural, report = Structural(schema), Report()
+    pruned = structural.prune(value, None, Report())
+    assert same(structural.prune(pruned, None, report), pruned)
+    assert not report.unknown
+    once = structural.default(pruned)
+    assert same(structural.default(copy.deepcopy(once)), once)
+    assert same(settled(schema, once), once)
+    assert (schema, value) == drawn
+
+
+@pytest.mark.parametrize(("schema", "good", "bad", "message"), VALUES)
+def test_validation(schema: str, good: str, bad: str, message: str) -> None:
+    assert not list(validate(load(schema), "spec", load(good)))
+    first = next(validate(load(schema), "spec", load(bad), old=load(good)))
+    assert message in f"{first.field}: {first.message}"
+    assert not list(validate(load(schema), "spec", load(bad), old=load(bad))), "ratcheted"
+
+
+def test_ratcheting_pairs_elements_only_by_keys() -> None:
+    old, new, schema = load("[{k: a, v: 2}]"), load("[{k: b, v: 2}, {k: a, v: 2}]"), load(KEYED)
+    assert [cause.field for cause in validate(schema, "", new, old)] == ["[0].v"]
+    assert len(list(validate({"items": schema["items"]}, "", new, old))) == 2
+
+
+@pytest.mark.parametrize(("name", "good", "bad"), TEXTS)
+def test_formats(name: str, good: str, bad: str) -> None:
+    assert (FORMATS[name](good), FORMATS[name](bad)) == (True, False)
+
+
+@pytest.mark.parametrize(("crd", "message"), DEFINITIONS)
+def test_definitions_that_are_refused(crd: Any, message: str) -> None:
+    with pytest.raises(StatusError) as refused:
+        accepted(crd)
+    assert message in refused.value.message
+
+
+def damaged(value: Any) -> Any:
+    """Yield the value with one part, at any depth, null or empty."""
+    yield from (None, type(value)())
+    if isinstance(value, dict):
+        yield from (value | {key: each} for key in value for each in damaged(value[key]))
+    elif isinstance(value, list):
+        yield from ([each] for each in damaged(value[0]))
+
+
+def test_a_damaged_definition_is_refused_or_can_be_served() -> None:
+    column = {"name": "A", "type": "string", "jsonPath": ".spec"}
+    entry = version(
+        "{type: string}",
+        additionalPrinterColumns=[column],
+        selectableFields=[{"jsonPath": ".spec"}],
+    )
+    webhook = {"clientConfig": {"url": "https://a.test"}, "conversionReviewVersions": ["v1"]}
+    rows = []
+    for crd in damaged(definition(entry, conversion={"strategy": "Webhook", "webhook": webhook})):
+        with suppress(StatusError):
+            rows += served_rows(accepted(crd))
+    assert {row.kind.plural for row in rows} == {"widgets"}
+
+
+@pytest.mark.parametrize(("path", "typ", "cell"), CELLS)
+def test_printer_columns(path: str, typ: str, cell: Any) -> None:
+    listed = [
+        {"type": "Old", "count": 1},
+        {"type": "Ready", "count": 2, "since": "1970-01-01T00:00:00Z"},
+    ]
+    obj = {"metadata": {"name": "a"}, "list": listed, "a.test/b": ["c"]}
+    assert columns_of([{"name": "C", "type": typ, "jsonPath": path}]).cells(obj, 60) == ["a", cell]
