@@ -72,11 +72,12 @@ class Objects:
                 return await self._list(action, request, query, ctx)
             case "watch":
                 return self._watch(action, request, query, ctx)
-        own = _write_context(action, request, query, ctx)
-        try:
-            return await self._change(action, request, query, own)
-        finally:
-            ctx.warnings += own.warnings
+            case _:
+                own = _write_context(action, request, query, ctx)
+                try:
+                    return await self._change(action, request, query, own)
+                finally:
+                    ctx.warnings += own.warnings
 
     async def _change(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
         match action.verb:
