@@ -1,0 +1,150 @@
+"""The flags that switch plugins; RuntimeClass, DefaultIngressClass, AlwaysPullImages, EventRateLimit."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+from registry_world import World, in_world
+
+from wherry.api import kinds
+from wherry.api.errors import ConfigError, ForbiddenError, TooManyRequestsError
+from wherry.apiserver.admission.config import AdmissionFlags
+from wherry.apiserver.registry.config import RegistryConfig
+
+LIMITS = """apiVersion: eventratelimit.admission.k8s.io/v1alpha1
+kind: Configuration
+limits: [{type: Namespace, qps: 1, burst: 2}]
+"""
+FILE = """apiVersion: apiserver.config.k8s.io/v1
+kind: AdmissionConfiguration
+plugins: [{name: EventRateLimit, path: limits.yaml}]
+"""
+
+
+def config(enable: str = "", disable: str = "", file: Path | None = None) -> RegistryConfig:
+    flags = AdmissionFlags(
+        enable_admission_plugins=(enable,),
+        disable_admission_plugins=(disable,),
+        admission_control_config_file=file,
+    )
+    return RegistryConfig(admission=flags.config())
+
+
+def saved_on_windows(directory: Path, file: str, limits: str) -> Path:
+    for name, text in (("admission.yaml", file), ("limits.yaml", limits)):
+        (directory / name).write_text(text, encoding="utf-8-sig", newline="\r\n")
+    return directory / "admission.yaml"
+
+
+async def pod(w: World, **spec: Any) -> Any:
+    spec["containers"] = [{"name": "c", "image": "i:1"}]
+    return (await w.create(kinds.POD, "default", metadata={"generateName": "p"}, spec=spec))["spec"]
+
+
+@pytest.mark.parametrize("switched", [False, True])
+def test_flags_switch_plugins(switched: bool) -> None:
+    async def story(w: World) -> None:
+        spec = await pod(w)
+        assert (spec["containers"][0]["imagePullPolicy"] == "Always") == switched
+        assert ("tolerations" not in spec, "priority" not in spec) == (switched, switched)
+
+    flags = ("AlwaysPullImages", "Priority, DefaultTolerationSeconds") if switched else ("", "")
+    in_world(story, config=config(*flags))
+
+
+@pytest.mark.parametrize(
+    ("enable", "disable", "why"),
+    [
+        ("Prio", "", "'Prio' is unknown"),
+        ("", "PrivilegeEscalation", "is unknown"),
+        ("Priority", "Priority", "both enabled and disabled"),
+        ("EventRateLimit", "", "needs its limits"),
+    ],
+)
+def test_wrong_flags_stop_the_start(enable: str, disable: str, why: str) -> None:
+    with pytest.raises(ConfigError, match=why):
+        in_world(pod, config=config(enable, disable))
+
+
+@pytest.mark.parametrize(
+    ("file", "limits", "why"),
+    [
+        ("[", LIMITS, "admission.yaml"),
+        (FILE.replace("plugins", "plugin"), LIMITS, "unknown field `plugin`"),
+        (FILE.replace("limits", "missing"), LIMITS, "cannot read"),
+        (FILE.replace("EventRateLimit", "Priority"), LIMITS, "takes no configuration"),
+        (FILE, LIMITS.replace("qps: 1", "qps: 0"), "qps"),
+    ],
+    ids=["syntax", "field", "path", "plugin", "limit"],
+)
+def test_a_wrong_file_stops_the_start(tmp_path: Path, file: str, limits: str, why: str) -> None:
+    with pytest.raises(ConfigError, match=why):
+        in_world(
+            pod, config=config("EventRateLimit", file=saved_on_windows(tmp_path, file, limits))
+        )
+
+
+def test_events_are_limited_for_each_namespace(tmp_path: Path) -> None:
+    async def story(w: World) -> None:
+        async def event(name: str, namespace: str = "default") -> None:
+            await w.create(
+                kinds.EVENT, namespace, name=name, involvedObject={"namespace": namespace}
+            )
+
+        await event("a")
+        await w.api.patch(kinds.EVENT, "a", b"{}", "default")  # two attempts, one token
+        with pytest.raises(TooManyRequestsError, match="type Namespace for key default"):
+            await event("b")
+        await w.create(kinds.NAMESPACE, name="other")
+        await event("b", "other")
+        await asyncio.sleep(1.5)
+        await event("b")
+
+    in_world(story, config=config("EventRateLimit", file=saved_on_windows(tmp_path, FILE, LIMITS)))
+
+
+def test_a_pod_gets_what_its_runtime_class_says() -> None:
+    async def story(w: World) -> None:
+        toleration = {"key": "sandbox", "operator": "Exists"}
+        scheduling = {"nodeSelector": {"a": "1"}, "tolerations": [toleration]}
+        overhead = {"podFixed": {"cpu": "10m"}}
+        await w.create(
+            kinds.RUNTIME_CLASS, name="r", handler="h", overhead=overhead, scheduling=scheduling
+        )
+        spec = await pod(w, runtimeClassName="r", nodeSelector={"b": "2"})
+        assert (spec["overhead"], spec["nodeSelector"]) == ({"cpu": "10m"}, {"a": "1", "b": "2"})
+        assert toleration in spec["tolerations"]
+        refused: dict[str, dict[str, Any]] = {
+            'RuntimeClass "none" not found': {"runtimeClassName": "none"},
+            "conflict": {"runtimeClassName": "r", "nodeSelector": {"a": "2"}},
+            "doesn't match": {"runtimeClassName": "r", "overhead": {"cpu": "1m"}},
+            "without corresponding RuntimeClass": {"overhead": {"cpu": "1m"}},
+        }
+        for why, wrong in refused.items():
+            with pytest.raises(ForbiddenError, match=why):
+                await pod(w, **wrong)
+
+    in_world(story)
+
+
+def test_an_ingress_without_a_class_gets_the_newest_default() -> None:
+    async def story(w: World) -> None:
+        async def class_of(annotations: dict[str, str], **spec: Any) -> Any:
+            spec["defaultBackend"] = {"service": {"name": "s", "port": {"number": 80}}}
+            meta = {"generateName": "i", "annotations": annotations}
+            made = await w.create(kinds.INGRESS, "default", metadata=meta, spec=spec)
+            return made["spec"].get("ingressClassName")
+
+        assert await class_of({}) is None
+        for name, default in (("a", "true"), ("b", "true"), ("c", "false")):
+            meta = {"annotations": {"ingressclass.kubernetes.io/is-default-class": default}}
+            await w.create(
+                kinds.INGRESS_CLASS, name=name, metadata=meta, spec={"controller": "x.test/y"}
+            )
+            await asyncio.sleep(2)
+        assert await class_of({}) == "b"
+        assert await class_of({}, ingressClassName="c") == "c"
+        assert await class_of({"kubernetes.io/ingress.class": "c"}) is None
+
+    in_world(story)
