@@ -23,7 +23,9 @@ from lablib.processes import Processes, State
 from lablib.shell import run
 from lablib.steps import Steps
 from lablib.waiting import until
+from wherry.cli.front_proxy import ensure_front_proxy
 from wherry.cli.lists import write_lists
+from wherry.process.clock import SystemClock
 
 READY_S: Final = 180.0
 NODES_READY_S: Final = 180.0
@@ -154,6 +156,7 @@ def _init(layout: Layout) -> None:
         command.append("--hollow")
     layout.data.mkdir(parents=True, exist_ok=True, mode=0o700)
     run([*command, "--service-cidr", str(SERVICE_CIDR)])
+    ensure_front_proxy(layout.pki, now_s=SystemClock().now())
     for host in layout.hosts:
         layout.run_of(host).mkdir(parents=True, exist_ok=True)
         directory = layout.data_of(host)

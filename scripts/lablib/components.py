@@ -4,6 +4,7 @@ The flags of Wherry's own processes are those of `wherry up`: both ask `wherry.c
 a lab runs what a user runs. Only what several hosts on one machine would share is set here.
 """
 
+import os
 import sys
 from pathlib import Path
 from typing import Final
@@ -43,6 +44,7 @@ def machine(layout: Layout, host: Host) -> Machine:
         masters=tuple(cluster_host(layout, master) for master in layout.of(Role.MASTER)),
         runtime_endpoint=f"unix://{layout.containerd_socket(host)}",
         service_cidr=str(SERVICE_CIDR),
+        front_proxy=os.access(layout.pki / "front-proxy-client.crt", os.R_OK),
     )
 
 

@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry
 
 from wherry.api.clock import Clock
 from wherry.apiserver.access.gate import Gate
+from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
@@ -54,6 +55,7 @@ async def running_apiserver(
     limits: Limits | None = None,
     registry_config: RegistryConfig | None = None,
     dialer: Any = None,
+    front_proxy: FrontProxyFlags | None = None,
     clock: Clock | None = None,
     access: Callable[[Registry], Gate] | None = None,
     audit: AuditLog | None = None,
@@ -75,6 +77,7 @@ async def running_apiserver(
             bind_address="127.0.0.1",
             secure_port=secure_port,
             grpc_port=grpc_port,
+            front_proxy=front_proxy or FrontProxyFlags(),
             limits=limits or Limits(drain_s=2),
             fairness=fairness,
         ),

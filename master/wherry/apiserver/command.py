@@ -19,6 +19,7 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.access.setup import AccessFlags, set_up
 from wherry.apiserver.access.tokens import DEFAULT_ISSUER, TokenConfig
 from wherry.apiserver.admission.config import AdmissionFlags
+from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditFlags, AuditLog, open_audit_log
 from wherry.apiserver.encryption.config import Encryption
 from wherry.apiserver.encryption.store import TransformingStore
@@ -103,6 +104,7 @@ class Flags:
     kubelet_client_key: Annotated[Path | None, FILE, "Its key."] = None
     access: AccessFlags
     admission: AdmissionFlags
+    front_proxy: FrontProxyFlags
     audit: AuditFlags
     encryption_provider_config: Annotated[
         Path | None,
@@ -232,6 +234,7 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
             ),
             min_request_timeout_s=float(flags.min_request_timeout),
             tls_min_version=_TLS_VERSIONS[flags.tls_min_version],
+            front_proxy=flags.front_proxy,
             origins=parse_origins(flags.cors_allowed_origins),
             fairness=flags.enable_priority_and_fairness,
         ),

@@ -71,6 +71,8 @@ class Machine:
     """The store's other members exist: with an empty disk it asks them and begins no cluster."""
     signs: bool = True
     """The authority's key is here: the controller manager signs nodes' certificates."""
+    front_proxy: bool = False
+    """The certificate towards aggregated API servers is here."""
     signing_duration: str = "8760h0m0s"
     """How long they last."""
     runtime_endpoint: str = "unix:///run/containerd/containerd.sock"
@@ -193,6 +195,12 @@ def _store(machine: Machine) -> Planned:
 def _apiserver(machine: Machine) -> Planned:
     pki, ports = machine.pki, machine.ports
     stores = f"unix://{machine.directory / 'store.sock'},file://{machine.stores_file}"
+    front_proxy: list[str | Path] = [
+        *("--proxy-client-cert-file", pki / "front-proxy-client.crt"),
+        *("--proxy-client-key-file", pki / "front-proxy-client.key"),
+        *("--requestheader-client-ca-file", pki / "front-proxy-ca.crt"),
+        *("--requestheader-allowed-names", "front-proxy-client"),
+    ]
     return _planned(
         machine,
         "apiserver",
@@ -210,6 +218,7 @@ def _apiserver(machine: Machine) -> Planned:
             *("--kubelet-client-key", pki / "apiserver-kubelet-client.key"),
             *("--token-auth-file", machine.directory / "tokens.csv"),
             *("--service-account-signing-key-file", pki / "sa.key"),
+            *(front_proxy if machine.front_proxy else ()),
             *machine.apiserver_flags,
         ],
     )

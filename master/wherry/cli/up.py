@@ -29,6 +29,7 @@ from wherry.api.kinds import ENDPOINTS
 from wherry.cli import preflight
 from wherry.cli.cluster_file import ClusterFile
 from wherry.cli.directory import default_directory
+from wherry.cli.front_proxy import ensure_front_proxy
 from wherry.cli.init import SAN_HELP, Cluster, initialise, parse_host, parse_sans
 from wherry.cli.kubeconfig_command import add_context, file_to_change, remove_context, user_files
 from wherry.cli.layout import Host
@@ -226,6 +227,8 @@ async def _up(machine: Machine, runtime: Runtime) -> None:
     subjects = _settled(machine) if machine.is_worker else {}
     if "master" in machine.roles:
         machine.manifests.mkdir(mode=0o700, parents=True, exist_ok=True)
+        made = ensure_front_proxy(machine.pki, now_s=runtime.clock.now())
+        machine = replace(machine, front_proxy=made)
     children = [_child(machine, p) for p in plan(machine)]
     supervisor = Supervisor(children, rng=runtime.rng)
     with _in_kubeconfig(machine):

@@ -11,6 +11,7 @@ import grpc.aio
 from wherry.api.clock import Clock
 from wherry.api.errors import InternalError, NotFoundError, StatusError, TimeoutStatusError
 from wherry.apiserver.access.gate import Gate, bearer, selected
+from wherry.apiserver.aggregation.adapters import ADAPTER, adapter_action
 from wherry.apiserver.audit.event import Record
 from wherry.apiserver.grpc.message import check_asked, manager
 from wherry.apiserver.serving.filters import Filters
@@ -118,7 +119,8 @@ class Calls:
             self._filters.leave(seat)
             self._filters.log(record, "ResponseComplete")
             # Labels are bounded, what clients send is not.
-            address = NO_RESOURCE if action is None else address_of(record.asked)
+            unknown = action is None or action.resource.answered_by == ADAPTER
+            address = NO_RESOURCE if unknown else address_of(record.asked)
             self._metrics.count("grpc", verb, address, record.code, self._clock.monotonic() - began)
 
     async def accept(self, caller: Caller, method: str) -> None:
@@ -144,6 +146,8 @@ class Calls:
         resource = self._catalogue.at(*address)
         if resource is None and self._usage:
             resource = self._catalogue.at(*address, by="metrics")
+            if resource is None and verb == "list":
+                return adapter_action(asked.group, asked.plural, request.namespace)
         subresource = getattr(request, "subresource", "")
         if resource is None or (subresource and resource.subresource(subresource) is None):
             return None

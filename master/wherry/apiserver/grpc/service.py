@@ -12,6 +12,8 @@ from msgspec.structs import replace
 from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, StatusError
 from wherry.apiserver.access.gate import Gate, authorize
+from wherry.apiserver.aggregation.adapters import ADAPTER, list_metric
+from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.grpc.calls import Call, Caller, Calls, caller_of
 from wherry.apiserver.grpc.message import (
     BATCH_BYTES,
@@ -63,10 +65,12 @@ class ClusterService(ClusterServicer):
         metrics: Metrics,
         catalogue: Catalogue,
         usage: NodeUsage | None = None,
+        aggregator: Aggregator | None = None,
         filters: Filters | None = None,
     ) -> None:
         self._verbs = verbs
         self._usage = usage
+        self._aggregator = aggregator
         self._gate = gate
         self._metrics = metrics
         self._calls = Calls(
@@ -107,7 +111,10 @@ class ClusterService(ClusterServicer):
                 continue_token=request.continue_token,
                 revision="0" if request.cached and not request.continue_token else "",
             )
-            page = await self._reads(action).list(ctx, action, options)
+            if action.resource.answered_by == ADAPTER and self._aggregator is not None:
+                page = await list_metric(self._aggregator, ctx, action, options)
+            else:
+                page = await self._reads(action).list(ctx, action, options)
             return pb.ListReply(
                 items=page.items, revision=page.revision, continue_token=page.continue_token
             )

@@ -22,6 +22,7 @@ from wherry.api.errors import (
 from wherry.apiserver.access.certified import Certified
 from wherry.apiserver.access.gate import Gate, authorize, bearer, selected, websocket_bearer
 from wherry.apiserver.access.reviews import Reviews
+from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.audit.event import Record
 from wherry.apiserver.bodies.decode import decode_object
 from wherry.apiserver.rest.accept import check_plain
@@ -79,6 +80,7 @@ class RestDoor:
         rng: Random | None = None,
         filters: Filters | None = None,
         admit_connect: Callable[[Context, Action, str], Awaitable[None]] | None = None,
+        aggregator: Aggregator | None = None,
     ) -> None:
         """Build one.
 
@@ -95,10 +97,12 @@ class RestDoor:
             rng: Chooses among endpoints of a proxied Service; without one, the first is asked.
             filters: With audit and flow control; by default without.
             admit_connect: Admission of exec, attach, port-forward and proxy.
+            aggregator: Forwards requests for the APIs of APIServices.
         """
         self._gate = gate
         self._filters = filters or Filters(gate)
         self._admit_connect = admit_connect
+        self._aggregator = aggregator
         self._documents = documents
         self._objects = Objects(verbs, gate, clock, metrics, watch_s)
         self._streams = PodStreams(verbs, dialer, metrics)
@@ -249,7 +253,9 @@ class RestDoor:
 
     async def _other(
         self, parts: Sequence[str], asked: Attributes, request: Request, query: Query, user: User
-    ) -> Response:
+    ) -> Reply:
+        if self._aggregator and (forwarded := await self._aggregator.forward(parts, request, user)):
+            return await self._proxies.reply(forwarded, _NOTHING, request)
         reads = request.method in READS
         if (row := self._review_row(parts)) is not None:
             return await self._review(row, asked.namespace, request, user)

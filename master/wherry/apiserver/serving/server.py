@@ -21,9 +21,10 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, WherryError
 from wherry.apiserver.access.gate import Gate
 from wherry.apiserver.access.tokens import TokenIssuer
+from wherry.apiserver.aggregation.aggregator import Aggregator
+from wherry.apiserver.aggregation.discovery import MergedDiscovery, MergedOpenApi
+from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditLog
-from wherry.apiserver.documents.discovery import Discovery
-from wherry.apiserver.documents.openapi import OpenApi
 from wherry.apiserver.flowcontrol.control import FlowControl
 from wherry.apiserver.grpc import ClusterService, GrpcServer
 from wherry.apiserver.registry.registry import Registry
@@ -70,6 +71,7 @@ class ServerConfig:
             to twice as long: so their ends are spread out. 0 is no bound.
         tls_min_version: Of TLS, at the REST door.
         origins: Of pages that may read our answers; see `cors`.
+        front_proxy: Our certificate towards aggregated API servers.
         fairness: Share the sum of the limits for requests in flight among priority levels.
     """
 
@@ -84,6 +86,7 @@ class ServerConfig:
     min_request_timeout_s: float = 1800.0
     tls_min_version: TLSVersion = TLSVersion.TLSv1_3
     origins: Sequence[re.Pattern[str]] = ()
+    front_proxy: FrontProxyFlags = field(default_factory=FrontProxyFlags)
     fairness: bool = False
 
 
@@ -150,9 +153,10 @@ class ApiServer:
         metrics = metrics or Metrics()
         tokens = registry.config.tokens
         catalogue = registry.catalogue
+        self._aggregator = Aggregator(registry, config.front_proxy, clock)
         documents = Documents(
-            Discovery(catalogue),
-            OpenApi(catalogue),
+            MergedDiscovery(catalogue, self._aggregator.discovered),
+            MergedOpenApi(catalogue, self._aggregator.discovered),
             clock=clock,
             checks=self.checks,
             issuer=TokenIssuer(tokens) if tokens.signing_key is not None else None,
@@ -177,6 +181,7 @@ class ApiServer:
             watch_s=partial(_watch_s, config.min_request_timeout_s, rng),
             filters=filters,
             admit_connect=registry.admit_connect,
+            aggregator=self._aggregator,
             rng=rng,
         )
         self._tls = _optional_client(config.tls, config.tls_min_version)
@@ -202,6 +207,7 @@ class ApiServer:
             clock=clock,
             metrics=metrics,
             usage=NodeUsage(verbs, gate, dialer, answer_s=_MEASURED_S, keep_s=_KEPT_S),
+            aggregator=self._aggregator,
             filters=filters,
         )
         self.grpc = GrpcServer(
@@ -231,6 +237,7 @@ class ApiServer:
             tasks = [
                 background.create_task(self._registry.run()),
                 background.create_task(self._probe()),
+                background.create_task(self._aggregator.run()),
                 background.create_task(CertificateReload(self._tls, self._config.tls).run()),
             ]
             if self._flows is not None:

@@ -31,7 +31,9 @@ _MOST_BYTES: Final = 64 << 20
 _MOST_IDLE: Final = 25
 """Connections to one endpoint, as in client-go."""
 _IDLE_S: Final = 60.0
-_PEM: Final = re.compile(rb"-----BEGIN CERTIFICATE-----[\sA-Za-z0-9+/=]+-----END CERTIFICATE-----")
+_PEM: Final = re.compile(
+    r"-----BEGIN CERTIFICATE-----[\t\r\n A-Za-z0-9+/=]+-----END CERTIFICATE-----"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,6 +187,11 @@ class Outbound:
                 answer.connection.writer.transport.abort()
 
 
+def pem_certificates(text: str) -> list[str]:
+    """Return the certificates in a text, without comments or a byte-order mark between them."""
+    return [f"{block}\n" for block in _PEM.findall(text)]
+
+
 def _tls(backend: Backend) -> ssl.SSLContext:
     try:
         written = tuple(path.stat().st_mtime_ns for path in backend.identity or ())
@@ -207,8 +214,8 @@ def _context(
         context.load_default_certs()
     else:
         try:
-            blocks = _PEM.findall(base64.b64decode(ca_bundle))
-            context.load_verify_locations(cadata=b"\n".join(blocks).decode())
+            blocks = pem_certificates(base64.b64decode(ca_bundle).decode("latin-1"))
+            context.load_verify_locations(cadata="".join(blocks))
         except (ssl.SSLError, ValueError) as error:
             why = "unable to load root certificates: unable to parse bytes as PEM block"
             raise UnavailableError(why) from error

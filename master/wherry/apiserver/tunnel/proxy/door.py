@@ -30,7 +30,7 @@ from wherry.apiserver.tunnel.proxy.html import Page, is_page
 from wherry.apiserver.tunnel.proxy.rewrite import (
     backend_path,
     body_length,
-    request_headers,
+    forwarded_headers,
     response_headers,
     rewrite_link,
     rewrite_url,
@@ -82,23 +82,14 @@ class Proxies:
             where = f"{prefix}/?{query}" if query else f"{prefix}/"
             return Response(301, content_type="", headers=[("Location", where)])
         path = backend_path(rest or "/")
-        headers = request_headers(
-            req.header_lines,
-            method=req.method,
-            body_bytes=len(req.body),
-            client=req.peer.address,
-            uri=prefix + path,
-            upgrade=req.headers.get("upgrade", "") if req.upgrade else "",
-        )
+        headers = forwarded_headers(req, prefix + path)
         if way.agent is not None and not way.pod:
             headers.append((NODE_HEADER, way.agent.node))
         target = f"{path}?{query}" if query else path
         with self._hold(len(req.body)):
             answer = await self._ask(way, req.method, target, headers, req.body)
-        if answer.status == 101:
-            return self._upgraded(answer, action.attributes, asked_for=req.upgrade)
         hosts = (f"{way.host}:{way.port}", way.host, req.headers.get("host", ""))
-        return await self._answered(answer, action.attributes, req, prefix, hosts)
+        return await self.reply(answer, action.attributes, req, prefix, hosts)
 
     @contextmanager
     def _hold(self, size: int) -> Iterator[None]:
@@ -136,14 +127,17 @@ class Proxies:
 
         return Upgrade(run)
 
-    async def _answered(
+    async def reply(
         self,
         answer: Answer,
         asked: Attributes,
         req: Request,
-        prefix: str,
-        hosts: tuple[str, ...],
+        prefix: str = "",
+        hosts: tuple[str, ...] = (),
     ) -> Reply:
+        """Pass an answer on to the client; its links get the `prefix` (see `rewrite_url`)."""
+        if answer.status == 101:
+            return self._upgraded(answer, asked, asked_for=req.upgrade)
         try:
             headers = [
                 (name, rewrite_url(value, prefix, hosts) if name.lower() == "location" else value)
@@ -161,7 +155,7 @@ class Proxies:
                 _nothing(), answer.status, content_type="", headers=headers, length=length
             )
         page, length = None, body_length(answer.headers)
-        if is_page(answer.status, headers):
+        if prefix and is_page(answer.status, headers):
             gzipped = any(name.lower() == _ENCODING for name, _ in headers)
             page = Page(partial(rewrite_link, prefix=prefix, hosts=hosts), gzipped=gzipped)
             headers = [(name, value) for name, value in headers if name.lower() != _ENCODING]

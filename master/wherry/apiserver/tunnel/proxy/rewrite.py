@@ -12,6 +12,7 @@ from urllib.parse import quote, unquote, unquote_to_bytes, urlsplit, urlunsplit
 from wherry.api.dialing import NODE_HEADER
 from wherry.api.errors import InternalError
 from wherry.apiserver.access.gate import PROTOCOL_TOKEN
+from wherry.http.message import Request
 
 Lines = Sequence[tuple[str, str]]
 
@@ -70,6 +71,18 @@ def backend_path(rest: str) -> str:
     if decoded.endswith(b"/") and not clean.endswith(b"/"):
         clean += b"/"
     return quote(clean, safe=_PATH_SAFE)
+
+
+def forwarded_headers(request: Request, uri: str) -> list[tuple[str, str]]:
+    """Return the `request_headers` of a client's request."""
+    return request_headers(
+        request.header_lines,
+        method=request.method,
+        body_bytes=len(request.body),
+        client=request.peer.address,
+        uri=uri,
+        upgrade=request.headers.get("upgrade", "") if request.upgrade else "",
+    )
 
 
 def request_headers(

@@ -1,0 +1,81 @@
+"""Custom and external metrics over gRPC, for the autoscaler: a List that is forwarded to an adapter.
+
+plural   what follows the namespace in the REST path: `pods/*/packets`, `queue_length`
+labels   labelSelector
+fields   metricLabelSelector, of a custom metric
+version  is not looked at: the adapter's preferred one is used
+"""
+
+from contextlib import suppress
+from typing import Final
+from urllib.parse import quote, urlencode
+
+import msgspec
+import orjson
+
+from wherry.api.errors import BadRequestError, NotFoundError, UnavailableError, UnclassifiedError
+from wherry.api.kinds import Kind
+from wherry.apiserver.aggregation.aggregator import Aggregator
+from wherry.apiserver.verbs import Action, Context, ListOptions, Page, check_segment
+from wherry.kinds.metrics import CUSTOM_GROUP, EXTERNAL_GROUP
+from wherry.kinds.resource import Resource
+
+ADAPTER: Final = "adapter"
+_ANSWER_S: Final = 4.0
+"""`GrpcApi` waits 5 s."""
+
+
+class _Answer(msgspec.Struct):
+    """A list of values, or a Status."""
+
+    items: list[dict[str, object]] | None = None
+    message: str = ""
+
+
+def adapter_action(group: str, plural: str, namespace: str) -> Action | None:
+    """Return a List of a metric with the attributes that its REST path has; None for other groups."""
+    if group not in (CUSTOM_GROUP, EXTERNAL_GROUP):
+        return None
+    resource, name, metric = (*plural.split("/", 2), "", "")[:3]
+    row = Resource(Kind(group, "", "MetricValue", resource), answered_by=ADAPTER)
+    return Action("get" if name else "list", row, namespace, name, metric)
+
+
+async def list_metric(
+    aggregator: Aggregator, ctx: Context, action: Action, options: ListOptions
+) -> Page:
+    """Return the values of a metric.
+
+    Raises:
+        NotFoundError: no adapter is registered.
+        UnclassifiedError: it fails. Its own code would make the client doubt this API server.
+    """
+    kind = action.resource.kind
+    segments = [action.namespace, kind.plural, action.name, action.subresource]
+    for segment in segments:
+        check_segment("Metric", segment)
+    if not all(segments[: 3 if action.subresource or options.fields else 2]):
+        raise BadRequestError("the address of the metric is incomplete")
+    offered = [api for api in aggregator.discovered() if api.group == kind.group]
+    best = min(offered, key=lambda api: api.resources is None, default=None)
+    api = None if best is None else aggregator.find(best.group, best.version)
+    if api is None:
+        raise NotFoundError(
+            f"no custom metrics API ({CUSTOM_GROUP}) registered"
+            if kind.group == CUSTOM_GROUP
+            else f"the server could not find the requested resource (get {kind.qualified})"
+        )
+    path = quote("/".join(["", api.found.path, "namespaces", *filter(None, segments)]))
+    selectors = {"labelSelector": options.labels, "metricLabelSelector": options.fields}
+    query = urlencode({name: text for name, text in selectors.items() if text})
+    try:
+        status, body = await aggregator.get(api, f"{path}?{query}".rstrip("?"), ctx.user, _ANSWER_S)
+    except UnavailableError as error:
+        raise UnclassifiedError(str(error)) from error
+    why = ""
+    with suppress(msgspec.DecodeError, UnicodeError, RecursionError, orjson.JSONEncodeError):
+        answer = msgspec.json.decode(body, type=_Answer)
+        if status == 200:
+            return Page([orjson.dumps(item) for item in answer.items or ()], 0)
+        why = answer.message
+    raise UnclassifiedError(why or f"the adapter's answer (status {status}) is no list of metrics")

@@ -1,0 +1,248 @@
+"""`Aggregator`: follows the APIServices, checks their servers, and forwards requests to them.
+
+Every API server checks every aggregated server itself and routes by its own result, so a master that
+cannot reach a node takes the API away from no other master. The status shows the latest result.
+"""
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+from urllib.parse import quote
+
+import msgspec
+import orjson
+from wherry.kinds.custom.version import priority
+
+from wherry.api import kinds
+from wherry.api.clock import Clock
+from wherry.api.errors import (
+    BadGatewayError,
+    BadRequestError,
+    ServiceUnavailableError,
+    StatusError,
+    UnavailableError,
+)
+from wherry.api.objects import Service
+from wherry.apiserver.aggregation import availability
+from wherry.apiserver.aggregation.availability import Availability, Object
+from wherry.apiserver.aggregation.discovery import ApiResourceList, Discovered
+from wherry.apiserver.aggregation.front_proxy import HEADER_PREFIX, FrontProxyFlags, user_headers
+from wherry.apiserver.aggregation.publisher import keep_published
+from wherry.apiserver.registry.registry import Registry
+from wherry.apiserver.tunnel.outbound import API_SERVER, Backend
+from wherry.apiserver.tunnel.proxy.rewrite import forwarded_headers
+from wherry.apiserver.tunnel.proxy.target import decode_slice, unreachable
+from wherry.apiserver.verbs import Action, Context, User
+from wherry.http.client import Answer, exchange
+from wherry.http.message import JSON, Request
+from wherry.kinds import metrics
+from wherry.kinds.catalogue import BUILT_IN
+
+log = logging.getLogger(__name__)
+_API_SERVICE: Final = BUILT_IN[kinds.API_SERVICE]
+_AGGREGATOR: Final = User("system:kube-aggregator", ("system:masters",))
+_METRICS: Final = (metrics.GROUP, metrics.VERSION)
+"""The one built-in API that an APIService replaces, while it is available: metrics-server's."""
+_FOLLOW_S: Final = 0.5
+_CHECK_S: Final = 10.0
+"""Between two checks. After a failure the pause begins with `_FOLLOW_S` and doubles up to this."""
+_ANSWER_S: Final = 5.0
+_ATTEMPTS: Final = 3
+
+
+@dataclass(slots=True)
+class Api:
+    """An APIService's name and spec, and what the last check found."""
+
+    name: str
+    spec: Object
+    found: Discovered
+
+
+class Aggregator:
+    """See the module. Raises `ConfigError` if the flags cannot work."""
+
+    def __init__(self, registry: Registry, flags: FrontProxyFlags, clock: Clock) -> None:
+        self._registry = registry
+        self._identity = flags.identity()
+        self._published = flags.published(registry.config.root_ca)
+        self._clock = clock
+        self._remote: Sequence[Api] = ()
+
+    def discovered(self) -> tuple[Discovered, ...]:
+        """Return what discovery adds to the built-in and custom APIs, the preferred ones first."""
+        return tuple(api.found for api in self._remote if not self._is_local(api.found))
+
+    def find(self, group: str, version: str) -> Api | None:
+        """Return the API to which requests for a group and version go."""
+        for api in self._remote:
+            if (api.found.group, api.found.version) == (group, version):
+                replaces = (group, version) == _METRICS and api.found.resources is not None
+                return api if replaces or not self._is_local(api.found) else None
+        return None
+
+    async def forward(self, parts: Sequence[str], request: Request, user: User) -> Answer | None:
+        """Send an authorized request on, and return the head of the answer; None if it is for us.
+
+        Raises:
+            StatusError: the server is not available, or answers with a redirect.
+        """
+        match parts:
+            case ["apis", group, version, *_] | ["openapi", "v3", "apis", group, version]:
+                api = self.find(group, version)
+            case _:
+                api = None
+        if api is None:
+            return None
+        if any(part in ("", ".", "..") or "/" in part for part in parts):
+            raise BadRequestError("a segment of the path is empty, '.' or '..', or contains '/'")
+        if api.found.resources is None:
+            why = f"service unavailable: see the status of APIService {api.name}"
+            raise ServiceUnavailableError(why)
+        passed = forwarded_headers(request, request.target.partition("?")[0])
+        headers = [each for each in passed if not each[0].startswith(HEADER_PREFIX)]
+        headers += user_headers(user)
+        try:
+            connection = await self._registry.outbound.connect(self._backend(api))
+            answer = await exchange(
+                connection, request.method, request.target, headers, request.body
+            )
+        except UnavailableError as error:
+            raise unreachable(str(error)) from error
+        if 300 <= answer.status < 400 and any(n.lower() == "location" for n, _ in answer.headers):
+            connection.writer.transport.abort()  # the client would follow with its credentials
+            raise BadGatewayError(
+                "the backend attempted to redirect this request, which is not permitted"
+            )
+        return answer
+
+    async def get(self, api: Api, target: str, user: User, timeout_s: float) -> tuple[int, bytes]:
+        """Read JSON as a user; return status and body, or raise `UnavailableError`."""
+        headers = [("Accept", JSON), *user_headers(user)]
+        outbound, backend = self._registry.outbound, self._backend(api)
+        return await outbound.fetch(backend, "GET", target, headers, timeout_s=timeout_s)
+
+    def _backend(self, api: Api) -> Backend:
+        return replace(Backend.of(api.spec), identity=self._identity)
+
+    def _is_local(self, api: Discovered) -> bool:
+        served = (row.kind for row in self._registry.catalogue.rows)
+        return any(kind.group == api.group and kind.version == api.version for kind in served)
+
+    # -- checking ---------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Keep a task for each APIService until cancelled; a new spec gets a new one."""
+        await self._registry.synced.wait()
+        cache, seen = self._registry.caches[_API_SERVICE], -1
+        running: dict[str, tuple[Api, asyncio.Task[None]]] = {}
+        async with asyncio.TaskGroup() as tasks:
+            if self._registry.config.root_ca:
+                tasks.create_task(keep_published(self._registry, self._published, self._clock))
+            while True:
+                if seen != cache.changed:
+                    seen, before, running = cache.changed, running, {}
+                    for entry in cache.scan():
+                        uid, api = entry.index.metadata.uid, _api(orjson.loads(entry.object))
+                        if uid in before and before[uid][0].spec == api.spec:
+                            running[uid] = before.pop(uid)
+                            continue
+                        if uid in before:  # requests go on while the new spec is checked
+                            api.found = before[uid][0].found
+                        running[uid] = (api, tasks.create_task(self._keep_checking(api)))
+                    for _, task in before.values():
+                        task.cancel()
+                    remote = (api for api, _ in running.values() if "service" in api.spec)
+                    self._remote = _by_priority(list(remote))
+                await asyncio.sleep(_FOLLOW_S)
+
+    async def _keep_checking(self, api: Api) -> None:
+        pause_s = _FOLLOW_S
+        while True:
+            try:
+                state = await self._check(api)
+                await self._report(api, state)
+            except StatusError as error:  # often another master, which has written the same
+                log.info("cannot write the status of APIService %r: %s", api.name, error)
+            else:
+                if state.available:
+                    pause_s = _FOLLOW_S
+                    await asyncio.sleep(_CHECK_S)
+                    continue
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, _CHECK_S)
+
+    async def _check(self, api: Api) -> Availability:
+        if "service" not in api.spec:
+            return availability.LOCAL
+        if self._is_local(api.found) and (api.found.group, api.found.version) != _METRICS:
+            return availability.SHADOWED
+        state = self._service_problem(api.spec["service"]) or await self._discover(api)
+        if not state.available:
+            api.found = Discovered(api.found.group, api.found.version)
+        return state
+
+    def _service_problem(self, reference: Object) -> Availability | None:
+        namespace, name = reference.get("namespace", ""), reference.get("name", "")
+        services, slices = (
+            self._registry.caches[BUILT_IN[k]] for k in (kinds.SERVICE, kinds.ENDPOINT_SLICE)
+        )
+        found = services.get(services.resource.key(namespace, name))
+        own = [
+            decode_slice(entry.object)
+            for entry in slices.scan(namespace)
+            if entry.index.metadata.labels.get("kubernetes.io/service-name") == name
+        ]
+        service = None if found is None else msgspec.json.decode(found.object, type=Service)
+        return availability.service_problem(reference, service, own)
+
+    async def _discover(self, api: Api) -> Availability:
+        """Ask the server what it offers; each attempt may reach another of its endpoints."""
+        path, why = quote(api.found.path), ""
+        for _ in range(_ATTEMPTS):
+            try:
+                status, body = await self.get(api, f"/{path}", _AGGREGATOR, _ANSWER_S)
+                if status == 200:
+                    resources = msgspec.json.decode(body, type=ApiResourceList).resources or ()
+                    api.found = Discovered(
+                        api.found.group, api.found.version, resources, await self._has_openapi(api)
+                    )
+                    return availability.PASSED
+                why = f"bad status from /{path}: {status}"
+            except (UnavailableError, msgspec.DecodeError, UnicodeError, RecursionError) as error:
+                why = str(error)
+        return Availability("FailedDiscoveryCheck", f"failing or missing response: {why}")
+
+    async def _has_openapi(self, api: Api) -> bool:
+        try:
+            status, body = await self.get(api, "/openapi/v3", _AGGREGATOR, _ANSWER_S)
+        except UnavailableError:
+            return False
+        return status == 200 and orjson.dumps(api.found.path) in body
+
+    async def _report(self, api: Api, state: Availability) -> None:
+        ctx, action = Context(API_SERVER), Action("update", _API_SERVICE, "", api.name, "status")
+        old = orjson.loads(await self._registry.get(ctx, action, "0"))
+        new = availability.with_condition(old, state, self._clock.now())
+        if new is not old and old.get("spec", {}) == api.spec:
+            await self._registry.update(ctx, action, new)
+
+
+def _api(obj: Object) -> Api:
+    spec = obj.get("spec", {})
+    return Api(
+        obj["metadata"]["name"], spec, Discovered(spec.get("group", ""), spec.get("version", ""))
+    )
+
+
+def _by_priority(apis: Sequence[Api]) -> list[Api]:
+    """Sort groups by the highest `groupPriorityMinimum` of their versions, then the versions."""
+
+    def key(api: Api) -> tuple[int, str, int, object]:
+        group = api.found.group
+        highest = max(a.spec.get("groupPriorityMinimum", 0) for a in apis if a.found.group == group)
+        return -highest, group, -api.spec.get("versionPriority", 0), priority(api.found.version)
+
+    return sorted(apis, key=key)

@@ -1,0 +1,163 @@
+"""Adds aggregated APIs to `/apis`, `/apis/GROUP` and `/openapi/v3`. Pure.
+
+The documents are made from what the last check of each server found, so a server that is down never
+delays discovery: its version is listed as `Stale`.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any
+
+import msgspec
+import orjson
+
+from wherry.apiserver.documents.discovery import Discovery
+from wherry.apiserver.documents.document import Document
+from wherry.apiserver.documents.openapi import OpenApi
+from wherry.kinds.catalogue import Catalogue
+
+Object = dict[str, Any]
+
+
+class ApiResource(msgspec.Struct, frozen=True, rename="camel"):
+    """An entry of a server's APIResourceList."""
+
+    name: str
+    singular_name: str = ""
+    namespaced: bool = False
+    group: str = ""
+    version: str = ""
+    kind: str = ""
+    verbs: tuple[str, ...] | None = None
+    short_names: tuple[str, ...] | None = None
+    categories: tuple[str, ...] | None = None
+
+
+class ApiResourceList(msgspec.Struct):
+    """The answer to `GET /apis/GROUP/VERSION`."""
+
+    resources: tuple[ApiResource, ...] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Discovered:
+    """What an aggregated API offers; `resources` is None while its server is not available."""
+
+    group: str
+    version: str
+    resources: tuple[ApiResource, ...] | None = None
+    has_openapi: bool = False
+
+    @property
+    def path(self) -> str:
+        """`apis/GROUP/VERSION`."""
+        return f"apis/{self.group}/{self.version}"
+
+
+Apis = Callable[[], tuple[Discovered, ...]]
+"""Returns the aggregated APIs, the preferred ones first."""
+
+
+class MergedDiscovery(Discovery):
+    """The catalogue's groups, followed by the aggregated ones."""
+
+    def __init__(self, catalogue: Catalogue, apis: Apis) -> None:
+        super().__init__(catalogue)
+        self._apis = apis
+
+    def groups(self) -> Document:
+        """Return legacy `/apis`."""
+        return _merged(super().groups(), self._apis(), _add_legacy)
+
+    def group(self, name: str) -> Document | None:
+        """Return `/apis/G`, or None where there is no such group."""
+        if all(api.group != name for api in self._apis()):
+            return super().group(name)
+        (group,) = (g for g in orjson.loads(self.groups().body)["groups"] if g["name"] == name)
+        return Document(orjson.dumps({"kind": "APIGroup", "apiVersion": "v1", **group}))
+
+    def paths(self) -> list[str]:
+        """Return the paths of all legacy documents."""
+        more = (path for api in self._apis() for path in (f"/apis/{api.group}", f"/{api.path}"))
+        return list(dict.fromkeys([*super().paths(), *more]))
+
+    def aggregated(self, version: str, *, core: bool) -> Document:
+        """Return aggregated `/api` (core) or `/apis`."""
+        own = super().aggregated(version, core=core)
+        return own if core else _merged(own, self._apis(), _add_aggregated)
+
+
+class MergedOpenApi(OpenApi):
+    """Lists the OpenAPI v3 documents of aggregated servers; requests for them are forwarded."""
+
+    def __init__(self, catalogue: Catalogue, apis: Apis) -> None:
+        super().__init__(catalogue)
+        self._apis = apis
+
+    def root(self) -> Document:
+        """Return `/openapi/v3`."""
+        return _merged(super().root(), self._apis(), _add_openapi)
+
+
+@lru_cache(8)
+def _merged(
+    own: Document, apis: tuple[Discovered, ...], add: Callable[[Object, Discovered], None]
+) -> Document:
+    if not apis:
+        return own
+    content = orjson.loads(own.body)
+    for api in apis:
+        add(content, api)
+    return Document(orjson.dumps(content), own.content_type)
+
+
+def _add_legacy(content: Object, api: Discovered) -> None:
+    version = {"groupVersion": f"{api.group}/{api.version}", "version": api.version}
+    group = next((each for each in content["groups"] if each["name"] == api.group), None)
+    if group is None:
+        content["groups"].append(
+            {"name": api.group, "versions": [version], "preferredVersion": version}
+        )
+    else:
+        group["versions"].append(version)
+
+
+def _add_aggregated(content: Object, api: Discovered) -> None:
+    freshness = "Stale" if api.resources is None else "Current"
+    version = {"version": api.version, "resources": _nested(api), "freshness": freshness}
+    group = next((each for each in content["items"] if each["metadata"]["name"] == api.group), None)
+    if group is None:
+        content["items"].append({"metadata": {"name": api.group}, "versions": [version]})
+    else:
+        group["versions"].append(version)
+
+
+def _add_openapi(content: Object, api: Discovered) -> None:
+    if api.has_openapi:
+        content["paths"][api.path] = {"serverRelativeURL": f"/openapi/v3/{api.path}"}
+
+
+def _nested(api: Discovered) -> Sequence[Object]:
+    """Put subresources under their resources; a metrics adapter lists `pods/METRIC` without `pods`."""
+    found: dict[str, Object] = {}
+    for each in api.resources or ():
+        name, _, part = each.name.partition("/")
+        scope = "Namespaced" if each.namespaced else "Cluster"
+        parent = found.setdefault(name, {"resource": name, "scope": scope, "responseKind": {}})
+        kind = {
+            "group": each.group or api.group,
+            "version": each.version or api.version,
+            "kind": each.kind,
+        }
+        entry = {"responseKind": kind, "verbs": each.verbs or ()}
+        if part:
+            parent.setdefault("subresources", []).append({"subresource": part, **entry})
+        else:
+            parent.update(
+                entry,
+                singularResource=each.singular_name,
+                shortNames=each.short_names or (),
+                categories=each.categories or (),
+            )
+    return list(found.values())

@@ -1,0 +1,139 @@
+"""The API server as a front proxy: it names the user in headers, and proves itself by a certificate.
+
+Aggregated servers learn from the ConfigMap kube-system/extension-apiserver-authentication which
+certificates may do that. Each API server adds its own authorities to those that are there, so the
+masters need not share one.
+"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Final
+from urllib.parse import quote
+
+import msgspec
+import orjson
+
+from wherry.api.errors import BadRequestError, ConfigError
+from wherry.apiserver.tunnel.outbound import pem_certificates
+from wherry.apiserver.verbs import User
+from wherry.pki.request import validity
+from wherry.pki.tls import TlsFiles, client_context
+from wherry.process.flags import FILE, Flag
+from wherry.process.text import read_text
+
+CONFIG_MAP: Final = "extension-apiserver-authentication"
+HEADER_PREFIX: Final = "x-remote-"
+_USER, _UID, _GROUP, _EXTRA = "X-Remote-User", "X-Remote-Uid", "X-Remote-Group", "X-Remote-Extra-"
+_ALTERED: Final = re.compile(r"[\x00-\x1f\x7f]|^ | $")
+"""What a header cannot carry: the group " system:masters" would arrive as "system:masters"."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FrontProxyFlags:
+    """Named as kube-apiserver's."""
+
+    proxy_client_cert_file: Annotated[
+        Path | None, FILE, "Client certificate towards aggregated API servers."
+    ] = None
+    proxy_client_key_file: Annotated[Path | None, FILE, "Its key."] = None
+    requestheader_client_ca_file: Annotated[
+        Path | None,
+        FILE,
+        "Its authority, published for those servers. Not that of --client-ca-file.",
+    ] = None
+    requestheader_allowed_names: Annotated[
+        str,
+        "Common names that those servers accept from this authority.  [default: all]",
+        Flag(metavar="NAME[,NAME...]"),
+    ] = ""
+
+    def identity(self) -> tuple[Path, Path] | None:
+        """Return the certificate and its key, None without these flags.
+
+        Raises:
+            ConfigError: a flag is missing, or a file cannot be used.
+        """
+        cert, key = self.proxy_client_cert_file, self.proxy_client_key_file
+        if self == FrontProxyFlags():
+            return None
+        if not (cert and key and self.requestheader_client_ca_file):
+            raise ConfigError(
+                "give all of --proxy-client-cert-file, --proxy-client-key-file and "
+                "--requestheader-client-ca-file"
+            )
+        client_context(TlsFiles(cert, key, self.requestheader_client_ca_file))
+        return cert, key
+
+    def published(self, client_ca: str) -> dict[str, str]:
+        """Return this server's share of the ConfigMap's data.
+
+        Raises:
+            ConfigError: the authority cannot be read, or would let every user pose as any other.
+        """
+        data = {"client-ca-file": client_ca}
+        if self.requestheader_client_ca_file is None:
+            return data
+        ca = read_text(self.requestheader_client_ca_file)
+        names = [
+            name for each in self.requestheader_allowed_names.split(",") if (name := each.strip())
+        ]
+        if not names and {*pem_certificates(ca)} & {*pem_certificates(client_ca)}:
+            raise ConfigError(
+                "--requestheader-client-ca-file and --client-ca-file share a certificate: use "
+                "another authority, or give --requestheader-allowed-names"
+            )
+        lists = {
+            "allowed-names": names,
+            "username-headers": [_USER],
+            "uid-headers": [_UID],
+            "group-headers": [_GROUP],
+            "extra-headers-prefix": [_EXTRA],
+        }
+        data["requestheader-client-ca-file"] = ca
+        return data | {f"requestheader-{k}": orjson.dumps(v).decode() for k, v in lists.items()}
+
+
+def merged(there: Mapping[str, str], own: Mapping[str, str], now_s: float) -> dict[str, str]:
+    """Return the ConfigMap's data with this server's share, and without expired certificates."""
+    data = dict(there)
+    for key, value in own.items():
+        before = there.get(key, "")
+        if key.endswith("-ca-file"):
+            unique = dict.fromkeys(pem_certificates(before + value))
+            data[key] = "".join(pem for pem in unique if _lasts(pem, now_s))
+        else:
+            data[key] = orjson.dumps([*dict.fromkeys(_listed(before) + _listed(value))]).decode()
+    return data
+
+
+def _lasts(pem: str, now_s: float) -> bool:
+    try:
+        return now_s < validity(pem.encode())[1]
+    except ValueError:
+        return False
+
+
+def _listed(text: str) -> list[str]:
+    try:
+        return msgspec.json.decode(text, type=list[str])
+    except msgspec.DecodeError:
+        return []
+
+
+def user_headers(user: User) -> list[tuple[str, str]]:
+    """Return the headers that name a user, as UTF-8.
+
+    Raises:
+        BadRequestError: a name would not arrive as it is.
+    """
+    headers = [(_USER, user.name), *((_GROUP, group) for group in user.groups)]
+    if user.uid:
+        headers.append((_UID, user.uid))
+    for key, values in user.extra.items():
+        headers += [(_EXTRA + quote(key, safe=""), value) for value in values]
+    for name, value in headers:
+        if _ALTERED.search(value):
+            raise BadRequestError(f"{value!r} cannot be sent to an aggregated API as {name}")
+    return [(name, value.encode().decode("latin-1")) for name, value in headers]

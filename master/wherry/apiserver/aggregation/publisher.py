@@ -1,0 +1,48 @@
+"""Keeps this API server's share in the ConfigMap kube-system/extension-apiserver-authentication."""
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from typing import Final
+
+import orjson
+
+from wherry.api import kinds
+from wherry.api.clock import Clock
+from wherry.api.errors import NotFoundError, StatusError
+from wherry.apiserver.aggregation.front_proxy import CONFIG_MAP, merged
+from wherry.apiserver.registry.local_api import LocalApi
+from wherry.apiserver.tunnel.outbound import API_SERVER
+from wherry.apiserver.verbs import Verbs
+from wherry.client.api import Api
+
+log = logging.getLogger(__name__)
+_NAMESPACE: Final = "kube-system"
+_FIRST_S: Final = 0.1
+_AGAIN_S: Final = 10.0
+
+
+async def keep_published(verbs: Verbs, own: Mapping[str, str], clock: Clock) -> None:
+    """Run until cancelled; often at first, while the namespace may still be missing."""
+    api, pause_s = LocalApi(verbs, API_SERVER), _FIRST_S
+    while True:
+        await asyncio.sleep(pause_s)
+        try:
+            await _publish(api, own, clock.now())
+            pause_s = _AGAIN_S
+        except StatusError as error:
+            level = logging.WARNING if pause_s == _AGAIN_S else logging.DEBUG
+            log.log(level, "cannot write ConfigMap %s: %s", CONFIG_MAP, error)
+            pause_s = min(2 * pause_s, _AGAIN_S)
+
+
+async def _publish(api: Api, own: Mapping[str, str], now_s: float) -> None:
+    try:
+        old = orjson.loads(await api.get(kinds.CONFIG_MAP, CONFIG_MAP, _NAMESPACE))
+    except NotFoundError:
+        new = {"metadata": {"name": CONFIG_MAP}, "data": merged({}, own, now_s)}
+        await api.create(kinds.CONFIG_MAP, orjson.dumps(new), _NAMESPACE)
+        return
+    new = {**old, "data": merged(old.get("data", {}), own, now_s)}
+    if new != old:
+        await api.update(kinds.CONFIG_MAP, CONFIG_MAP, orjson.dumps(new), _NAMESPACE)
