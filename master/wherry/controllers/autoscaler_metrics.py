@@ -4,31 +4,35 @@ Metrics that cannot be read do not stop the others, except from scaling down: th
 needed for what is not known. Texts, and the order in which they are nested, are upstream's.
 
 Metrics of type Pods, Object and External come from APIs that adapters serve
-(`custom.metrics.k8s.io`, `external.metrics.k8s.io`). This API server has none.
+(`custom.metrics.k8s.io`, `external.metrics.k8s.io`).
 Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`, `metrics/client.go`.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
-from wherry.controllers.autoscaler_views import Metric, OtherMetric, PodMetrics, ResourceMetric
+from wherry.controllers.autoscaler_adapters import Reading
+from wherry.controllers.autoscaler_views import (
+    Metric,
+    MetricTarget,
+    OtherMetric,
+    PodMetrics,
+    ResourceMetric,
+)
 from wherry.controllers.replica_calculator import Proposal, Sample, samples
+from wherry.controllers.views import to_dict
 from wherry.kinds.schema.scalar import quantity
 
 Json = dict[str, Any]
 Propose = Callable[[ResourceMetric, dict[str, Sample]], Proposal | str]
 """`replica_calculator.propose` about the pods of the workload."""
-_NO_CUSTOM: Final = (
-    "unable to fetch metrics from custom metrics API: "
-    "no custom metrics API (custom.metrics.k8s.io) registered"
-)
-_NO_EXTERNAL: Final = (
-    "unable to fetch metrics from external metrics API: "
-    "the server could not find the requested resource (get {}.external.metrics.k8s.io)"
-)
+ProposeTotal = Callable[[MetricTarget, int], Proposal | str]
+"""`replica_calculator.propose_total`, likewise."""
+Answer = tuple[Proposal, str, Json]
+"""With the metric's name for messages, and its entry in `.status.currentMetrics`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +70,9 @@ class Asked:
 def ask(
     metrics: Sequence[Metric],
     usage: Sequence[PodMetrics] | str,
+    readings: Mapping[int, Reading],
     propose: Propose,
+    propose_total: ProposeTotal,
     *,
     current: int,
     namespace: str,
@@ -76,15 +82,17 @@ def ask(
     Args:
         metrics: The autoscaler's.
         usage: Of the workload's pods, or why it cannot be read.
-        propose: Calculates.
+        readings: What adapters have answered, by the index of the metric.
+        propose: Calculates from a value for each pod.
+        propose_total: Calculates from one value.
         current: Replicas that there should be now.
         namespace: The autoscaler's.
     """
     most, name = 0, ""
     statuses: list[Json] = []
     failures = []
-    for metric in metrics:
-        answer = _answer(metric, usage, propose, namespace)
+    for index, metric in enumerate(metrics):
+        answer = _answer(metric, usage, readings.get(index, ()), propose, propose_total, namespace)
         if isinstance(answer, Failure):
             failures.append(answer)
             statuses.append({"type": ""})
@@ -98,8 +106,13 @@ def ask(
 
 
 def _answer(
-    metric: Metric, usage: Sequence[PodMetrics] | str, propose: Propose, namespace: str
-) -> tuple[Proposal, str, Json] | Failure:
+    metric: Metric,
+    usage: Sequence[PodMetrics] | str,
+    reading: Reading,
+    propose: Propose,
+    propose_total: ProposeTotal,
+    namespace: str,
+) -> Answer | Failure:
     match metric.type:
         case "Resource":
             of = metric.resource
@@ -111,12 +124,11 @@ def _answer(
             fail = partial(_failure, "FailedGetContainerResourceMetric", value)
             return _resource(metric.type, of, usage, propose, fail)
         case "Pods":
-            why = f"unable to get metric {metric.pods.metric.name}: {_NO_CUSTOM}"
-            return _failure("FailedGetPodsMetric", "pods metric value", why)
+            return _pods(metric.pods, reading, propose)
         case "Object":
-            return _object(metric.object, namespace)
+            return _object(metric.object, reading, propose_total, namespace)
         case _:
-            return _external(metric.external, namespace)
+            return _external(metric.external, reading, propose_total, namespace)
 
 
 def _failure(reason: str, value: str, why: str, about: str = "") -> Failure:
@@ -129,7 +141,7 @@ def _resource(
     usage: Sequence[PodMetrics] | str,
     propose: Propose,
     fail: Callable[[str], Failure],
-) -> tuple[Proposal, str, Json] | Failure:
+) -> Answer | Failure:
     name, relative = metric.name, metric.target.average_value is None
     if not isinstance(usage, str) and not usage:
         usage = "no metrics returned from resource metrics API"
@@ -158,23 +170,56 @@ def _amount(resource: str, thousandths: int) -> str:
     return quantity(f"{thousandths}m")
 
 
-def _object(metric: OtherMetric, namespace: str) -> Failure:
-    name, of = metric.metric.name, metric.described_object
-    # The order is upstream's, too: its message names the object before it says what is wrong.
-    why = f"unable to get metric {name}: {of.kind} on {namespace} {of.name}/{_NO_CUSTOM}"
-    about = f"failed to get {name} object metric: " if metric.target.value is None else ""
-    return _failure("FailedGetObjectMetric", "object metric value", why, about)
-
-
-def _external(metric: OtherMetric, namespace: str) -> Failure:
+def _pods(metric: OtherMetric, reading: Reading, propose: Propose) -> Answer | Failure:
     name = metric.metric.name
-    selector = _as_go_prints(metric.metric.selector)
-    missing = _NO_EXTERNAL.format(name)
-    why = f"unable to get external metric {namespace}/{name}/{selector}: {missing}"
-    per_pod = metric.target.average_value is not None
-    about = f"{name} external metric" if per_pod else f"external metric {name}"
-    value = f"{name} external metric value"
-    return _failure("FailedGetExternalMetric", value, why, f"failed to get {about}: ")
+    if isinstance(reading, str):
+        proposal: Proposal | str = f"unable to get metric {name}: {reading}"
+    else:
+        used = {pod: Sample(amount, 0.0, 0.0) for pod, amount in reading}
+        proposal = propose(ResourceMetric(target=metric.target), used)
+    if isinstance(proposal, str):
+        return _failure("FailedGetPodsMetric", "pods metric value", proposal)
+    return proposal, f"pods metric {name}", _status("Pods", metric, proposal)
+
+
+def _object(
+    metric: OtherMetric, reading: Reading, propose: ProposeTotal, namespace: str
+) -> Answer | Failure:
+    name, of = metric.metric.name, metric.described_object
+    proposal: Proposal | str
+    if isinstance(reading, str):
+        # The order is upstream's, too: its message names the object before it says what is wrong.
+        proposal = f"unable to get metric {name}: {of.kind} on {namespace} {of.name}/{reading}"
+    else:
+        proposal = propose(metric.target, reading[0][1])
+    if isinstance(proposal, str):
+        about = f"failed to get {name} object metric: " if metric.target.per_pod else ""
+        return _failure("FailedGetObjectMetric", "object metric value", proposal, about)
+    return proposal, f"{of.kind} metric {name}", _status("Object", metric, proposal)
+
+
+def _external(
+    metric: OtherMetric, reading: Reading, propose: ProposeTotal, namespace: str
+) -> Answer | Failure:
+    name, selector = metric.metric.name, _as_go_prints(metric.metric.selector)
+    proposal: Proposal | str
+    if isinstance(reading, str):
+        proposal = f"unable to get external metric {namespace}/{name}/{selector}: {reading}"
+    else:
+        proposal = propose(metric.target, sum(amount for _, amount in reading))
+    if isinstance(proposal, str):
+        about = f"{name} external metric" if metric.target.per_pod else f"external metric {name}"
+        value = f"{name} external metric value"
+        return _failure("FailedGetExternalMetric", value, proposal, f"failed to get {about}: ")
+    return proposal, f"external metric {name}({selector})", _status("External", metric, proposal)
+
+
+def _status(type_: str, metric: OtherMetric, proposal: Proposal) -> Json:
+    field = "averageValue" if metric.target.per_pod else "value"
+    status = {"metric": to_dict(metric.metric), "current": {field: _amount("", proposal.average)}}
+    if type_ == "Object":
+        status["describedObject"] = to_dict(metric.described_object)
+    return {"type": type_, type_.lower(): status}
 
 
 def _as_go_prints(selector: Json | None) -> str:

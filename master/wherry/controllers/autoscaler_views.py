@@ -21,9 +21,15 @@ class TargetRef(View, frozen=True):
 class MetricTarget(View, frozen=True):
     """What a metric should be: percent of the request, or a quantity."""
 
+    type: str = ""
     average_utilization: int | None = None
     average_value: str | None = None
     value: str | None = None
+
+    @property
+    def per_pod(self) -> bool:
+        """Tell whether `average_value` counts; where both quantities are set, `type` decides."""
+        return self.value is None or (self.type != "Value" and self.average_value is not None)
 
 
 class ResourceMetric(View, frozen=True):
@@ -111,6 +117,7 @@ class ScaleSpec(View, frozen=True):
 class ScaleStatus(View, frozen=True):
     """`.status` of a Scale; `selector` is text, as in a list request."""
 
+    replicas: int = 0
     selector: str = ""
 
 
@@ -119,6 +126,13 @@ class Scale(View, frozen=True):
 
     spec: ScaleSpec = ScaleSpec()
     status: ScaleStatus = ScaleStatus()
+
+
+class MetricValue(View, frozen=True):
+    """An item of an adapter's answer; an external metric describes no object."""
+
+    value: str | float = ""
+    described_object: TargetRef = TargetRef()
 
 
 class ContainerUsage(View, frozen=True):

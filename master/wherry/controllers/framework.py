@@ -210,7 +210,7 @@ class Environment(Protocol):
         ...
 
     async def fetch_objects(
-        self, kind: Kind, namespace: str, *, labels: str = ""
+        self, kind: Kind, namespace: str, *, labels: str = "", fields: str = ""
     ) -> Sequence[Json]:
         """Read all objects of a namespace that a label selector matches past the cache, whole."""
         ...

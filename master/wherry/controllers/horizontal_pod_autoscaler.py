@@ -13,7 +13,7 @@ pass has written the status, and later only when.
 Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -26,6 +26,7 @@ from wherry.api.kinds import HORIZONTAL_POD_AUTOSCALER, POD, Kind
 from wherry.api.objects import LabelSelector, Pod
 from wherry.api.selectors import parse_labels
 from wherry.api.times import format_time, parse_time
+from wherry.controllers.autoscaler_adapters import Reading, read
 from wherry.controllers.autoscaler_metrics import ask
 from wherry.controllers.autoscaler_views import (
     HorizontalPodAutoscaler,
@@ -48,7 +49,13 @@ from wherry.controllers.framework import (
     reference,
 )
 from wherry.controllers.on_demand import nobody
-from wherry.controllers.replica_calculator import StartUp, Tolerance, propose, thousandths
+from wherry.controllers.replica_calculator import (
+    StartUp,
+    Tolerance,
+    propose,
+    propose_total,
+    thousandths,
+)
 from wherry.controllers.scaling_rules import Change, Reason, Recommendation, allow
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.metrics import POD_METRICS
@@ -98,12 +105,14 @@ class Target:
         pods: Those that the scale's selector matches.
         usage: Their usage, or why that cannot be read.
         autoscalers: Keys of all autoscalers that scale these pods.
+        readings: What adapters have answered, by the index of the metric.
     """
 
     scale: Scale | str
     pods: Sequence[Pod] = ()
     usage: Sequence[PodMetrics] | str = ()
     autoscalers: Sequence[str] = ()
+    readings: Mapping[int, Reading] = field(default_factory=dict)
 
 
 def reconcile(
@@ -252,16 +261,25 @@ def _by_metrics(
         missing = "the HPA target's scale is missing a selector"
         this.set(_ACTIVE, "False", Reason(reason, why if selector else missing))
         return _Unknown(why)
+    pods, tolerance = target.pods, _tolerance(this.hpa, this.config.tolerance)
     asked = ask(
         spec.metrics,
         target.usage,
+        target.readings,
         partial(
             propose,
-            pods=target.pods,
+            pods=pods,
             current=current,
-            tolerance=_tolerance(this.hpa, this.config.tolerance),
+            tolerance=tolerance,
             start_up=this.config.start_up,
             now=now,
+        ),
+        partial(
+            propose_total,
+            pods=pods,
+            current=current,
+            existing=scale.status.replicas,
+            tolerance=tolerance,
         ),
         current=current,
         namespace=this.hpa.metadata.namespace,
@@ -390,8 +408,13 @@ class HorizontalPodAutoscalerController:
             for pod in env.caches[POD].by_index(NAMESPACE_INDEX, namespace)
             if selector.matches(pod.metadata.labels)
         ]
-        usage = await _usage(env, namespace, text)
-        return Target(scale, pods, usage, _autoscalers_of(env.caches, namespace, pods))
+        measured = any(metric.type.endswith("Resource") for metric in hpa.spec.metrics)
+        usage = await _usage(env, namespace, text) if measured else ()
+        readings = {
+            at: await read(env, each, namespace, text, scaled_kind(each.object.described_object))
+            for at, each in enumerate(hpa.spec.metrics)
+        }
+        return Target(scale, pods, usage, _autoscalers_of(env.caches, namespace, pods), readings)
 
 
 async def _usage(env: Environment, namespace: str, selector: str) -> Sequence[PodMetrics] | str:

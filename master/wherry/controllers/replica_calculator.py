@@ -24,11 +24,12 @@ from wherry.api.duration import parse_duration
 from wherry.api.objects import Pod
 from wherry.api.quantity import parse_quantity
 from wherry.api.times import parse_time
-from wherry.controllers.autoscaler_views import PodMetrics, ResourceMetric
+from wherry.controllers.autoscaler_views import MetricTarget, PodMetrics, ResourceMetric
 from wherry.controllers.conditions import find
 from wherry.controllers.views import to_dict
 from wherry.kinds.usage import add, pod_total
 
+_NO_PODS = "no pods returned by selector while calculating replica count"
 Amounts = Mapping[str, int]
 """By name of the pod, in thousandths of the resource's unit."""
 
@@ -72,7 +73,8 @@ class StartUp:
 class Proposal:
     """The answer for one metric, with the usage that it follows from.
 
-    `average` is in thousandths of a unit for each pod; `percent` only where the target is one.
+    `average` is in thousandths of a unit for each pod, or for all where the target is a `value`;
+    `percent` only where the target is one.
     """
 
     replicas: int
@@ -119,7 +121,7 @@ def propose(
         now: The date.
     """
     if not pods:
-        return "no pods returned by selector while calculating replica count"
+        return _NO_PODS
     known, starting, missing = _sorted_out(metric, used, pods, start_up, now)
     if not known and used.keys() - {pod.metadata.name for pod in pods}:
         return "no metrics returned matched known pods"
@@ -145,6 +147,34 @@ def propose(
         turned = (again - 1) * (usage.ratio - 1) < 0 or (wanted - current) * (again - 1) < 0
         wanted = current if turned or tolerance.covers(again) else wanted
     return Proposal(wanted, usage.average, usage.percent)
+
+
+def propose_total(
+    target: MetricTarget,
+    total: int,
+    *,
+    pods: Sequence[Pod],
+    current: int,
+    existing: int,
+    tolerance: Tolerance,
+) -> Proposal | str:
+    """Return what one value for the whole workload asks for, such as the length of a queue.
+
+    90 messages with `averageValue: 30` ask for 3 replicas; with `value: 30`, for three times the pods
+    that are ready. `current` and `existing` are the replicas of the scale's spec and status.
+    """
+    if target.per_pod:
+        each = thousandths(target.average_value or "")
+        near = existing and tolerance.covers(total / (each * existing))
+        wanted = existing if near else math.ceil(total / each)
+        return Proposal(wanted, math.ceil(total / max(existing, 1)))
+    ratio = total / thousandths(target.value or "")
+    if tolerance.covers(ratio):
+        return Proposal(current, total)
+    if not pods:
+        return f"unable to calculate ready pods: {_NO_PODS}"
+    ready = sum(pod.ready and pod.status.phase == "Running" for pod in pods)
+    return Proposal(math.ceil(ratio * ready), total)
 
 
 def _sorted_out(

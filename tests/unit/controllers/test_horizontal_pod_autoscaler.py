@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
 
@@ -71,6 +71,16 @@ EXTERNAL: Json = {
         "target": PER_POD,
     },
 }
+NO_CUSTOM = (
+    "unable to fetch metrics from custom metrics API: no custom metrics API "
+    "(custom.metrics.k8s.io) registered"
+)
+NO_ADAPTER = {
+    "Pods": NO_CUSTOM,
+    "Object": NO_CUSTOM,
+    "External": "unable to fetch metrics from external metrics API: the server could not find the "
+    "requested resource (get queue.external.metrics.k8s.io)",
+}
 
 
 def hpa(*metrics: Json, **status: Any) -> HorizontalPodAutoscaler:
@@ -110,6 +120,8 @@ def decide(
     failure: str = "",
 ) -> Result:
     known = memory or Memory([Recommendation(9, NOW - 600)])
+    failed = {at: NO_ADAPTER.get(metric.type, ()) for at, metric in enumerate(scaler.spec.metrics)}
+    seen = replace(seen, readings=failed)
     return reconcile(scaler, seen, known, config=AutoscalerConfig(), failure=failure, now=NOW)
 
 
@@ -261,9 +273,19 @@ class Metered(LocalApi):
     """A client whose pods share a load, in thousandths of a CPU."""
 
     load = 0
+    values: tuple[str, ...] = ()
+    """What an adapter answers: the first is of the first pod, and so on."""
+    asked = ""
 
     async def list(self, kind: Kind, namespace: str = "", **options: Any) -> ObjectList:  # type: ignore[override]
-        """Make PodMetrics up."""
+        """Make PodMetrics and an adapter's values up."""
+        if kind.kind == "MetricValue":
+            self.asked = f"{kind.qualified}?{options['labels']}"
+            metas = [orjson.loads(raw)["metadata"] for raw in (await super().list(POD)).items]
+            items = zip(metas, self.values, strict=False)
+            return ObjectList(
+                [orjson.dumps({"describedObject": m, "value": v}) for m, v in items], 0
+            )
         if kind != POD_METRICS:
             return await super().list(kind, namespace, **options)
         pods = await super().list(POD, namespace, **options)
@@ -364,6 +386,47 @@ def test_replicas_follow_the_load_up_and_down_and_a_new_leader_waits_longer() ->
         above = "cpu resource utilization (percentage of request) above target"
         below = "New size: 2; reason: All metrics below target"
         assert sorted(told) == [below, *(f"New size: {size}; reason: {above}" for size in (4, 6))]
+
+    scaling(story)
+
+
+@pytest.mark.parametrize(
+    ("metric", "values", "asked", "replicas", "current"),
+    [
+        (
+            PODS,
+            ("1k", "2k"),
+            "pods/*/packets.custom.metrics.k8s.io?app=web",
+            3,
+            {"averageValue": "1500"},
+        ),
+        (OBJECT, ("4k",), "ingresses.networking.k8s.io/main/requests.custom.", 4, {"value": "4k"}),
+        (OBJECT, ("2100",), "ingresses.", 2, {"value": "2100"}),
+        (
+            EXTERNAL,
+            ("1k", "2k"),
+            "queue.external.metrics.k8s.io?of=jobs",
+            3,
+            {"averageValue": "1k"},
+        ),
+        (EXTERNAL, ("NaN",), "queue.", 2, None),
+        (EXTERNAL, (), "queue.", 2, None),
+    ],
+)
+def test_replicas_follow_the_metrics_of_an_adapter(
+    metric: Json, values: tuple[str, ...], asked: str, replicas: int, current: Json | None
+) -> None:
+    async def story(w: World, api: Metered, _: Callable[[], None]) -> None:
+        await workload(w, REPLICA_SET, "web", selector={"matchLabels": {"app": "web"}}, replicas=2)
+        api.values = values
+        await scaler(w, "web", REPLICA_SET, most=4, metrics=[metric])
+        await asyncio.sleep(50)
+        assert (await w.get(REPLICA_SET, "web", "default"))["spec"]["replicas"] == replicas
+        (shown,) = (await w.get(HORIZONTAL_POD_AUTOSCALER, "web", "default"))["status"][
+            "currentMetrics"
+        ]
+        assert shown.get(metric["type"].lower(), {}).get("current") == current
+        assert api.asked.startswith(asked)
 
     scaling(story)
 

@@ -116,7 +116,12 @@ class _Pass:
         raise NotFoundError(f"{subresource or kind.plural} of {namespace}/{name} has not been read")
 
     async def fetch_objects(
-        self, kind: Kind, namespace: str, *, labels: str = ""
+        self,
+        kind: Kind,
+        namespace: str,
+        *,
+        labels: str = "",
+        fields: str = "",  # noqa: ARG002  # only for metrics, which `why` does not read
     ) -> Sequence[Json]:
         selector = parse_labels(labels)
         found = [msgspec.json.decode(each) for each in self.sight.raw(kind, namespace)]
