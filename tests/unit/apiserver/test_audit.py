@@ -1,5 +1,6 @@
 """The audit log: policies, what each level holds, and rotation."""
 
+import asyncio
 from contextlib import closing
 from pathlib import Path
 from random import Random
@@ -7,6 +8,7 @@ from typing import Any
 
 import orjson
 import pytest
+from virtual_loop import VirtualClock, run
 
 from wherry.api.errors import ConfigError, InvalidError
 from wherry.apiserver.audit.event import DECISION, Record, render
@@ -144,3 +146,24 @@ def test_metadata_quotes_no_object_and_is_bounded() -> None:
     assert orjson.loads(line)["responseStatus"]["reason"] == "Invalid"
     assert b"password" not in line
     assert len(line) < 64 << 10
+
+
+def test_a_batch_is_written_soon_and_at_the_end_as_each_stage_was(tmp_path: Path) -> None:
+    path = tmp_path / "audit.log"
+
+    def codes() -> list[int]:
+        return [orjson.loads(e)["responseStatus"]["code"] for e in path.read_text().splitlines()]
+
+    async def story() -> None:
+        flags, record = AuditFlags(audit_log_path=path), Record(REQUESTS["log"], code=200)
+        with open_audit_log(flags, clock=VirtualClock(), rng=Random(1)) as audit:
+            assert audit is not None
+            audit.log(record, "ResponseStarted")
+            record.code = 410
+            assert codes() == []
+            await asyncio.sleep(0.11)
+            assert codes() == [200]
+            audit.log(record, "ResponseComplete")
+        assert codes() == [200, 410]
+
+    run(story())

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, Final, SupportsBytes
+from typing import Any, Final
 
 import msgspec
 import orjson
@@ -13,6 +13,7 @@ from wherry.api.times import format_time
 from wherry.apiserver.audit.policy import Policy, Rule, Stage
 from wherry.apiserver.bodies.decode import decode_body
 from wherry.apiserver.verbs import Attributes, User
+from wherry.http.message import Pieces
 
 DECISION: Final = "authorization.k8s.io/decision"
 REASON: Final = "authorization.k8s.io/reason"
@@ -40,7 +41,7 @@ class Record(msgspec.Struct):
     code: int = 0
     status: dict[str, Any] | None = None
     """Of a refusal."""
-    answer: SupportsBytes = b""
+    answer: bytes | Pieces = b""
     """JSON."""
 
 

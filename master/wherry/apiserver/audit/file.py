@@ -1,8 +1,8 @@
 """A log file that several processes append to and rotate.
 
-Each line is one write to a file opened with O_APPEND, so lines of workers do not mix, and none
-waits in a buffer when a process is killed. From time to time a writer looks at the path: if the
-file is full it renames it, under a lock; if another process has renamed it, it opens the new one.
+Whole lines go in one write to a file opened with O_APPEND, so those of workers do not mix. From time
+to time a writer looks at the path: if the file is full it renames it, under a lock; if another
+process has renamed it, it opens the new one.
 """
 
 import fcntl
@@ -38,14 +38,14 @@ class RotatedFile:
         self._unseen_bytes = 0
         self._torn = False
 
-    def write(self, line: bytes, now: float) -> None:
-        """Append a line; if rotation fails, to the file that is open."""
+    def write(self, lines: bytes, now: float) -> None:
+        """Append lines; if rotation fails, to the file that is open."""
         try:
             if self._unseen_bytes >= _LOOK_BYTES or abs(now - self._looked_at) >= _LOOK_S:
                 self._looked_at, self._unseen_bytes = now, 0
                 self._look(now)
         finally:
-            self._append(b"\n" + line if self._torn else line)
+            self._append(b"\n" + lines if self._torn else lines)
 
     def close(self) -> None:
         """Close the file."""

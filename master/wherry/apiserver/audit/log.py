@@ -1,5 +1,6 @@
 """The flags `--audit-*`, and the log that is made from them."""
 
+import asyncio
 import logging
 import sys
 from collections.abc import Callable, Iterable, Iterator
@@ -7,9 +8,10 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
-from typing import Annotated
+from typing import Annotated, Literal
 
 import click
+from msgspec.structs import replace
 from prometheus_client.metrics_core import CounterMetricFamily, Metric
 from prometheus_client.registry import Collector
 
@@ -26,6 +28,12 @@ log = logging.getLogger(__name__)
 
 _COUNT = click.IntRange(0)
 _DAY_S = 24 * 3600
+_BATCH_EVENTS = 100
+_BATCH_S = 0.1
+_KEPT_BYTES = 64 * 1024
+"""A record with larger bodies does not wait in a batch."""
+Write = Callable[[bytes, float], None]
+"""Takes whole lines, and the time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,6 +46,9 @@ class AuditFlags:
     audit_policy_file: Annotated[
         Path | None, FILE, "A Policy of audit.k8s.io/v1.  [default: everything at level Metadata]"
     ] = None
+    audit_log_mode: Annotated[
+        Literal["batch", "blocking"], "Write events within 0.1 s, or before each answer is sent."
+    ] = "batch"
     audit_log_maxsize: Annotated[
         int, _COUNT, "Megabytes at which the log is rotated. 0: never."
     ] = 100
@@ -46,33 +57,56 @@ class AuditFlags:
 
 
 class AuditLog(Collector):
-    """Writes events before their requests are answered. A full disk fails no request."""
+    """Writes events, at once or in batches. A full disk fails no request.
+
+    An event that is encoded between two requests costs four times as much as one of many in a
+    loop. So a `batch` keeps the records of ended requests, which no longer change, and not lines.
+    """
 
     def __init__(
-        self, policy: Policy, write: Callable[[bytes, float], None], *, clock: Clock, rng: Random
+        self, policy: Policy, write: Write, *, clock: Clock, rng: Random, batch: bool = False
     ) -> None:
         self._policy = policy
         self._write = write
         self._clock = clock
         self._rng = Random(rng.getrandbits(128))  # noqa: S311  # ids are no secrets
+        self._most = _BATCH_EVENTS if batch else 1
+        self._pending: list[tuple[Record, Stage, float]] = []
+        self._timer: asyncio.TimerHandle | None = None
         self._events = self._errors = 0
         self._failing = False
 
     def log(self, record: Record, stage: Stage) -> None:
-        """Write the event of one stage, if the policy asks for it."""
+        """Log one stage of a request, if the policy asks for it."""
         now = self._clock.now()
-        record.received = record.received or now
-        record.audit_id = record.audit_id or new_uid(self._rng)
-        line = render(self._policy, record, stage, now=now)
-        if not line:
+        if not record.received:
+            record.received = now
+            record.audit_id = record.audit_id or new_uid(self._rng)
+        if stage != "ResponseComplete":
+            if self._policy.rule(record.user, record.asked, stage) is None:
+                return
+            record = replace(record, annotations=dict(record.annotations))
+        self._pending.append((record, stage, now))
+        if len(self._pending) >= self._most or len(record.body) + len(record.answer) > _KEPT_BYTES:
+            self.flush()
+        elif self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(_BATCH_S, self.flush)
+
+    def flush(self) -> None:
+        """Write the events that wait."""
+        if self._timer is not None:
+            self._timer.cancel()
+        pending, self._pending, self._timer = self._pending, [], None
+        rendered = (render(self._policy, record, stage, now=at) for record, stage, at in pending)
+        if not (lines := list(filter(None, rendered))):
             return
-        self._events += 1
+        self._events += len(lines)
         try:
-            self._write(line, now)
+            self._write(b"".join(lines), self._clock.now())
         except OSError as error:
             if not self._failing:
                 log.warning("cannot write or rotate the audit log: %s", error)
-            self._errors += 1
+            self._errors += len(lines)
             self._failing = True
         else:
             self._failing = False
@@ -96,20 +130,27 @@ def open_audit_log(flags: AuditFlags, *, clock: Clock, rng: Random) -> Iterator[
         if flags != AuditFlags():
             raise ConfigError("the flags --audit-* have no effect without --audit-log-path")
         yield None
-    elif str(path) == "-":
-        yield AuditLog(policy, _print, clock=clock, rng=rng)
-    else:
-        rotation = Rotation(
-            flags.audit_log_maxsize << 20,
-            flags.audit_log_maxbackup,
-            flags.audit_log_maxage * _DAY_S,
-        )
+        return
+    with _destination(path, flags) as write:
+        audit = AuditLog(policy, write, clock=clock, rng=rng, batch=flags.audit_log_mode == "batch")
         try:
-            file = RotatedFile(path, rotation)
-        except OSError as error:
-            raise ConfigError(f"cannot use --audit-log-path {path}: {error.strerror}") from error
-        with closing(file):
-            yield AuditLog(policy, file.write, clock=clock, rng=rng)
+            yield audit
+        finally:
+            audit.flush()
+
+
+@contextmanager
+def _destination(path: Path, flags: AuditFlags) -> Iterator[Write]:
+    if str(path) == "-":
+        yield _print
+        return
+    size_bytes, age_s = flags.audit_log_maxsize << 20, flags.audit_log_maxage * _DAY_S
+    try:
+        file = RotatedFile(path, Rotation(size_bytes, flags.audit_log_maxbackup, age_s))
+    except OSError as error:
+        raise ConfigError(f"cannot use --audit-log-path {path}: {error.strerror}") from error
+    with closing(file):
+        yield file.write
 
 
 def _print(line: bytes, _now: float) -> None:
