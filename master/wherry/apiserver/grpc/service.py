@@ -50,6 +50,9 @@ _BATCH_WRITES = 32
 """Writes of one Batch stream under way at once."""
 _STREAM_BYTES = 4 * BATCH_BYTES
 """What a watch costs whose client does not read: a batch as objects, as bytes and as frames."""
+_BURST = 4
+_GATHER_S = 0.02
+"""In a burst a watch waits this long for more events: a message costs as much as ten of them."""
 T = TypeVar("T")
 
 
@@ -249,6 +252,8 @@ class ClusterService(ClusterServicer):
                 async for some in source:
                     for batch in batches(some):
                         await context.write(batch)
+                    if len(some) >= _BURST:
+                        await asyncio.sleep(_GATHER_S)
         except asyncio.CancelledError:
             if not self._is_draining():
                 raise
