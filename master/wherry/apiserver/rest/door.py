@@ -274,10 +274,11 @@ class RestDoor:
 
     def _review_row(self, parts: Sequence[str]) -> Resource | None:
         """Return the review that a path asks: `/apis/G/V/[namespaces/NS/]PLURAL`."""
-        if len(parts) not in (4, 6) or (len(parts) == 6 and parts[3] != "namespaces"):
+        namespaced = len(parts) == 6 and parts[3] == "namespaces"
+        if parts[0] != "apis" or not (namespaced or len(parts) == 4):
             return None
         row = self._catalogue.at(parts[1], parts[2], parts[-1], by="reviews")
-        return row if row is not None and row.kind.namespaced == (len(parts) == 6) else None
+        return row if row is not None and row.kind.namespaced == namespaced else None
 
     async def _review(
         self, row: Resource, namespace: str, request: Request, user: User
