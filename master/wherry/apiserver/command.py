@@ -44,7 +44,6 @@ log = logging.getLogger(__name__)
 _COUNT = click.IntRange(0)
 _TLS_VERSIONS = {"VersionTLS12": TLSVersion.TLSv1_2, "VersionTLS13": TLSVersion.TLSv1_3}
 _KEPT_BYTES = 32 << 20  # freed memory: a list of 5,000 pods and what was copied of it
-_GC_THRESHOLDS = (50_000, 20, 50)  # requests leave few circles behind
 _DNS_ADDRESS = 10
 """Which address of the service range is the cluster DNS, by convention."""
 _NO_TOKENS = (
@@ -111,6 +110,9 @@ class Flags:
         FILE,
         "An EncryptionConfiguration: what is encrypted in the store, and the keys.",
     ] = None
+    unsafe_skip_unreadable_objects: Annotated[
+        bool, "After a key is lost: leave its objects out of lists and watches instead of stopping."
+    ] = False
     service_account_signing_key_file: Annotated[
         Path | None,
         FILE,
@@ -165,7 +167,6 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         raise click.UsageError("--workers needs ports that are known: none of them may be 0")
 
     keep_freed(_KEPT_BYTES)
-    gc.set_threshold(*_GC_THRESHOLDS)
 
     async def main(runtime: Runtime) -> None:
         with open_audit_log(flags.audit, clock=runtime.clock, rng=runtime.rng) as audit:
@@ -214,7 +215,9 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
     endpoints = [url for value in flags.store for url in value.split(",") if url]
     encryption = Encryption(flags.encryption_provider_config)
     opened = open_store(endpoints, tls, clock=clock, rng=rng)
-    store = TransformingStore(opened.store, encryption)
+    store = TransformingStore(
+        opened.store, encryption, skip_unreadable=flags.unsafe_skip_unreadable_objects
+    )
     registry = Registry(store, clock=clock, rng=rng, config=config)
     gate = set_up(flags.access, registry, store, ca_file=flags.client_ca_file, clock=clock, rng=rng)
     server = ApiServer(

@@ -10,9 +10,10 @@ from typing import Any
 
 import orjson
 import pytest
+import widgets
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from encryption_files import IDENTITY, key, write_config
-from registry_world import ADMIN
+from registry_world import ADMIN, World, in_world
 from store_world import StoreWorld
 from virtual_loop import VirtualClock, run, until
 
@@ -32,8 +33,10 @@ HIDDEN = b64encode(b"the password")
 
 
 @asynccontextmanager
-async def serving(store: Store, encryption: Encryption) -> AsyncIterator[LocalApi]:
-    registry = Registry(TransformingStore(store, encryption), clock=VirtualClock(), rng=Random(1))
+async def serving(store: Store, encryption: Encryption, **how: bool) -> AsyncIterator[LocalApi]:
+    registry = Registry(
+        TransformingStore(store, encryption, **how), clock=VirtualClock(), rng=Random(1)
+    )
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(registry.run())
         await registry.synced.wait()
@@ -117,6 +120,8 @@ def test_a_value_has_upstreams_format_and_needs_its_key_and_place(tmp_path: Path
                 await stored(reader, at)
         with pytest.RaisesGroup(ConfigError, flatten_subgroups=True):
             await Registry(by(), clock=VirtualClock(), rng=Random(1)).run()
+        async with serving(store, Encryption(), skip_unreadable=True) as api:
+            assert len((await api.list(SECRET)).items) == 1
 
     run(story())
 
@@ -140,6 +145,24 @@ def test_an_unchanged_update_moves_a_secret_to_the_first_provider_once(tmp_path:
                 assert list((await api.list(SECRET)).items) == [written]
 
     run(story())
+
+
+def test_a_custom_resource_is_rewritten(tmp_path: Path) -> None:
+    encryption = Encryption(write_config(tmp_path, key("k"), IDENTITY, resources="*.*"))
+
+    async def story(w: World) -> None:
+        await widgets.define(w)
+        made = await widgets.make(w)
+        copy = MemoryStore(w.clock)
+        everything = await w.store.range(Range(b"/registry/", b"/registry0"))
+        await copy.txn((), [Put(kv.key, kv.value) for kv in everything.kvs])
+        async with serving(copy, encryption) as api:
+            await asyncio.sleep(1)  # the kind is served
+            assert await rewrite(copy, api, encryption) == everything.count
+            again = orjson.loads(await api.get(widgets.V1, "a", "default"))
+            assert again["metadata"]["generation"] == made["metadata"]["generation"]
+
+    in_world(story)
 
 
 def test_nothing_is_left_in_clear_on_any_disk_and_the_stores_start_again(tmp_path: Path) -> None:

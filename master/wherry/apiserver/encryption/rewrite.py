@@ -7,13 +7,12 @@ running servers cannot read, and a server that has not been restarted with the n
 import re
 from collections import Counter
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from mmap import mmap
 from typing import Final
 
 import orjson
 
-from wherry.api.errors import ConfigError, NotFoundError, StatusError
+from wherry.api.errors import ConfigError, StatusError
 from wherry.api.kinds import Kind
 from wherry.apiserver.cache.storage import HEAD
 from wherry.apiserver.encryption.config import REGISTRY, Encryption, resource_at
@@ -61,16 +60,13 @@ async def rewrite(store: Store, api: Api, encryption: Encryption) -> int:
         version = obj["apiVersion"].rpartition("/")[2]
         kind = Kind(resource[0], version, obj["kind"], resource[1], bool(namespace))
         try:
-            with suppress(NotFoundError):
-                await api.patch(kind, name, b"{}", namespace)
-        except StatusError as error:
-            raise ConfigError(f"the API server does not rewrite {key}: {error}") from error
+            await api.patch(kind, name, b"{}", namespace)
+            why = "restart every API server with this --encryption-provider-config"
+        except StatusError as error:  # no matter if the object was deleted meanwhile
+            why = f"the API server refuses an empty patch in version {version}: {error}"
         for now in (await store.range(Range(kv.key))).kvs:
             if _is_stale(encryption, now.key, now.value):
-                raise ConfigError(
-                    f"{key} is still stored {describe(prefix_of(now.value))}: restart every API "
-                    "server with this --encryption-provider-config"
-                )
+                raise ConfigError(f"{key} is still stored {describe(prefix_of(now.value))}: {why}")
         count += 1
     return count
 

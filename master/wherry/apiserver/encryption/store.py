@@ -8,6 +8,7 @@ text; JSON writes a quote as two bytes and a control character as six, and the s
 """
 
 import asyncio
+import logging
 import zlib
 from collections.abc import AsyncIterator, Sequence
 from typing import Final
@@ -39,6 +40,8 @@ from wherry.store.kv import (
     TxnResult,
     WatchBatch,
 )
+
+log = logging.getLogger(__name__)
 
 COMPRESSED: Final = b"wherry:zlib:"
 _CONFIG_MAPS: Final = BUILT_IN[CONFIG_MAP].prefix()
@@ -81,7 +84,10 @@ def _unreadable(kv: KeyValue, why: str) -> ConfigError:
 class TransformingStore:
     """See the module. Comparisons of values see what is stored; the API server compares revisions."""
 
-    def __init__(self, store: Store, encryption: Encryption) -> None:
+    def __init__(
+        self, store: Store, encryption: Encryption, *, skip_unreadable: bool = False
+    ) -> None:
+        self._skip_unreadable = skip_unreadable
         self._store = store
         self._encryption = encryption
         self.known_revision = store.known_revision
@@ -107,10 +113,9 @@ class TransformingStore:
         self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
     ) -> AsyncIterator[WatchBatch]:
         """See `Store.watch`."""
-        by = self._encryption
         async for batch in self._store.watch(key, end, revision=revision, progress_s=progress_s):
             events = [
-                Event(decode(by, e.kv), e.prev and decode(by, e.prev), e.deleted)
+                Event(self._decode(e.kv), e.prev and self._decode(e.prev), e.deleted)
                 for e in batch.events
             ]
             yield WatchBatch(batch.revision, events)
@@ -131,7 +136,7 @@ class TransformingStore:
     def _result(self, result: OpResult) -> OpResult:
         match result:
             case PutResult():
-                return PutResult(result.prev and decode(self._encryption, result.prev))
+                return PutResult(result.prev and self._decode(result.prev))
             case RangeResult():
                 return replace(result, kvs=self._decoded(result.kvs))
             case DeleteResult():
@@ -140,4 +145,13 @@ class TransformingStore:
                 return NestedResult(result.succeeded, list(map(self._result, result.results)))
 
     def _decoded(self, kvs: Sequence[KeyValue]) -> list[KeyValue]:
-        return [decode(self._encryption, kv) for kv in kvs]
+        return [self._decode(kv) for kv in kvs]
+
+    def _decode(self, kv: KeyValue) -> KeyValue:
+        try:
+            return decode(self._encryption, kv)
+        except ConfigError as error:
+            if not self._skip_unreadable:
+                raise
+            log.warning("%s", error)
+            return replace(kv, value=b"")  # no object: the caches leave it out
