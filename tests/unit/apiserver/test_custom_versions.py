@@ -56,7 +56,7 @@ def test_selectable_fields_belong_to_a_version() -> None:
         await patch(w, "a", spec={"colour": "blue"})
         await patch(w, "b", spec={"colour": "red"})
         await w.api.delete(V1, "a", "default")
-        seen = []
+        seen: list[str] = []
         watch = w.api.watch(V2, fields="spec.colour=red", revision=listed.revision)
         async with aclosing(cast("Any", watch)) as batches:
             while len(seen) < 4:
@@ -67,6 +67,17 @@ def test_selectable_fields_belong_to_a_version() -> None:
             await define(w)
             assert await anext(batches, None) is None, "a changed definition ends its watches"
         assert seen == ["MODIFIED a", "DELETED a", "ADDED b", "BOOKMARK None"]
+
+    in_world(run)
+
+
+def test_a_watch_that_opens_while_the_schema_changes_shows_nothing_by_the_old_one() -> None:
+    async def run(w: World) -> None:
+        await define(w, version(COLOURED))
+        watch = w.api.watch(V1, revision=(await w.api.list(V1)).revision)
+        await define(w)
+        await make(w, spec={"size": 1})
+        assert await anext(watch, None) is None
 
     in_world(run)
 

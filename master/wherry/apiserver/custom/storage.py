@@ -21,7 +21,7 @@ from wherry.apiserver.registry.read import Reader
 from wherry.apiserver.registry.write import Outcome, Writer
 from wherry.apiserver.verbs import Action, ListOptions, Page, Push, WatchOptions
 from wherry.client.api import EventType, WatchEvent
-from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.catalogue import BUILT_IN, Catalogue
 from wherry.kinds.custom.validation import same
 from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.resource import Resource
@@ -33,8 +33,11 @@ DEFINITIONS = BUILT_IN[kinds.CUSTOM_RESOURCE_DEFINITION]
 class ConvertingReader(Reader):
     """See the module; the other arguments are those of `Reader`."""
 
-    def __init__(self, converter: Converter, *args: Any, **kwargs: Any) -> None:
+    def __init__(
+        self, converter: Converter, catalogue: Catalogue, *args: Any, **kwargs: Any
+    ) -> None:
         super().__init__(*args, **kwargs)
+        self._catalogue = catalogue
         self._converter = converter
 
     async def get(self, resource: Resource, namespace: str, name: str, revision: str = "") -> bytes:
@@ -66,13 +69,18 @@ class ConvertingReader(Reader):
     async def _watch(
         self, resource: Resource, version: CustomVersion, namespace: str, options: WatchOptions
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        selection = None
+        kind, selection = resource.kind, None
         if terms := custom_terms(resource, options.fields):
             selected, revision = await self._beginning(resource, namespace, options)
             selection = SelectedWatch(terms, selected)
             options = replace(options, fields="", revision=revision)
         async with aclosing(cast("Any", super().watch(resource, namespace, options))) as batches:
             async for batch in batches:
+                if self._catalogue.at(kind.group, kind.version, kind.plural) not in (
+                    resource,
+                    None,
+                ):
+                    return  # the former schema would prune new fields; the client resumes
                 events = await self._shown(resource, version, batch)
                 if events := tuple(selection.filter(events)) if selection else events:
                     yield events

@@ -272,6 +272,7 @@ class Reader:
                 return  # what is to be told has not happened in the time
         else:
             await self.catch_up(since if options.revision else await self._current())
+        cache = self._cache(resource)  # raises if a custom kind has gone meanwhile
         watcher = _open(cache, selection, since, options)
         timer = None if end is None else loop.call_at(end, _time_is_up, cache, watcher)
         try:

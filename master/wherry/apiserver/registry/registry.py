@@ -85,6 +85,7 @@ class Registry:
         )
         self._reader = ConvertingReader(
             converter,
+            self.catalogue,
             store,
             self.feed,
             self.caches,
