@@ -1,17 +1,22 @@
-"""kopf: a small operator on ConfigMaps, with handlers and a finalizer, as its users write them."""
+"""kopf: small operators on ConfigMaps and on a custom kind, as its users write them."""
 
 import contextlib
 import importlib
 import threading
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
+from apiserver_pki import TestPki
 from hollow_cluster import HollowCluster, until
 from python_clients import CLIENT_MARKS
+from widgets import CRD, definition, version
 
 pytestmark = CLIENT_MARKS
 
 kopf: Any = importlib.import_module("kopf")  # loosely typed: its annotations are not what is tested
+GROUP = "kopf.example.test"
+SPEC = "{type: object, properties: {size: {type: integer, default: 1}, colour: {type: string}}}"
 LABELS = {"operated": "yes"}
 MERGE = {"Content-Type": "application/merge-patch+json"}
 
@@ -22,6 +27,7 @@ class Operator:
     def __init__(self, hollow: HollowCluster) -> None:
         self._hollow = hollow
         self.seen: list[str] = []
+        self.settings = kopf.OperatorSettings()
         self.registry = kopf.OperatorRegistry()
         kopf.on.login(registry=self.registry)(self.login)
 
@@ -76,13 +82,44 @@ class Counter(Operator):
         self.seen.append(f"{event['type']} {name}")
 
 
+class Builder(Operator):
+    """Of Widgets: webhooks that it registers itself, a timer that writes the status, a finalizer."""
+
+    def __init__(self, hollow: HollowCluster, pki: TestPki) -> None:
+        super().__init__(hollow)
+        tls = pki.files("operator", server=True)
+        self.settings.admission.managed = GROUP
+        self.settings.admission.server = kopf.WebhookServer(
+            addr="127.0.0.1", certfile=tls.cert, pkeyfile=tls.key, cafile=tls.ca
+        )
+        kind, wanted = (GROUP, "v1", "widgets"), {"registry": self.registry}
+        kopf.on.mutate(*kind, id="paint", operations=["CREATE"], **wanted)(self.paint)
+        kopf.on.validate(*kind, id="check", operations=["CREATE"], **wanted)(self.check)
+        kopf.timer(*kind, interval=0.2, **wanted)(self.built)
+        kopf.on.delete(*kind, **wanted)(self.deleted)
+
+    async def paint(self, patch: Any, **_: Any) -> None:
+        patch.spec["colour"] = "red"
+        patch.spec["unknown"] = "pruned"
+
+    async def check(self, spec: Any, **_: Any) -> None:
+        if spec["size"] == 13 and spec.get("colour") == "red":
+            raise kopf.AdmissionError("unlucky", code=403)
+
+    async def built(self, spec: Any, patch: Any, **_: Any) -> None:
+        patch.status["built"] = spec["size"]
+
+    async def deleted(self, name: str, **_: Any) -> None:
+        self.seen.append(f"delete {name}")
+
+
 @contextlib.contextmanager
 def running(operator: Operator, namespace: str) -> Iterator[None]:
     """An operator in a thread, with its own event loop."""
     ready, stop = threading.Event(), threading.Event()
 
     # A handler is told once, however late its own change comes back by the watch.
-    settings = kopf.OperatorSettings()
+    settings = operator.settings
     settings.persistence.consistency_timeout = 120
 
     def work() -> None:
@@ -156,3 +193,31 @@ def test_an_index_a_timer_and_events(hollow: HollowCluster, namespace: str) -> N
             until(lambda name=name: hollow.ask(f"{path}/{name}")[0] == 404, "the end of all")  # type: ignore[misc]
     assert "None a" in operator.seen  # it was listed
     assert "ADDED c" in operator.seen  # it was watched
+
+
+def test_a_custom_kind_with_webhooks(hollow: HollowCluster, namespace: str, tmp_path: Path) -> None:
+    """Webhooks, defaults and pruning meet in one object; the definition waits for its finalizer."""
+    path, defined = (
+        f"/apis/{GROUP}/v1/namespaces/{namespace}/widgets",
+        CRD.path(name=f"widgets.{GROUP}"),
+    )
+
+    def post(query: str = "", **spec: int) -> Any:
+        return hollow.ask(
+            path + query, method="POST", body={"metadata": {"name": "x"}, "spec": spec}
+        )[1]
+
+    crd = definition(version(SPEC, subresources={"status": {}}), group=GROUP)
+    assert hollow.ask(CRD.path(), method="POST", body=crd)[0] == 201
+    until(lambda: hollow.ask(path)[0] == 200, "the kind")  # kopf misses one that comes as it starts
+    operator = Builder(hollow, TestPki(tmp_path))
+    with running(operator, namespace):
+        until(lambda: "unlucky" in str(post("?dryRun=All", size=13)), "both webhooks")
+        assert post()["spec"] == {"size": 1, "colour": "red"}
+        until(lambda: hollow.ask(f"{path}/x")[1].get("status", {}).get("built") == 1, "the timer")
+        assert hollow.ask(defined, method="DELETE")[0] == 200
+        until(lambda: hollow.ask(defined)[0] == 404, "the end of the definition")
+    assert operator.seen == ["delete x"]
+    for each in ("mutating", "validating"):
+        registered = f"/apis/admissionregistration.k8s.io/v1/{each}webhookconfigurations/{GROUP}"
+        assert hollow.ask(registered, method="DELETE")[0] == 200
