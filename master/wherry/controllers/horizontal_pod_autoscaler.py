@@ -21,7 +21,7 @@ from typing import Final
 import msgspec
 
 from wherry.api import kinds
-from wherry.api.errors import StatusError, UnavailableError
+from wherry.api.errors import InvalidSelectorError, StatusError, UnavailableError
 from wherry.api.kinds import HORIZONTAL_POD_AUTOSCALER, POD, Kind
 from wherry.api.objects import LabelSelector, Pod
 from wherry.api.selectors import parse_labels
@@ -34,6 +34,7 @@ from wherry.controllers.autoscaler_views import (
     Scale,
     TargetRef,
 )
+from wherry.controllers.custom_kinds import referenced_kind
 from wherry.controllers.framework import (
     NAMESPACE_INDEX,
     Caches,
@@ -105,6 +106,7 @@ class Target:
         pods: Those that the scale's selector matches.
         usage: Their usage, or why that cannot be read.
         autoscalers: Keys of all autoscalers that scale these pods.
+        custom: Its kind, if that is a custom one.
         readings: What adapters have answered, by the index of the metric.
     """
 
@@ -112,6 +114,7 @@ class Target:
     pods: Sequence[Pod] = ()
     usage: Sequence[PodMetrics] | str = ()
     autoscalers: Sequence[str] = ()
+    custom: Kind | None = None
     readings: Mapping[int, Reading] = field(default_factory=dict)
 
 
@@ -168,7 +171,7 @@ def reconcile(
         return this.result(_status(current, None, statuses))
     done = f"the HPA controller was able to update the target scale to {wanted}"
     this.set(_ABLE, "True", Reason("SucceededRescale", done))
-    this.scale(wanted, why)
+    this.scale(target.custom or scaled_kind(hpa.spec.scale_target_ref), wanted, why)
     return this.result(_status(current, wanted, statuses) | {"lastScaleTime": format_time(now)})
 
 
@@ -208,9 +211,8 @@ class _Pass:
         at = places[0] if places else len(self._conditions)
         self._conditions[at : at + 1] = [new]
 
-    def scale(self, replicas: int, why: str) -> None:
+    def scale(self, kind: Kind | None, replicas: int, why: str) -> None:
         """Scale the workload."""
-        kind = scaled_kind(self.hpa.spec.scale_target_ref)
         size = f"New size: {replicas}; reason: {why}"
         telling = Telling(
             self._ref, ("SuccessfulRescale", size), ("FailedRescale", f"{size}; error: {{error}}")
@@ -314,6 +316,11 @@ def _wrong_selector(selector: str, autoscalers: Sequence[str]) -> tuple[str, str
     """Return reason of the condition, reason of the event and message of what is wrong, if anything."""
     if not selector:
         return "InvalidSelector", "SelectorRequired", "selector is required"
+    try:
+        parse_labels(selector)
+    except InvalidSelectorError as error:  # a custom resource's is any text
+        why = f"couldn't convert selector into a corresponding internal selector object: {error}"
+        return "InvalidSelector", "InvalidSelector", why
     if len(autoscalers) > 1:
         keys = " ".join(sorted(autoscalers))
         why = f"pods by selector {selector} are controlled by multiple HPAs: [{keys}]"
@@ -348,7 +355,7 @@ class HorizontalPodAutoscalerController:
         self._memories: dict[str, Memory] = {}
         self.sources = (
             Source(HORIZONTAL_POD_AUTOSCALER, self._follow, config.sync_period_s),
-            *(Source(kind, nobody) for kind in (POD, *SCALABLE)),
+            *(Source(kind, nobody) for kind in (POD, kinds.CUSTOM_RESOURCE_DEFINITION, *SCALABLE)),
         )
 
     def _follow(
@@ -389,10 +396,11 @@ class HorizontalPodAutoscalerController:
 
     async def _read(self, hpa: HorizontalPodAutoscaler, env: Environment) -> Target:
         ref, namespace = hpa.spec.scale_target_ref, hpa.metadata.namespace
-        kind = scaled_kind(ref)
+        custom = referenced_kind(env.caches, ref.api_version, ref.kind)
+        kind = custom or scaled_kind(ref)
         if kind is None:
             return Target(f'no matches for kind "{ref.kind}" in group "{ref.group}"')
-        if BUILT_IN[kind].subresource("scale") is None:
+        if custom is None and BUILT_IN[kind].subresource("scale") is None:
             return Target("the server could not find the requested resource")
         try:
             found = await env.fetch_object(kind, ref.name, namespace, subresource="scale")
@@ -400,8 +408,8 @@ class HorizontalPodAutoscalerController:
             return Target(error.message)
         scale = msgspec.convert(found, Scale)
         text = scale.status.selector
-        if not text:
-            return Target(scale)
+        if _wrong_selector(text, ()):
+            return Target(scale, custom=custom)
         selector = parse_labels(text)
         pods: Sequence[Pod] = [
             pod
@@ -414,7 +422,9 @@ class HorizontalPodAutoscalerController:
             at: await read(env, each, namespace, text, scaled_kind(each.object.described_object))
             for at, each in enumerate(hpa.spec.metrics)
         }
-        return Target(scale, pods, usage, _autoscalers_of(env.caches, namespace, pods), readings)
+        return Target(
+            scale, pods, usage, _autoscalers_of(env.caches, namespace, pods), custom, readings
+        )
 
 
 async def _usage(env: Environment, namespace: str, selector: str) -> Sequence[PodMetrics] | str:

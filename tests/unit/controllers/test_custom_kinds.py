@@ -131,3 +131,18 @@ def test_a_budget_follows_the_scale_of_a_custom_resource() -> None:
             assert budget["status"]["expectedPods"] == size
 
     controlled("disruption", story)
+
+
+def test_an_autoscaler_scales_a_custom_resource_and_tells_of_its_bad_selector() -> None:
+    async def story(w: World) -> None:
+        await define(w, version(subresources={"scale": SCALE}))
+        await make(w, spec={"size": 9}, status={"selector": "a b"})
+        ref = {"apiVersion": V1.api_version, "kind": V1.kind, "name": "a"}
+        kind = kinds.HORIZONTAL_POD_AUTOSCALER
+        await make(w, "h", kind, spec={"scaleTargetRef": ref, "maxReplicas": 4})
+        await asyncio.sleep(40)
+        assert (await w.get(V1, "a", "default"))["spec"] == {"size": 4}
+        conditions = (await w.get(kind, "h", "default"))["status"]["conditions"]
+        assert "InvalidSelector" in [each["reason"] for each in conditions]
+
+    controlled("horizontalpodautoscaling", story)
