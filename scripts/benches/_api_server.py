@@ -22,7 +22,7 @@ from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.clock import SystemClock
 
 LOCALHOST = "127.0.0.1"
-START_S = 30.0
+START_S = 90.0
 SOURCE_ROOTS = ("proto", "master", "node", "overlay")
 USER = "developer"
 """Has a certificate and no rights."""

@@ -80,8 +80,8 @@ def _binding(number: int) -> tuple[str, str, object]:
 async def compare(report: Report, servers: list[Servers], turns: int) -> None:
     for each in servers:
         admin = Side(each, "admin")
-        for request in (_role, _binding):
-            await admin.cost_ms(request, range(ROLES))
+        for creation in (_role, _binding):
+            await admin.cost_ms(creation, range(ROLES))
         await ask(each.connection(), "GET", f"{RBAC}/clusterrolebindings?limit=1")  # all are cached
     sides = [Side(*pair) for pair in zip(servers, ("admin", USER, USER), strict=True)]
     for name, (request, goal_ms) in OPERATIONS.items():
