@@ -58,6 +58,7 @@ PAIRS = keyed(obj(k=TEXT, v=INT))
          {"a_b": {"x": 1}, "aB": {"x": 1}}, {"a_b": {"x": 1}, "aB": {"x": 2}}),
         (obj(m=mapping(array(obj(b={"type": "boolean"})))), "self.m.x[0].b",
          {"m": {"x": [{"b": True}]}}, {"m": {"x": [{"b": False}]}}),
+        (obj(_1=mapping(INT)), "has(self._1.x)", {"_1": {"x": 1}}, {"_1": {}}),
         (SET, "self == [1, 2]", [2, 1], [1, 3]),
         (array(INT), "self == [1, 2]", [1, 2], [2, 1]),
         (SET, "size(self + [1]) == 2", [2, 1], [2, 3]),

@@ -7,7 +7,8 @@
     values        JSON values as the engine takes them
     library       the functions that Kubernetes adds to CEL
     cost          what an operation costs; the estimate for a CustomResourceDefinition
-    validations   `x-kubernetes-validations` of a schema; `rule` is one of them
+    validations   `x-kubernetes-validations` of a schema; `rule` is one, `rule_check` checks them
+    unordered     equality and union of lists whose order does not count
     admission     the expressions of policies and webhooks
 
 ADR 81 says why the tree is rewritten.

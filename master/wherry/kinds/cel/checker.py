@@ -196,7 +196,7 @@ class _Messages:
         name = "".join(part[:1].upper() + part[1:] for part in word.split("_")) + "Entry"
         field = self._add_field(message, word, number, Type("map"))
         taken = name in self._words or any(each.name == name for each in message.nested_type)
-        if not taken:  # protobuf prescribes the name; without it the values stay untyped
+        if name.isidentifier() and not taken:  # protobuf prescribes it; else values stay untyped
             entry = message.nested_type.add(name=name)
             entry.options.map_entry = True
             self._add_field(entry, "key", 1, STRING)

@@ -1,6 +1,6 @@
 """The adapter to cel-expr-python (cel-cpp). Pure.
 
-The library takes 15 MB of memory, so it is imported with the first expression.
+The library takes about 8 MB of memory, so it is imported with the first expression.
 """
 
 import re
@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import orjson
 from google.protobuf import any_pb2, descriptor_pool
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, EncodeError
 
 from wherry.kinds.cel.errors import CompileError, CostError, ExpressionError
 from wherry.wire.cel.syntax_pb2 import CheckedExpr, Expr, ParsedExpr
@@ -54,10 +54,10 @@ def compiling() -> Iterator[None]:
     """Turn what the library and protobuf say of an expression into a `CompileError`."""
     try:
         yield
+    except (DecodeError, EncodeError, RecursionError) as error:
+        raise CompileError("compilation failed: the expression is nested too deeply") from error
     except (RuntimeError, UnicodeError) as error:
         raise CompileError(f"compilation failed: {_message(error)}") from error
-    except DecodeError as error:
-        raise CompileError("compilation failed: the expression is nested too deeply") from error
 
 
 def check(
