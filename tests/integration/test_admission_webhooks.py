@@ -4,13 +4,16 @@ import asyncio
 import base64
 import ssl
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from random import Random
 from typing import Any
 
 import orjson
 import pytest
 import uvloop
-from extension_server import SERVICE, Agent, Json, serve_as_pod, server_tls, serving
+from apiserver_pki import TestPki
+from apiserver_world import running_apiserver
+from extension_server import SERVICE, Agent, Json, serve_as_pod, server_tls, serving, until
 from registry_world import ADMIN
 
 from wherry.api import kinds
@@ -29,8 +32,10 @@ from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.registry.versions import Versions
 from wherry.apiserver.verbs import Action, Context
+from wherry.http.client import Connection, exchange
 from wherry.http.message import Request, Response
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.pki.tls import client_context
 from wherry.process.clock import SystemClock
 from wherry.store.kv import Put
 from wherry.store.memory import MemoryStore
@@ -223,6 +228,60 @@ async def test_a_webhook_gets_the_version_that_it_asks_for(c: Cluster) -> None:
     assert c.called == ["a", "a", "exact"]
     assert [a["requestKind"]["version"] for a in c.asked] == ["v2", "v1", "v1"]
     assert {a["object"]["apiVersion"] for a in c.asked} == {"autoscaling/v1"}
+
+
+@story
+async def test_a_custom_resource_is_converted_and_pruned_after_a_mutation(c: Cluster) -> None:
+    kind = Kind("example.test", "v2", "Boat", "boats")
+    schema = {"openAPIV3Schema": {"type": "object", "properties": {"a": {"type": "string"}}}}
+    versions = [
+        {"name": v, "served": True, "storage": v == "v1", "schema": schema} for v in ("v1", "v2")
+    ]
+    names = {"kind": kind.kind, "plural": kind.plural}
+    spec = {"group": kind.group, "scope": "Namespaced", "names": names, "versions": versions}
+    await c.create(kinds.CUSTOM_RESOURCE_DEFINITION, kind.qualified, spec=spec)
+    for name in "ab":
+        await c.hook(
+            MUTATING, name, patch(f"/{name}", "1"), rules=rule("boats", apiVersions=["v1"])
+        )
+
+    async def served() -> object:
+        return c.registry.catalogue.at(kind.group, kind.version, kind.plural)
+
+    await until(served)
+    c.api = LocalApi(c.registry, ADMIN)
+    for done in (await c.create(kind, "x"), await c.patch(kind, "x", a="2")):
+        assert (done["apiVersion"], done["a"], done.get("b")) == (kind.api_version, "1", None)
+    assert [a["object"]["apiVersion"] for a in c.asked] == ["example.test/v1"] * 4
+
+
+def test_attach_and_proxy_are_admitted_at_the_rest_listener(tmp_path: Path) -> None:
+    hook = {
+        "name": "down.example.test",
+        "clientConfig": {"service": SERVICE},
+        "rules": rule("pods/*", operations=["CONNECT"]),
+        "sideEffects": "None",
+        "admissionReviewVersions": ["v1"],
+    }
+
+    async def main() -> None:
+        async with running_apiserver(TestPki(tmp_path)) as running:
+            api, port = LocalApi(running.registry, ADMIN), running.server.http.port
+            await api.create(
+                VALIDATING, orjson.dumps({"metadata": {"name": "a"}, "webhooks": [hook]})
+            )
+            await api.list(VALIDATING)
+            streams = await asyncio.open_connection(
+                "127.0.0.1", port, ssl=client_context(running.admin)
+            )
+            for part, admitted in (("attach", True), ("proxy/x", True), ("log", False)):
+                answer = await exchange(
+                    Connection(*streams), "GET", POD.path("default", "p", part), [("Host", "a")]
+                )
+                assert (b"failed calling webhook" in await answer.read()) == admitted
+            streams[1].close()
+
+    uvloop.run(main())
 
 
 @story

@@ -13,7 +13,6 @@ from urllib.parse import quote
 
 import msgspec
 import orjson
-from wherry.kinds.custom.version import priority
 
 from wherry.api import kinds
 from wherry.api.clock import Clock
@@ -39,6 +38,7 @@ from wherry.http.client import Answer, exchange
 from wherry.http.message import JSON, Request
 from wherry.kinds import metrics
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.custom.version import priority
 
 log = logging.getLogger(__name__)
 _API_SERVICE: Final = BUILT_IN[kinds.API_SERVICE]
@@ -166,6 +166,8 @@ class Aggregator:
                 await self._report(api, state)
             except StatusError as error:  # often another master, which has written the same
                 log.info("cannot write the status of APIService %r: %s", api.name, error)
+            except Exception:  # whatever one server does, the API server goes on
+                log.exception("the check of APIService %r failed", api.name)
             else:
                 if state.available:
                     pause_s = _FOLLOW_S

@@ -12,8 +12,8 @@ from wherry.api.clock import Clock
 from wherry.api.errors import NotFoundError, StatusError
 from wherry.apiserver.aggregation.front_proxy import CONFIG_MAP, merged
 from wherry.apiserver.registry.local_api import LocalApi
+from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.tunnel.outbound import API_SERVER
-from wherry.apiserver.verbs import Verbs
 from wherry.client.api import Api
 
 log = logging.getLogger(__name__)
@@ -22,9 +22,9 @@ _FIRST_S: Final = 0.1
 _AGAIN_S: Final = 10.0
 
 
-async def keep_published(verbs: Verbs, own: Mapping[str, str], clock: Clock) -> None:
+async def keep_published(registry: Registry, own: Mapping[str, str], clock: Clock) -> None:
     """Run until cancelled; often at first, while the namespace may still be missing."""
-    api, pause_s = LocalApi(verbs, API_SERVER), _FIRST_S
+    api, pause_s = LocalApi(registry, API_SERVER), _FIRST_S
     while True:
         await asyncio.sleep(pause_s)
         try:

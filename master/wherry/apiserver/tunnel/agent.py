@@ -85,7 +85,7 @@ async def _connect(address: AgentAddress, context: ssl.SSLContext | None) -> Con
             reader, writer = await asyncio.open_connection(
                 address.host, address.port, ssl=context, limit=HEAD_BYTES
             )
-    except (OSError, TimeoutError) as error:
+    except (OSError, TimeoutError, UnicodeError) as error:  # the last: a name with too long a label
         raise BadGatewayError(
             f"error dialing backend: dial tcp {address.host}:{address.port}: {dial_failure(error)}"
         ) from error
