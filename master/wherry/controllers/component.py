@@ -11,17 +11,20 @@ A standby whose caches follow by watch may not have seen web-2 yet, and would cr
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Final
 
 from wherry.api.clock import Clock
+from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION
 from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.events import EventRecorder
 from wherry.controllers.caches import InformerSet
 from wherry.controllers.catalogue import choose
 from wherry.controllers.config import ControllerManagerConfig
+from wherry.controllers.custom_kinds import referenced_kind
 from wherry.controllers.driver import Driver
 from wherry.controllers.manifests import NAME, Manifests
 
@@ -103,6 +106,8 @@ class ControllerManager:
                     workers=row.workers,
                 )
                 drivers.append(driver)
+        if self._config.manifests is not None:
+            caches.want(CUSTOM_RESOURCE_DEFINITION)
         self._caches = caches
         try:
             async with asyncio.TaskGroup() as group:
@@ -113,7 +118,7 @@ class ControllerManager:
                 for driver in drivers:
                     group.create_task(driver.run())
                 if self._config.manifests is not None:
-                    group.create_task(self._deploy(self._config.manifests))
+                    group.create_task(self._deploy(self._config.manifests, caches))
         finally:
             self._caches = None
 
@@ -122,10 +127,11 @@ class ControllerManager:
             return self._api
         return self._acting_as(f"system:serviceaccount:kube-system:{account}")
 
-    async def _deploy(self, directory: Path) -> None:
+    async def _deploy(self, directory: Path, caches: InformerSet) -> None:
         events = EventRecorder(self._api, self._clock, NAME, rng=self._rng)
         api = self._api_of("deploy-controller")
-        manifests = Manifests(directory, api, clock=self._clock, events=events)
+        custom = partial(referenced_kind, caches)
+        manifests = Manifests(directory, api, clock=self._clock, events=events, custom=custom)
         async with asyncio.TaskGroup() as group:
             group.create_task(events.run())
             group.create_task(manifests.run())

@@ -27,13 +27,17 @@ from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.controllers.framework import Json, reference
 from wherry.controllers.manifest_file import (
+    CustomKinds,
     Identity,
     Manifest,
     ManifestError,
     from_text,
+    no_custom_kinds,
+    no_matches,
     parse,
     to_text,
 )
+from wherry.kinds.catalogue import BUILT_IN
 
 log = logging.getLogger(__name__)
 NAME: Final = "deploy"
@@ -57,9 +61,19 @@ class Manifests:
         api: Where they are applied.
         clock: When to try again.
         events: Where outcomes are told.
+        custom: Finds the kinds of CustomResourceDefinitions.
     """
 
-    def __init__(self, directory: Path, api: Api, *, clock: Clock, events: EventRecorder) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        api: Api,
+        *,
+        clock: Clock,
+        events: EventRecorder,
+        custom: CustomKinds = no_custom_kinds,
+    ) -> None:
+        self._custom = custom
         self._directory = directory
         self._api = api
         self._clock = clock
@@ -90,6 +104,8 @@ class Manifests:
             if before.get(name) != stamp:
                 self._retry_s.pop(name, None)
                 continue
+            if self._is_newly_served(name):
+                self._retry_s.pop(name, None)
             if self._done.get(name) == stamp or now_s < self._retry_s.get(name, 0.0):
                 continue
             if await self._deploy(name):
@@ -99,6 +115,12 @@ class Manifests:
         if before == self._files and self._named.keys() == self._files.keys():
             await self._prune()
 
+    def _is_newly_served(self, name: str) -> bool:
+        """Tell whether a kind that a file waits for has come."""
+        waiting = {each.kind for each in self._named.get(name, ()) if not each.kind.plural}
+        found = ((kind, self._custom(kind.api_version, kind.kind)) for kind in waiting)
+        return any(now is not None and now.version == kind.version for kind, now in found)
+
     async def _deploy(self, name: str) -> bool:
         """Apply one file; tell whether nothing is left to do before it changes."""
         path = self._directory / name
@@ -106,7 +128,7 @@ class Manifests:
             applied, ref = await self._record(name)
             self._applied[name] = applied
             try:
-                manifests = parse(path.read_bytes())
+                manifests = parse(path.read_bytes(), self._custom)
             except (OSError, ManifestError) as error:
                 self._named[name] = frozenset(applied)  # whatever it is to say, they stay
                 unreadable = isinstance(error, OSError)
@@ -137,6 +159,9 @@ class Manifests:
         failures = []
         for each in manifests:
             of, body = each.identity, orjson.dumps(each.body)
+            if not of.kind.plural:
+                failures.append(no_matches(each.line, of.kind.api_version, of.kind.kind))
+                continue
             try:
                 raw = await self._api.apply(of.kind, of.name, body, of.namespace, manager=NAME)
             except StatusError as error:
@@ -162,10 +187,11 @@ class Manifests:
                 log.warning("%s: %s", self._directory / name, error)
 
     async def _delete(self, of: Identity, uid: str) -> None:
+        kind = of.kind if of.kind in BUILT_IN else self._custom(of.kind.api_version, of.kind.kind)
+        if kind is None:
+            return  # its definition is gone, and has taken it along
         try:
-            await self._api.delete(
-                of.kind, of.name, of.namespace, uid=uid, propagation="Background"
-            )
+            await self._api.delete(kind, of.name, of.namespace, uid=uid, propagation="Background")
         except (NotFoundError, ConflictError):
             return  # gone, or another object of that name
 
@@ -176,7 +202,7 @@ class Manifests:
         except NotFoundError:
             raw = await self._write_record(name, {})
         objects = (orjson.loads(raw).get("data") or {}).get("objects", "")
-        return from_text(objects), reference(CONFIG_MAP, _decode(raw).metadata)
+        return from_text(objects, self._custom), reference(CONFIG_MAP, _decode(raw).metadata)
 
     async def _write_record(self, name: str, applied: Mapping[Identity, str]) -> bytes:
         record = {

@@ -7,7 +7,9 @@ from pathlib import Path
 from random import Random
 
 import pytest
+import yaml
 from registry_world import World, in_world
+from widgets import V1, V2, definition, version
 
 from wherry.api.kinds import CONFIG_MAP, EVENT, NAMESPACE
 from wherry.client.events import EventRecorder
@@ -189,5 +191,38 @@ def test_the_leader_applies_them_whatever_controllers_run(tmp_path: Path) -> Non
             assert first.not_ready() is second.not_ready() is None
             for task in running:
                 task.cancel()
+
+    in_world(main)
+
+
+def test_a_custom_resource_waits_for_its_definition_and_survives_a_new_version(
+    tmp_path: Path,
+) -> None:
+    async def main(w: World) -> None:
+        async def uids_after(*api_versions: str) -> list[str]:
+            widgets = [
+                {"apiVersion": each, "kind": V1.kind, "metadata": {"name": "a"}}
+                for each in api_versions
+            ]
+            file = tmp_path / "widgets.yaml"
+            file.write_text(
+                yaml.safe_dump_all([*widgets, definition(version(), version(name="v2"))])
+            )
+            os.utime(file, (w.clock.now(),) * 2)
+            await asyncio.sleep(8)
+            return [each["metadata"]["uid"] for each in await w.objects(V1)]
+
+        await w.create(NAMESPACE, name="kube-system")
+        config = ControllerManagerConfig("m", (), leader_elect=False, manifests=tmp_path)
+        manager = ControllerManager(config, w.api, clock=w.clock, rng=Random(1))
+        async with asyncio.TaskGroup() as tasks:
+            running = tasks.create_task(manager.run())
+            [uid] = await uids_after(V1.api_version)
+            assert await uids_after(V2.api_version) == [uid]
+            assert await uids_after(f"{V1.group}/v3") == [uid]
+            events = await w.objects(EVENT, "kube-system")
+            assert any(e["message"].endswith(f'in version "{V1.group}/v3"') for e in events)
+            assert await uids_after() == []
+            running.cancel()
 
     in_world(main)
