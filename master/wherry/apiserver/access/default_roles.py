@@ -86,6 +86,10 @@ _CONTROLLERS_ALSO: Final = {
     # After a create without an answer, a controller lists to see whether it happened.
     "root-ca-cert-publisher": [_rule("list", "configmaps")],
     "service-account-controller": [_rule("list", "serviceaccounts")],
+    # Reads schemas from the definitions; upstream's reads the OpenAPI documents.
+    "validatingadmissionpolicy-status-controller": [
+        _rule("get", "customresourcedefinitions.apiextensions.k8s.io")
+    ],
 }
 
 _OWN_ROLES: Final = {
