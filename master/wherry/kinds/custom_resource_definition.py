@@ -309,7 +309,10 @@ class CustomResourceDefinitionStrategy(Strategy):
                 at = "spec.conversion.webhookClientConfig.caBundle"
                 detail = "unable to load root certificates: unable to parse bytes as PEM block"
                 wrong.append(fields.invalid_whole(at, detail))
-        return wrong + _version_causes(new["spec"], old["spec"]["versions"])
+        checked = old["spec"].get("versions", [])
+        if same(new["spec"].get("versions", []), checked):
+            return wrong
+        return wrong + _version_causes(new["spec"], checked)
 
     def warnings(self, obj: Object) -> Sequence[str]:
         """Warn of formats and columns that are ignored."""
