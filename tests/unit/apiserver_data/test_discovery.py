@@ -48,6 +48,7 @@ def test_legacy_roots() -> None:
         "flowcontrol.apiserver.k8s.io",
         "admissionregistration.k8s.io",
         "apiregistration.k8s.io",
+        "apiextensions.k8s.io",
         "events.k8s.io",
         "authentication.k8s.io",
         "authorization.k8s.io",

@@ -99,7 +99,7 @@ REFUSED = [
     ("GET", "/api/v1/none", *NOT_FOUND, "list resource"),
     ("POST", "/api/v1/none/a", *NOT_FOUND, "create resource"),
     ("PATCH", "/apis/none/v1", *NOT_FOUND, "patch path"),
-    ("DELETE", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", *NOT_FOUND, "deletecollection resource"),
+    ("DELETE", "/apis/apiextensions.k8s.io/v1beta1/customresourcedefinitions", *NOT_FOUND, "deletecollection resource"),
 ]  # fmt: skip
 
 
