@@ -16,8 +16,9 @@ from typing import TypeVar
 
 from wherry.api.objects import Service
 from wherry.scheduler.affinity import AffinityTerm, Wish
-from wherry.scheduler.framework import ClusterEvent, NodeList
+from wherry.scheduler.framework import ClusterEvent
 from wherry.scheduler.node_info import Group, NodeInfo, PodInfo
+from wherry.scheduler.node_set import NodeSet, Partition, move, partition, set_of, span
 from wherry.scheduler.views import ContainerImage, Node, Object
 
 K = TypeVar("K")
@@ -30,7 +31,8 @@ class Cache:
 
     def __init__(self) -> None:
         self._infos: dict[str, NodeInfo] = {}
-        self._nodes = NodeList()
+        self.nodes: list[NodeInfo] = []
+        self.names: list[str] = []
         self.positions: dict[str, int] = {}
         self._revisions: dict[str, int] = {}
         self.order = 0
@@ -42,9 +44,10 @@ class Cache:
         self._apart: Counts[AffinityTerm] = {}
         self._draws: Counts[Wish] = {}
         self._domains: dict[str, dict[str, str]] = {}
-        self._labels: dict[str, list[str | None]] = {}
-        self._values: dict[str, list[str]] = {}
-        self._indexes: dict[str, list[int]] = {}
+        self._labelled: dict[str, NodeSet] = {}
+        self._by_label: dict[str, Partition[str]] = {}
+        self._by_count: dict[Group, dict[int, NodeSet]] = {}
+        self._by_image_size: dict[str, Partition[int]] = {}
         self.cordoned: set[str] = set()
         self.hard_tainted: set[str] = set()
         self.soft_tainted: set[str] = set()
@@ -55,18 +58,15 @@ class Cache:
 
     # -- reading ------------------------------------------------------------------
 
-    @property
-    def nodes(self) -> NodeList:
-        """Every node that exists."""
-        return self._nodes
-
-    def changed_since(self, revision: int) -> Iterator[int]:
-        """Yield the positions of nodes that have changed since, the latest first."""
+    def changed_since(self, revision: int) -> NodeSet:
+        """Return the nodes that have changed since."""
+        nodes = 0
         for name, changed in reversed(self._revisions.items()):
             if changed <= revision:
-                return
+                break
             if name in self.positions:
-                yield self.positions[name]
+                nodes |= 1 << self.positions[name]
+        return nodes
 
     def _changed(self, name: str) -> None:
         self.revision += 1
@@ -84,34 +84,44 @@ class Cache:
         if known is None:
             known = self._domains[key] = {
                 info.name: info.node.metadata.labels[key]
-                for info in self._nodes
+                for info in self.nodes
                 if info.node is not None and key in info.node.metadata.labels
             }
         return known
 
-    def labels(self, key: str) -> Sequence[str | None]:
-        """Return the value of a node label for each node, in the order of `nodes`."""
-        known = self._labels.get(key)
-        if known is None:
-            domains = self.domains(key)
-            known = self._labels[key] = [domains.get(info.name) for info in self._nodes]
-        return known
+    def labelled(self, key: str) -> NodeSet:
+        """Return the nodes that have a label."""
+        if key not in self._labelled:
+            self._labelled[key] = set_of(self.positions[name] for name in self.domains(key))
+        return self._labelled[key]
 
-    def values(self, key: str) -> Sequence[str]:
-        """Return the different values that a node label has."""
-        known = self._values.get(key)
-        if known is None:
-            known = self._values[key] = sorted(set(self.domains(key).values()))
-        return known
+    def by_label(self, key: str) -> Partition[str]:
+        """Return the nodes that have each value of a label."""
+        if key not in self._by_label:
+            self._by_label[key] = self._partition(self.domains(key))
+        return self._by_label[key]
 
-    def indexes(self, key: str) -> Sequence[int]:
-        """Return the index in `values` for each node, in the order of `nodes`; one more for none."""
-        known = self._indexes.get(key)
-        if known is None:
-            index = {value: number for number, value in enumerate(self.values(key))}
-            known = [len(index) if v is None else index[v] for v in self.labels(key)]
-            self._indexes[key] = known
-        return known
+    def by_count(self, group: Group) -> Partition[int]:
+        """Return all nodes by how many pods they have of a group, which is one of `groups`."""
+        if group not in self._by_count:
+            self._by_count[group] = self._by_number(self._groups[group.namespace][group])
+        return self._by_count[group]
+
+    def by_image_size(self, image: str) -> Partition[int]:
+        """Return all nodes by the size that an image has there, 0 where it is missing."""
+        if image not in self._by_image_size:
+            self._by_image_size[image] = self._by_number(self.image_sizes(image))
+        return self._by_image_size[image]
+
+    def _partition(self, values: Mapping[str, K]) -> dict[K, NodeSet]:
+        at = self.positions
+        return partition((at[name], value) for name, value in values.items() if name in at)
+
+    def _by_number(self, numbers: Mapping[str, int]) -> dict[int, NodeSet]:
+        parts = self._partition(numbers)
+        if others := span(0, len(self.nodes)) - sum(parts.values()):
+            parts[0] = parts.get(0, 0) | others
+        return parts
 
     def groups(self, namespace: str, controller_uid: str = "") -> Mapping[Group, Mapping[str, int]]:
         """Return on which nodes the pods of a namespace, or of a controller, are, group by group."""
@@ -193,13 +203,14 @@ class Cache:
         if had != node.status.images:
             self._set_images(name, had, node.status.images)
         if old is None:
-            self.positions[name] = len(self._nodes)
-            self._nodes.append(info)
-            self._forget_domains()
+            self.positions[name] = len(self.nodes)
+            self.nodes.append(info)
+            self.names.append(name)
+            self._forget_indexes()
             return ClusterEvent.NODE_ADDED
         event = ClusterEvent(0)
         if old.metadata.labels != node.metadata.labels:
-            self._forget_domains()
+            self._forget_indexes()
             event |= ClusterEvent.NODE_LABEL
         if (old.spec.taints, old.spec.unschedulable) != (node.spec.taints, node.spec.unschedulable):
             event |= ClusterEvent.NODE_TAINT
@@ -215,17 +226,19 @@ class Cache:
         self._set_images(name, info.node.status.images, ())
         info.set_node(None)
         self._mark(info)
-        self._nodes.remove(info)
-        self.positions = {other.name: n for n, other in enumerate(self._nodes)}
+        self.nodes.remove(info)
+        self.names.remove(name)
+        self.positions = {other.name: n for n, other in enumerate(self.nodes)}
         self.order += 1
-        self._forget_domains()
+        self._forget_indexes()
         self._drop_if_empty(info)
 
-    def _forget_domains(self) -> None:
+    def _forget_indexes(self) -> None:
         self._domains.clear()
-        self._labels.clear()
-        self._values.clear()
-        self._indexes.clear()
+        self._labelled.clear()
+        self._by_label.clear()
+        self._by_count.clear()
+        self._by_image_size.clear()
         self._counts.clear()
 
     def _mark(self, info: NodeInfo) -> None:
@@ -241,6 +254,7 @@ class Cache:
     def _set_images(
         self, node: str, old: Sequence[ContainerImage], new: Sequence[ContainerImage]
     ) -> None:
+        self._by_image_size.clear()
         for image in old:
             for name in image.names:
                 sizes = self._images.get(name, {})
@@ -325,6 +339,10 @@ class Cache:
                 del index[key]
         if group not in self._groups.get(group.namespace, {}):
             self._counts.pop(group, None)
+            self._by_count.pop(group, None)
+        elif group in self._by_count and node in self.positions:
+            count = self._groups[group.namespace][group][node]
+            move(self._by_count[group], self.positions[node], count - sign, count)
         for key, counts in self._counts.get(group, {}).items():
             domain = self.domains(key).get(node)
             if domain is not None:
@@ -352,21 +370,27 @@ class Cache:
             have, want = getattr(self, name), getattr(fresh, name)
             if have != want:
                 raise AssertionError(f"{name} is {have}, recounted {want}")
+        self._check_indexes()
+
+    def _check_indexes(self) -> None:
         for group, counts in self._counts.items():
             for key, have in counts.items():
                 fresh_counts = self._count_domains(group, key)
                 if have != fresh_counts:
                     raise AssertionError(f"{group} by {key} is {have}, recounted {fresh_counts}")
-        if self.positions != {info.name: n for n, info in enumerate(self._nodes)}:
+        for group, parts in self._by_count.items():
+            if parts != self._by_number(self._groups[group.namespace][group]):
+                raise AssertionError(f"nodes by count of {group} are {parts}")
+        if self.positions != {info.name: n for n, info in enumerate(self.nodes)}:
             raise AssertionError(f"positions are {self.positions}")
-        listed = {info.name for info in self._nodes}
+        listed = {info.name for info in self.nodes}
         if listed != {i.name for i in self._infos.values() if i.node is not None}:
             raise AssertionError(f"node list is {listed}")
 
 
 def _tally(counts: Counts[K], key: K, node: str, sign: int) -> None:
     """Count, and forget what is counted down to nothing."""
-    nodes = counts.setdefault(key, Counter())
+    nodes = counts.get(key) or counts.setdefault(key, Counter())
     nodes[node] += sign
     if not nodes[node]:
         del nodes[node]

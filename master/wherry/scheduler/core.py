@@ -5,20 +5,32 @@ calls `schedule`, performs the answer, and turns every outcome into the next inp
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.scheduler.equivalence import REJECTED, EquivalenceClass
+from wherry.scheduler.equivalence import EquivalenceClass
 from wherry.scheduler.framework import (
     Cluster,
     ClusterEvent,
     NodeFilter,
-    NodeList,
     Profile,
     Rejection,
+    ScorePlugin,
 )
 from wherry.scheduler.node_info import NodeInfo, PodInfo
+from wherry.scheduler.node_set import (
+    NodeSet,
+    Partition,
+    Selection,
+    added,
+    highest,
+    partition,
+    positions,
+    select,
+    set_of,
+    span,
+)
 
 FEW_NODES: Final = 100
 """Up to so many nodes all are looked at."""
@@ -111,19 +123,13 @@ def schedule(
         return Bind(nominated, 1)
     alike = alike or EquivalenceClass()
     alike.follow(cluster)
-    parts, examined = _search(pod, cluster, profile, [*filters, *also], start, alike)
-    feasible = NodeList(cluster.nodes, parts)
+    feasible, examined = _search(pod, cluster, profile, [*filters, *also], start, alike)
     if not feasible:
         return _unschedulable(pod, cluster, profile, also)
-    if len(feasible) == 1:
-        return Bind(feasible[0].name, examined)
-    totals = feasible.of(alike.sums)
-    for plugin, weight in profile.relative.scores:
-        scores = plugin.score(pod, feasible, cluster)
-        if scores is not None:
-            totals = [total + weight * score for total, score in zip(totals, scores, strict=True)]
-    best = max(totals)
-    names = sorted([feasible[n].name for n, total in enumerate(totals) if total == best])
+    best = feasible
+    if feasible.bit_count() > 1:
+        best = highest(_compare(pod, feasible, cluster, profile.relative), alike.sums)
+    names = sorted(select(cluster.names, best))
     return Bind(names[pick % len(names)], examined)
 
 
@@ -134,46 +140,64 @@ def _search(
     filters: Sequence[NodeFilter],
     start: int,
     alike: EquivalenceClass,
-) -> tuple[list[Sequence[int]], int]:
-    """Look for enough nodes that fit; return their positions, and how many were examined."""
+) -> tuple[NodeSet, int]:
+    """Look for enough nodes that fit; return them, and how many were examined."""
     nodes = cluster.nodes
     missing, left = feasible_enough(len(nodes), profile.percentage), len(nodes)
-    parts: list[Sequence[int]] = []
-    fewest = 0
+    feasible = fewest = 0
     while missing > 0 and left:
         begin = (start - left) % len(nodes)
         end = min(begin + min(max(missing, fewest), left), len(nodes))
         left -= end - begin
-        stale = alike.stale(range(begin, end))
-        if stale:
-            alike.renew(stale, _judge(pod, NodeList(nodes, [stale]), cluster, profile.local))
-        part: Sequence[int] = range(begin, end)
-        sums = alike.sums[begin:end]
-        if min(sums) == REJECTED:
-            part = [n for n, total in zip(part, sums, strict=True) if total != REJECTED]
+        part = span(begin, end)
+        if stale := part & ~alike.judged:
+            alike.renew(stale, _judge(pod, stale, cluster, profile.local))
+        part &= alike.fitting
         if filters:
-            part = [n for n in part if _first(filters, nodes[n]) is None]
-        if len(part) < end - begin:
+            part ^= set_of(n for n in positions(part) if _first(filters, nodes[n]))
+        found = part.bit_count()
+        if found < end - begin:
             fewest = _FEWEST
-        parts.append(part)
-        missing -= len(part)
-    return parts, len(nodes) - left
+        feasible |= part
+        missing -= found
+    return feasible, len(nodes) - left
 
 
-def _judge(pod: PodInfo, nodes: NodeList, cluster: Cluster, local: Profile) -> list[int]:
-    """Return the weighted sum of the local scores for each node, `REJECTED` where it does not fit."""
+def _judge(pod: PodInfo, nodes: NodeSet, cluster: Cluster, local: Profile) -> Partition[int]:
+    """Return the nodes that pass the local filters, by the weighted sum of their local scores."""
     filters = prepare(pod, cluster, local)
     if isinstance(filters, Rejection):
-        return [REJECTED] * len(nodes)
-    sums = [0] * len(nodes)
-    for plugin, weight in local.scores:
-        scores = plugin.score(pod, nodes, cluster)
-        if scores is not None:
-            sums = [total + weight * score for total, score in zip(sums, scores, strict=True)]
-    return [
-        total if _first(filters, info) is None else REJECTED
-        for info, total in zip(nodes, sums, strict=True)
-    ]
+        return {}
+    infos = cluster.nodes
+    fitting = [n for n in positions(nodes) if _first(filters, infos[n]) is None]
+    sums = _sums(pod, [infos[n] for n in fitting], cluster, local.scores)
+    return partition(zip(fitting, sums or [0] * len(fitting), strict=True))
+
+
+def _compare(pod: PodInfo, nodes: NodeSet, cluster: Cluster, relative: Profile) -> Partition[int]:
+    """Return the nodes by the weighted sum of the scores that depend on other nodes."""
+    sums = _sums(pod, Selection(cluster.nodes, nodes), cluster, relative.plain_scores)
+    totals = partition(zip(positions(nodes), sums, strict=True)) if sums else {0: nodes}
+    for plugin, weight in relative.set_scores:
+        if scores := plugin.score_sets(pod, nodes, cluster):
+            totals = added(totals, scores, weight)
+    return totals
+
+
+def _sums(
+    pod: PodInfo,
+    nodes: Iterable[NodeInfo],
+    cluster: Cluster,
+    plugins: Sequence[tuple[ScorePlugin, int]],
+) -> list[int]:
+    """Return the weighted sum of the scores for each node; nothing if all plugins skip the pod."""
+    sums: list[int] = []
+    for plugin, weight in plugins:
+        if scores := plugin.score(pod, nodes, cluster):
+            sums = sums or [0] * len(scores)
+            for n, score in enumerate(scores):
+                sums[n] += weight * score
+    return sums
 
 
 def _unschedulable(

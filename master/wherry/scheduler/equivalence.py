@@ -12,15 +12,14 @@ pod are looked at again:
 Plugins that compare nodes or look at pods elsewhere are asked for each pod.
 """
 
-from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
 from wherry.scheduler.framework import Cluster
 from wherry.scheduler.node_info import PodInfo
+from wherry.scheduler.node_set import NodeSet, Partition
 
-REJECTED: Final = -1
 _MOST_CLASSES: Final = 100
 
 
@@ -28,35 +27,35 @@ class EquivalenceClass:
     """What local plugins say about a class of pods.
 
     Attributes:
-        sums: The weighted sum of the scores of each node, by its position in `Cluster.nodes`;
-            `REJECTED` where the pods do not fit.
+        judged: The nodes that have not changed since the plugins saw them.
+        fitting: The nodes where the pods fit; valid for those in `judged`.
+        sums: The nodes of `fitting` by the weighted sum of their scores.
     """
 
     def __init__(self) -> None:
-        self.sums: list[int] = []
-        self._stale: set[int] = set()
+        self.judged: NodeSet = 0
+        self.fitting: NodeSet = 0
+        self.sums: dict[int, NodeSet] = {}
         self._revision = 0
         self._order = 0
 
     def follow(self, cluster: Cluster) -> None:
         """Mark the nodes that have changed since the last call."""
         if self._order != cluster.order:  # positions have changed
-            self.sums, self._stale, self._order = [], set(), cluster.order
-        self._stale.update(cluster.changed_since(self._revision))
+            self.judged, self._order = 0, cluster.order
+        if self.judged:
+            self.judged &= ~cluster.changed_since(self._revision)
         self._revision = cluster.revision
-        if len(self.sums) < len(cluster.nodes):
-            self._stale.update(range(len(self.sums), len(cluster.nodes)))
-            self.sums += [REJECTED] * (len(cluster.nodes) - len(self.sums))
 
-    def stale(self, part: range) -> list[int]:
-        """Return which of these positions must be judged anew."""
-        return [position for position in self._stale if position in part]
-
-    def renew(self, positions: Sequence[int], sums: Sequence[int]) -> None:
-        """Take over new results."""
-        for position, total in zip(positions, sums, strict=True):
-            self.sums[position] = total
-        self._stale.difference_update(positions)
+    def renew(self, nodes: NodeSet, sums: Partition[int]) -> None:
+        """Take over new results for `nodes`; the pods do not fit on those without a sum."""
+        others = ~nodes
+        self.judged |= nodes
+        self.fitting &= others
+        self.sums = {total: kept for total, old in self.sums.items() if (kept := old & others)}
+        for total, new in sums.items():
+            self.sums[total] = self.sums.get(total, 0) | new
+            self.fitting |= new
 
 
 class EquivalenceCache:

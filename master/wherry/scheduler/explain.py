@@ -7,8 +7,8 @@ forgets the scores. Here the same plugins are asked for all they have to say.
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from wherry.scheduler.framework import Cluster, NodeFilter, NodeList, Profile, Rejection
-from wherry.scheduler.node_info import PodInfo
+from wherry.scheduler.framework import Cluster, NodeFilter, Profile, Rejection
+from wherry.scheduler.node_info import NodeInfo, PodInfo
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,15 +39,15 @@ class Verdict:
 def explain(pod: PodInfo, cluster: Cluster, profile: Profile) -> list[Verdict]:
     """Return what the plugins say about each node, the best node first, then the rejected ones."""
     filters, everywhere = _filters(pod, cluster, profile)
-    fitting: list[int] = []
+    fitting: list[NodeInfo] = []
     rejected: list[Verdict] = []
-    for position, info in enumerate(cluster.nodes):
+    for info in cluster.nodes:
         said = (*everywhere, *(no for fits in filters if (no := fits(info)) is not None))
         if said:
             rejected.append(Verdict(info.name, said))
         else:
-            fitting.append(position)
-    scored = _scored(pod, NodeList(cluster.nodes, [fitting]), cluster, profile)
+            fitting.append(info)
+    scored = _scored(pod, fitting, cluster, profile)
     return [*sorted(scored, key=lambda v: (-v.total, v.node)), *rejected]
 
 
@@ -66,7 +66,9 @@ def _filters(
     return filters, everywhere
 
 
-def _scored(pod: PodInfo, feasible: NodeList, cluster: Cluster, profile: Profile) -> list[Verdict]:
+def _scored(
+    pod: PodInfo, feasible: list[NodeInfo], cluster: Cluster, profile: Profile
+) -> list[Verdict]:
     scores: list[dict[str, int]] = [{} for _ in feasible]
     for plugin, weight in profile.scores if feasible else ():
         for own, score in zip(scores, plugin.score(pod, feasible, cluster) or (), strict=False):

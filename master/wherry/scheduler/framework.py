@@ -16,11 +16,12 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Flag, auto
 from functools import cached_property
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from wherry.api.objects import Service
 from wherry.scheduler.affinity import AffinityTerm, Wish
 from wherry.scheduler.node_info import Group, NodeInfo, PodInfo
+from wherry.scheduler.node_set import NodeSet, Partition
 from wherry.scheduler.views import Object
 
 MAX_NODE_SCORE: Final = 100
@@ -58,41 +59,22 @@ class Rejection:
     resolvable: bool = True
 
 
-T = TypeVar("T")
-
-
-class NodeList(list[NodeInfo]):
-    """Nodes of a cluster that can take their entries out of columns.
-
-    A *column* is a list with an entry for each of `Cluster.nodes`, in the same order.
-    """
-
-    def __init__(
-        self, nodes: Sequence[NodeInfo] = (), parts: Sequence[Sequence[int]] | None = None
-    ) -> None:
-        """Take the nodes at some positions, or all."""
-        self._parts = parts
-        super().__init__(self.of(nodes))
-
-    def of(self, column: Sequence[T]) -> Sequence[T]:
-        """Return the entries of these nodes, in the order of this list."""
-        if self._parts is None:
-            return column
-        found: list[T] = []
-        for part in self._parts:
-            if isinstance(part, range):
-                found += column[part.start : part.stop]
-            else:
-                found += [column[position] for position in part]
-        return found
-
-
 class Cluster(Protocol):
     """The cluster as plugins see it; it does not change during a decision."""
 
     @property
-    def nodes(self) -> NodeList:
+    def nodes(self) -> Sequence[NodeInfo]:
         """Every node."""
+        ...
+
+    @property
+    def names(self) -> Sequence[str]:
+        """The names of `nodes`."""
+        ...
+
+    @property
+    def positions(self) -> Mapping[str, int]:
+        """The position in `nodes` by name."""
         ...
 
     @property
@@ -109,8 +91,8 @@ class Cluster(Protocol):
         """Return a node that exists."""
         ...
 
-    def changed_since(self, revision: int) -> Iterable[int]:
-        """Return the positions of nodes that have changed since."""
+    def changed_since(self, revision: int) -> NodeSet:
+        """Return the nodes that have changed since."""
         ...
 
     @property
@@ -132,21 +114,20 @@ class Cluster(Protocol):
         """Return the value of a node label for each node that has it, by node name."""
         ...
 
-    def labels(self, key: str) -> Sequence[str | None]:
-        """Return the column of a node label."""
+    def labelled(self, key: str) -> NodeSet:
+        """Return the nodes that have a label."""
         ...
 
-    def values(self, key: str) -> Sequence[str]:
-        """Return the different values that a node label has."""
+    def by_label(self, key: str) -> Partition[str]:
+        """Return the nodes that have each value of a label."""
         ...
 
-    def indexes(self, key: str) -> Sequence[int]:
-        """Return the column of the label's values as indexes of `values`; one more stands for none."""
+    def by_count(self, group: Group) -> Partition[int]:
+        """Return all nodes by how many pods of a group they have."""
         ...
 
-    @property
-    def positions(self) -> Mapping[str, int]:
-        """Return the position in `nodes` by name."""
+    def by_image_size(self, image: str) -> Partition[int]:
+        """Return all nodes by the size that an image has there, 0 where it is missing."""
         ...
 
     def groups(self, namespace: str, controller_uid: str = "") -> Mapping[Group, Mapping[str, int]]:
@@ -234,8 +215,19 @@ class ScorePlugin(Protocol):
         """Whether a node's score does not depend on other nodes (`wherry.scheduler.equivalence`)."""
         ...
 
-    def score(self, pod: PodInfo, nodes: NodeList, cluster: Cluster) -> Sequence[int] | None:
+    def score(
+        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
+    ) -> Sequence[int] | None:
         """Return 0..MAX_NODE_SCORE for each of `nodes`, higher is better; None skips the plugin."""
+        ...
+
+
+@runtime_checkable
+class SetScorePlugin(ScorePlugin, Protocol):
+    """A plugin that scores most pods, and so has a second form that visits no single node."""
+
+    def score_sets(self, pod: PodInfo, nodes: NodeSet, cluster: Cluster) -> Partition[int] | None:
+        """Return the nodes by the scores that `score` gives them."""
         ...
 
 
@@ -314,6 +306,16 @@ class Profile:
             [plugin for plugin in self.filters if plugin.wakes != NOWHERE_ELSE],
             [(plugin, weight) for plugin, weight in self.scores if not plugin.local],
         )
+
+    @cached_property
+    def set_scores(self) -> Sequence[tuple[SetScorePlugin, int]]:
+        """The score plugins that take sets of nodes."""
+        return [(p, weight) for p, weight in self.scores if isinstance(p, SetScorePlugin)]
+
+    @cached_property
+    def plain_scores(self) -> Sequence[tuple[ScorePlugin, int]]:
+        """The other score plugins."""
+        return [(p, weight) for p, weight in self.scores if not isinstance(p, SetScorePlugin)]
 
     def wakes(self, plugins: frozenset[str]) -> ClusterEvent:
         """Return the events that concern any of the plugins of those names."""

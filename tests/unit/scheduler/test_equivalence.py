@@ -1,23 +1,30 @@
-"""Pods that share results are placed as if each had been looked at alone."""
+"""Shared results and sets of nodes place pods as the plain plugins do, node by node."""
 
+from collections.abc import Iterator
+from dataclasses import replace
 from random import Random
 from typing import Any
 
+import msgspec
 import pytest
-from schedule_objects import cluster, node, pod
+from schedule_objects import cluster, node_object, pod, pod_object
 
+from wherry.scheduler.cache import Cache
 from wherry.scheduler.core import Bind, schedule
 from wherry.scheduler.equivalence import EquivalenceCache
+from wherry.scheduler.explain import explain
+from wherry.scheduler.framework import SetScorePlugin
 from wherry.scheduler.node_info import PodInfo
+from wherry.scheduler.node_set import partition, set_of
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
-from wherry.scheduler.views import Node
+from wherry.scheduler.views import Node, Pod
 
 ZONE, HOST = "topology.kubernetes.io/zone", "kubernetes.io/hostname"
 
 
 def random_node(chance: Random, name: str) -> Node:
     taint = {"key": "k", "effect": chance.choice(["NoSchedule", "PreferNoSchedule"])}
-    return node(
+    made = node_object(
         name,
         cpu=chance.choice(["2", "4", "7"]),
         memory=chance.choice(["4Gi", "9Gi"]),
@@ -25,7 +32,14 @@ def random_node(chance: Random, name: str) -> Node:
         labels={ZONE: chance.choice("abc")} if chance.random() < 0.8 else {},
         taints=[taint] if chance.random() < 0.2 else [],
         unschedulable=chance.random() < 0.1,
+        images=[
+            {"names": [f"{app}:latest"], "sizeBytes": chance.choice([0, 300, 900]) << 20}
+            for app in chance.sample("xy", chance.randint(0, 2))
+        ],
     )
+    if chance.random() < 0.1:
+        del made["metadata"]["labels"][HOST]
+    return msgspec.convert(made, Node)
 
 
 def random_pod(chance: Random, name: str) -> PodInfo:
@@ -40,27 +54,29 @@ def random_pod(chance: Random, name: str) -> PodInfo:
             *[{}] * 6,
             {"affinity": {"podAntiAffinity": required}},
             {"topologySpreadConstraints": [constraint]},
+            {"topologySpreadConstraints": [constraint, constraint | {"topologyKey": HOST}]},
             {"nodeSelector": {ZONE: "a"}},
             {"tolerations": [{"operator": "Exists"}]},
             {"host_port": 80},
         ]
     )
-    return pod(
+    made = pod_object(
         name,
         cpu=chance.choice(["", "100m", "1"]),
         memory=chance.choice(["", "1Gi"]),
-        labels={"app": app},
+        labels={"app": app, "revision": name if app == "z" else chance.choice("12")},
         owner=chance.choice(["", f"rs-{app}"]),
         **more,
     )
+    made["spec"]["containers"][0]["image"] = app
+    made["spec"]["initContainers"] = [{"name": "i", "image": "x"}] * chance.randint(0, 1)
+    return PodInfo.of(msgspec.convert(made, Pod))
 
 
-@pytest.mark.parametrize("seed", range(12))
-def test_shared_results_change_no_decision(seed: int) -> None:
-    chance = Random(seed)
+def history(chance: Random) -> Iterator[tuple[PodInfo, Cache]]:
+    """Yield pods to place while nodes and pods come and go, also pods on missing nodes."""
     names = [f"n{n}" for n in range(chance.choice([1, 5, 30, 110]))]
     cache = cluster(random_node(chance, name) for name in names)
-    known = EquivalenceCache()
     bound: list[str] = []
     for serial in range(40):
         match chance.randrange(12):
@@ -73,13 +89,48 @@ def test_shared_results_change_no_decision(seed: int) -> None:
             case _:
                 pass
         info = random_pod(chance, f"p{serial}")
+        yield info, cache
+        cache.set_pod(info, cache.node_of(info.uid) or chance.choice(names))
+        bound.append(info.uid)
+    cache.check_invariants()
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_shared_results_change_no_decision(seed: int) -> None:
+    chance = Random(seed)
+    known = EquivalenceCache()
+    for info, cache in history(chance):
         given = {"start": chance.getrandbits(8), "pick": chance.getrandbits(20)}
         alone = schedule(info, cache, DEFAULT_PROFILE, **given)
         assert schedule(info, cache, DEFAULT_PROFILE, alike=known.of(info), **given) == alone
         if isinstance(alone, Bind):
             cache.set_pod(info, alone.node)
-            bound.append(info.uid)
-    cache.check_invariants()
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_the_draw_is_among_the_best_nodes_of_the_plain_plugins(seed: int) -> None:
+    chance = Random(seed)
+    profile = replace(DEFAULT_PROFILE, percentage=100)
+    for info, cache in history(chance):
+        verdicts = explain(info, cache, profile)
+        best = [v.node for v in verdicts if v.fits and v.total == verdicts[0].total]
+        pick = chance.getrandbits(20)
+        decision = schedule(info, cache, profile, pick=pick)
+        if best:
+            assert decision == Bind(best[pick % len(best)], len(cache.nodes))
+        else:
+            assert not isinstance(decision, Bind)
+
+
+@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("plugin", [p for p, _ in DEFAULT_PROFILE.set_scores], ids=lambda p: p.name)
+def test_the_set_form_scores_as_the_plain_one(plugin: SetScorePlugin, seed: int) -> None:
+    chance = Random(seed)
+    for info, cache in history(chance):
+        some = [n for n in range(len(cache.nodes)) if chance.random() < 0.7]
+        plain = plugin.score(info, [cache.nodes[n] for n in some], cache)
+        want = None if plain is None else partition(zip(some, plain, strict=True))
+        assert plugin.score_sets(info, set_of(some), cache) == want
 
 
 def test_only_the_latest_classes_are_kept() -> None:

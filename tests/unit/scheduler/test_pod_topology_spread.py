@@ -1,15 +1,12 @@
 """How evenly pods must and should be spread."""
 
-from random import Random
 from typing import Any
 
 import pytest
 from schedule_objects import cluster, node, pod
 
 from wherry.scheduler.cache import Cache
-from wherry.scheduler.framework import NodeList
 from wherry.scheduler.node_info import PodInfo
-from wherry.scheduler.plugins import pod_topology_spread
 from wherry.scheduler.plugins.pod_topology_spread import NO_LABEL, SKEWED, PodTopologySpread
 
 HOST, ZONE = "kubernetes.io/hostname", "zone"
@@ -141,18 +138,8 @@ def test_soft_constraints_rank_and_never_reject() -> None:
     assert PLUGIN.score(spread(constraint(ZONE)), cache.nodes, cache) is None
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_the_fast_form_scores_as_the_plain_one(seed: int) -> None:
-    chance = Random(seed)
-    names = [f"n{n}" for n in range(chance.choice([40, 60]))]
-    zone = pod_topology_spread.ZONE
-    zones = [{zone: z} for z in "abc"[: chance.randint(0, 3)]] + [{}]
-    cache = cluster(node(name, labels=chance.choice(zones)) for name in names)
-    for serial in range(chance.randint(0, 40)):
-        labels = {"revision": chance.choice("12")}
-        cache.set_pod(pod(f"p{serial}", owner="rs", labels=labels), chance.choice([*names, "gone"]))
-    info = pod("p", owner="rs")
-    some = NodeList(cache.nodes, [range(1, len(names)), [0] * chance.randint(0, 1)])
-    constraints = PLUGIN._constraints(info, cache, "ScheduleAnyway")
-    fast = pod_topology_spread._packed(constraints, info, some, cache)
-    assert fast == pod_topology_spread._scored(constraints, info, some, cache, own=False)
+def test_nodes_with_the_same_hostname_label_are_scored_apart() -> None:
+    twins = [node(name, labels={HOST: "same"}) for name in "ab"]
+    cache = cluster(twins, {"a": [pod("x", labels=APP)]})
+    soft = spread(constraint(HOST, whenUnsatisfiable="ScheduleAnyway"))
+    assert PLUGIN.score(soft, cache.nodes, cache) == [0, 100]

@@ -1,11 +1,12 @@
 """ImageLocality: prefer nodes that have the pod's images already."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from wherry.scheduler.framework import MAX_NODE_SCORE, Cluster
 from wherry.scheduler.node_info import NodeInfo, PodInfo
+from wherry.scheduler.node_set import NodeSet, Partition, added, merged
 
 LEAST_BYTES: Final = 23 * 1024 * 1024
 MOST_BYTES: Final = 1000 * 1024 * 1024
@@ -24,26 +25,42 @@ class ImageLocality:
     local: bool = False
 
     def score(
-        self, pod: PodInfo, nodes: Sequence[NodeInfo], cluster: Cluster
+        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
     ) -> Sequence[int] | None:
         """Return 0 for less than 23 MiB a pod, 100 for 1000 MiB a container."""
-        spec = pod.pod.spec
-        containers = [*spec.init_containers, *spec.containers]
-        found = [
-            (sizes, len(sizes) / len(cluster.nodes))
-            for container in containers
-            if (sizes := cluster.image_sizes(_full_name(container.image)))
-        ]
+        found = [(cluster.image_sizes(image), share) for image, share in _pulled(pod, cluster)]
         if not found:
             return None
-        most = MOST_BYTES * len(containers)
         return [
-            _score(sum(int(sizes.get(info.name, 0) * share) for sizes, share in found), most)
+            _score(sum(int(sizes.get(info.name, 0) * share) for sizes, share in found), pod)
             for info in nodes
         ]
 
+    def score_sets(self, pod: PodInfo, nodes: NodeSet, cluster: Cluster) -> Partition[int] | None:
+        """Score as `score` does, once for all nodes that have the same images."""
+        found = _pulled(pod, cluster)
+        if not found:
+            return None
+        sums = {0: nodes}
+        for image, share in found:
+            sizes = cluster.by_image_size(image).items()
+            sums = added(sums, merged((int(size * share), part) for size, part in sizes))
+        return merged((_score(size, pod), part) for size, part in sums.items())
 
-def _score(size: int, most: int) -> int:
+
+def _pulled(pod: PodInfo, cluster: Cluster) -> list[tuple[str, float]]:
+    """Return the pod's images that any node has, each with the share of nodes that have it."""
+    spec = pod.pod.spec
+    found = []
+    for container in (*spec.init_containers, *spec.containers):
+        image = _full_name(container.image)
+        if sizes := cluster.image_sizes(image):
+            found.append((image, len(sizes) / len(cluster.nodes)))
+    return found
+
+
+def _score(size: int, pod: PodInfo) -> int:
+    most = MOST_BYTES * (len(pod.pod.spec.init_containers) + len(pod.pod.spec.containers))
     return (
         MAX_NODE_SCORE * (min(max(size, LEAST_BYTES), most) - LEAST_BYTES) // (most - LEAST_BYTES)
     )

@@ -49,6 +49,8 @@ class InterPodAffinity:
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
         """Reject nodes in domains where a term forbids the pod."""
+        if not (pod.terms.near or pod.terms.apart or cluster.keeping_apart):
+            return None
         near = None if not pod.terms.near else _near(pod, cluster)
         apart = _domains(((t, _selected((t,), cluster)) for t in pod.terms.apart), cluster)
         unwanted = _domains(
@@ -74,10 +76,10 @@ class InterPodAffinity:
         return fits
 
     def score(
-        self, pod: PodInfo, nodes: Sequence[NodeInfo], cluster: Cluster
+        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
     ) -> Sequence[int] | None:
         """Add the weights of all wishes that a node meets, the pod's own and those about it."""
-        if self.ignore_preferred and not pod.terms.wishes:
+        if not pod.terms.wishes and (self.ignore_preferred or not cluster.drawing):
             return None
         sums: dict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
         for term, weight, _ in pod.terms.wishes:
@@ -87,12 +89,13 @@ class InterPodAffinity:
                 _weigh(sums, term, self.hard_weight if required else weight, (on,), cluster)
         if not sums:
             return None
-        raw = [0] * len(nodes)
+        infos = list(nodes)
+        raw = [0] * len(infos)
         for key, values in sums.items():
             domains = cluster.domains(key)
             raw = [
                 total + values.get(domains.get(info.name, ""), 0)
-                for total, info in zip(raw, nodes, strict=True)
+                for total, info in zip(raw, infos, strict=True)
             ]
         least, most = min(0, *raw), max(0, *raw)
         if least == most:

@@ -1,6 +1,6 @@
 """NodeAffinity: nodeSelector, required and preferred node affinity."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from wherry.api.objects import LabelSelectorRequirement, Node, NodeSelector, NodeSelectorTerm
@@ -42,7 +42,7 @@ class NodeAffinity:
     def score(
         self,
         pod: PodInfo,
-        nodes: Sequence[NodeInfo],
+        nodes: Iterable[NodeInfo],
         cluster: Cluster,  # noqa: ARG002
     ) -> Sequence[int] | None:
         """Add the weights of the preferred terms that a node meets."""

@@ -1,7 +1,7 @@
 """NodeResourcesFit and NodeResourcesBalancedAllocation: free resources, and their balance."""
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final
@@ -76,7 +76,7 @@ class NodeResourcesFit:
     def score(
         self,
         pod: PodInfo,
-        nodes: Sequence[NodeInfo],
+        nodes: Iterable[NodeInfo],
         cluster: Cluster,  # noqa: ARG002
     ) -> Sequence[int] | None:
         """Average the scores of the resources after the pod has come."""
@@ -102,7 +102,7 @@ def _used(name: str, pod: PodInfo, info: NodeInfo) -> int:
     return info.requested(name) + pod.requests.of(name)
 
 
-def _least_allocated(pod: PodInfo, nodes: Sequence[NodeInfo]) -> list[int]:
+def _least_allocated(pod: PodInfo, nodes: Iterable[NodeInfo]) -> list[int]:
     """Score by the default strategy in one go: this runs for every pod and hundreds of nodes."""
     cpu, memory = pod.scored_millicores, pod.scored_bytes
     return [
@@ -166,28 +166,27 @@ class NodeResourcesBalancedAllocation:
     def score(
         self,
         pod: PodInfo,
-        nodes: Sequence[NodeInfo],
+        nodes: Iterable[NodeInfo],
         cluster: Cluster,  # noqa: ARG002
     ) -> Sequence[int] | None:
         """Return 75 where the pod changes nothing, up to 100 where it evens out the shares."""
-        asked = [pod.requests.of(name) for name in self.resources]
-        if not any(asked):
+        asked = {name: pod.requests.of(name) for name in self.resources}
+        if not any(asked.values()):
             return None
-        nothing = [0] * len(asked)
         half = MAX_NODE_SCORE // 2
-        return [
-            half + (half + self._balance(info, asked) - self._balance(info, nothing)) // 2
-            for info in nodes
-        ]
+        return [half + (half + _gain(info, asked)) // 2 for info in nodes]
 
-    def _balance(self, info: NodeInfo, asked: Sequence[int]) -> int:
-        """Return 100 minus the standard deviation of the used shares, in percent."""
-        shares = [
-            min(1.0, (info.requested(name) + more) / capacity)
-            for name, more in zip(self.resources, asked, strict=True)
-            if (capacity := info.allocatable.of(name))
-        ]
-        return int((1 - _deviation(shares)) * MAX_NODE_SCORE)
+
+def _gain(info: NodeInfo, asked: Mapping[str, int]) -> int:
+    """Return by how much a pod raises a node's balance: 100 minus the deviation of used shares."""
+    before, after = [], []
+    for name, more in asked.items():
+        if capacity := info.allocatable.of(name):
+            used = info.requested(name)
+            before.append(used / capacity if used < capacity else 1.0)
+            after.append((used + more) / capacity if used + more < capacity else 1.0)
+    balance = int((1 - _deviation(after)) * MAX_NODE_SCORE)
+    return balance - int((1 - _deviation(before)) * MAX_NODE_SCORE)
 
 
 def _deviation(shares: Sequence[float]) -> float:

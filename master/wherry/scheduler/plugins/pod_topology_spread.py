@@ -12,27 +12,24 @@ tells which pods are alike.
 """
 
 import math
-from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import compress
-from operator import add
-from typing import Final, TypeVar
+from typing import Final
 
 from wherry.scheduler.framework import (
     MAX_NODE_SCORE,
     Cluster,
     ClusterEvent,
     NodeFilter,
-    NodeList,
     Rejection,
 )
 from wherry.scheduler.node_info import Group, NodeInfo, PodInfo
+from wherry.scheduler.node_set import NodeSet, Partition, added, merged, partition
 from wherry.scheduler.plugins.node_affinity import required_by
 from wherry.scheduler.plugins.taint_toleration import untolerated
 from wherry.scheduler.views import TopologySpreadConstraint
 
-T = TypeVar("T")
 HOSTNAME: Final = "kubernetes.io/hostname"
 ZONE: Final = "topology.kubernetes.io/zone"
 SKEWED: Final = "node(s) didn't match pod topology spread constraints"
@@ -43,10 +40,11 @@ SYSTEM_DEFAULTS: Final = (
     ),
     TopologySpreadConstraint(topology_key=ZONE, max_skew=5, when_unsatisfiable="ScheduleAnyway"),
 )
+_FEW_GROUPS: Final = 4
 _SPREADING_OWNERS: Final = frozenset(("ReplicaSet", "ReplicationController", "StatefulSet"))
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Constraint:
     """A constraint with what it means for one pod.
 
@@ -113,18 +111,45 @@ class PodTopologySpread:
 
         return fits
 
-    def score(self, pod: PodInfo, nodes: NodeList, cluster: Cluster) -> Sequence[int] | None:
+    def score(
+        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
+    ) -> Sequence[int] | None:
         """Score nodes highest that have the fewest alike pods in their domains.
 
         Nodes that miss a topology key get 0, except under Kubernetes' default constraints: a
         node without a zone still takes part in the spreading over nodes.
         """
-        own = bool(pod.pod.spec.topology_spread_constraints) or self.defaults != SYSTEM_DEFAULTS
         constraints = self._constraints(pod, cluster, "ScheduleAnyway")
         if not constraints:
             return None
-        scores = None if own else _packed(constraints, pod, nodes, cluster)
-        return scores or _scored(constraints, pod, nodes, cluster, own=own)
+        keys = self._required_keys(pod, constraints)
+        names = [info.name for info in nodes]
+        sums = {name: 0.0 for name in names if all(name in cluster.domains(key) for key in keys)}
+        for constraint in constraints:
+            for name, cost in _costs(constraint, keys, pod, sums.keys(), cluster).items():
+                sums[name] += cost
+        scores = _normalized(sums.values())
+        return [scores[sums[name]] if name in sums else 0 for name in names]
+
+    def score_sets(self, pod: PodInfo, nodes: NodeSet, cluster: Cluster) -> Partition[int] | None:
+        """Score as `score` does, once for all nodes with the same numbers of alike pods."""
+        constraints = self._constraints(pod, cluster, "ScheduleAnyway")
+        if not constraints:
+            return None
+        keys = self._required_keys(pod, constraints)
+        scored = nodes
+        for key in keys:
+            scored &= cluster.labelled(key)
+        sums = _set_costs(constraints[0], keys, pod, scored, cluster)
+        for constraint in constraints[1:]:
+            sums = added(sums, _set_costs(constraint, keys, pod, scored, cluster))
+        scores = _normalized(sums)
+        return merged([(scores[cost], part) for cost, part in sums.items()] + [(0, nodes ^ scored)])
+
+    def _required_keys(self, pod: PodInfo, constraints: Sequence[Constraint]) -> list[str]:
+        """Return the labels without which a node is not scored."""
+        own = pod.pod.spec.topology_spread_constraints or self.defaults != SYSTEM_DEFAULTS
+        return [constraint.key for constraint in constraints] if own else []
 
     def _constraints(self, pod: PodInfo, cluster: Cluster, when: str) -> list[Constraint]:
         """Return the pod's constraints with that `whenUnsatisfiable`."""
@@ -134,91 +159,77 @@ class PodTopologySpread:
         return _deduced(defaults, pod, cluster) if defaults else []
 
 
-def _scored(
-    constraints: Sequence[Constraint],
+def _costs(
+    constraint: Constraint,
+    keys: Sequence[str],
     pod: PodInfo,
-    nodes: NodeList,
+    names: Collection[str],
     cluster: Cluster,
-    *,
-    own: bool,
-) -> list[int]:
-    """Score each node by the number of alike pods in its domains."""
-    keys = [constraint.key for constraint in constraints] if own else []
-    placed = [nodes.of(cluster.labels(constraint.key)) for constraint in constraints]
-    scored = [None not in places for places in zip(*placed, strict=True)] if own else None
-    sums: Sequence[float] = ()
-    for constraint, places in zip(constraints, placed, strict=True):
-        skew = float(constraint.max_skew - 1)
-        values: dict[str | None, float] = dict.fromkeys(places, skew)
-        size = len(values) if scored is None else len(set(compress(places, scored)))
-        counts = _counts(constraint, _eligible(constraint, keys, pod, cluster), pod, cluster)
-        weight = math.log(size + 2)
-        for place in counts.keys() & values.keys():
-            values[place] += counts[place] * weight
-        values[None] = 0.0
-        found = map(values.__getitem__, places)
-        sums = list(map(add, sums, found)) if sums else list(found)
-    rounded = {total: int(total + 0.5) for total in set(sums)}
-    if scored is None:
-        table = _normalized(rounded)
-        return [table[total] for total in sums]
-    table = _normalized({total: rounded[total] for total in compress(sums, scored)})
-    return [table[total] if ok else 0 for total, ok in zip(sums, scored, strict=True)]
+) -> dict[str, float]:
+    """Return a cost for each node with the topology key; it grows with alike pods in its domain.
 
-
-def _packed(
-    constraints: Sequence[Constraint], pod: PodInfo, nodes: NodeList, cluster: Cluster
-) -> list[int] | None:
-    """Score as `_scored` does under Kubernetes' default constraints, in a third of the time.
-
-    A node's score depends on its zone and on how many alike pods it has, which is none on most
-    nodes. Both are packed into one number, each number is scored once, and nodes look it up:
-
-        zones a, b, none are 0, 1, 2      a node in b with 4 alike pods: 1 + 3 * 4 = 13
-
-    Returns None where a node's name and its hostname label are not one to one, where not all
-    nodes count, and where alike pods are on so many nodes that it would take longer.
+    As upstream, each node is a domain of `HOSTNAME`, whatever the label's value.
     """
-    host, zone = constraints
-    if len(cluster.values(HOSTNAME)) < len(cluster.nodes) or _eligible(host, (), pod, cluster):
-        return None
-    groups = cluster.groups(pod.group.namespace, host.controller_uid)
-    selected = [group for group in groups if host.selects(group)]
-    if sum(len(groups[group]) for group in selected) > 2 * len(nodes):
-        return None
-    zones = cluster.values(zone.key)
-    size = len(zones) + 1
-    column = list(cluster.indexes(zone.key))
-    for group in selected:
-        for name, count in groups[group].items():
-            if name in cluster.positions:
-                column[cluster.positions[name]] += size * count
-    packed = nodes.of(column)
-    present = set(packed)
-    host_weight = math.log(len(nodes) + 2)
-    zone_weight = math.log(len({number % size for number in present}) + 2)
-    in_zones = [
-        float(zone.max_skew - 1)
-        + sum(cluster.counts(group, zone.key).get(name, 0) for group in selected) * zone_weight
-        for name in zones
-    ]
-    in_zones.append(0.0)
-    skew = float(host.max_skew - 1)
-    table = _normalized(
-        {
-            number: int(skew + number // size * host_weight + in_zones[number % size] + 0.5)
-            for number in present
-        }
-    )
-    return [table[number] for number in packed]
+    domains = cluster.domains(constraint.key)
+    labelled = [name for name in names if name in domains]
+    if constraint.key == HOSTNAME:
+        size = len(names)
+        where = _selected(constraint, pod, cluster).values()
+        counts = {name: sum(on.get(name, 0) for on in where) for name in labelled}
+    else:
+        size = len({domains.get(name) for name in names})
+        found = _counts(constraint, _eligible(constraint, keys, pod, cluster), pod, cluster)
+        counts = {name: found.get(domains[name], 0) for name in labelled}
+    weight, least = math.log(size + 2), constraint.max_skew - 1
+    return {name: least + count * weight for name, count in counts.items()}
 
 
-def _normalized(raw: Mapping[T, int]) -> dict[T, int]:
-    """Turn values, of which smaller ones are better, into scores."""
-    least, most = min(raw.values(), default=0), max(raw.values(), default=0)
+def _set_costs(
+    constraint: Constraint, keys: Sequence[str], pod: PodInfo, nodes: NodeSet, cluster: Cluster
+) -> Partition[float]:
+    """Return the nodes by their `_costs`, 0 for those without the topology key."""
+    labelled = nodes & cluster.labelled(constraint.key)
+    if constraint.key == HOSTNAME:
+        size = nodes.bit_count()
+        counts = _by_count(_selected(constraint, pod, cluster), labelled, cluster)
+    else:
+        found = _counts(constraint, _eligible(constraint, keys, pod, cluster), pod, cluster)
+        domains = cluster.by_label(constraint.key).items()
+        counts = [
+            (found.get(name, 0), part) for name, domain in domains if (part := domain & nodes)
+        ]
+        size = len(counts) + (labelled != nodes)
+    weight, least = math.log(size + 2), constraint.max_skew - 1
+    costs = [(least + count * weight, part) for count, part in counts]
+    return merged([*costs, (0.0, nodes ^ labelled)])
+
+
+def _by_count(
+    groups: Mapping[Group, Mapping[str, int]], nodes: NodeSet, cluster: Cluster
+) -> list[tuple[int, NodeSet]]:
+    """Return the nodes by how many pods of these groups they have."""
+    if len(groups) <= _FEW_GROUPS:
+        parts = {0: nodes}
+        for group in groups:
+            parts = added(parts, cluster.by_count(group))
+        return list(parts.items())
+    counts: dict[int, int] = {}  # each pod of a StatefulSet has its own labels, and so its group
+    for on in groups.values():
+        for name, count in on.items():
+            if (position := cluster.positions.get(name)) is not None:
+                counts[position] = counts.get(position, 0) + count
+    parts = added({0: nodes}, partition(counts.items()))
+    return [*parts.items(), (0, nodes - sum(parts.values()))]
+
+
+def _normalized(costs: Collection[float]) -> dict[float, int]:
+    """Return the score of each cost; the lowest gets the best."""
+    if not costs:
+        return {}
+    least, most = int(min(costs) + 0.5), int(max(costs) + 0.5)
     return {
-        key: MAX_NODE_SCORE * (most + least - value) // most if most else MAX_NODE_SCORE
-        for key, value in raw.items()
+        cost: MAX_NODE_SCORE * (most + least - int(cost + 0.5)) // most if most else MAX_NODE_SCORE
+        for cost in costs
     }
 
 
@@ -280,7 +291,7 @@ def _limit(
     """Return the pods in each domain, and how many a domain may have that takes the new pod."""
     eligible = _eligible(constraint, keys, pod, cluster)
     counts = _counts(constraint, eligible, pod, cluster)
-    existing: Collection[str] = cluster.values(constraint.key)
+    existing: Collection[str] = cluster.by_label(constraint.key)
     if eligible is not None:
         domains = cluster.domains(constraint.key)
         existing = {domains[name] for name in eligible if name in domains}
@@ -289,21 +300,31 @@ def _limit(
     return counts, constraint.max_skew + least - constraint.selects(pod.group)
 
 
+def _selected(
+    constraint: Constraint, pod: PodInfo, cluster: Cluster
+) -> dict[Group, Mapping[str, int]]:
+    """Return the groups of pods that count, each with its number of pods by node."""
+    groups = cluster.groups(pod.group.namespace, constraint.controller_uid)
+    return {group: on for group, on in groups.items() if constraint.selects(group)}
+
+
 def _counts(
     constraint: Constraint, eligible: Collection[str] | None, pod: PodInfo, cluster: Cluster
 ) -> Mapping[str, int]:
     """Count the selected pods in each domain that has any on a node which counts."""
-    groups = cluster.groups(pod.group.namespace, constraint.controller_uid)
-    selected = [group for group in groups if constraint.selects(group)]
-    if eligible is None:
-        found = [cluster.counts(group, constraint.key) for group in selected]
-        return found[0] if len(found) == 1 else sum(map(Counter, found), Counter())
+    selected = _selected(constraint, pod, cluster)
+    if eligible is None and len(selected) == 1:
+        return cluster.counts(next(iter(selected)), constraint.key)
+    counts: dict[str, int] = defaultdict(int)
     domains = cluster.domains(constraint.key)
-    counts: Counter[str] = Counter()
-    for group in selected:
-        for name, count in groups[group].items():
-            if name in domains and name in eligible:
-                counts[domains[name]] += count
+    for group, on in selected.items():
+        if eligible is None:
+            for domain, count in cluster.counts(group, constraint.key).items():
+                counts[domain] += count
+        else:
+            for name, count in on.items():
+                if name in domains and name in eligible:
+                    counts[domains[name]] += count
     return counts
 
 

@@ -35,7 +35,7 @@ class TaintToleration:
         return fits
 
     def score(
-        self, pod: PodInfo, nodes: Sequence[NodeInfo], cluster: Cluster
+        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
     ) -> Sequence[int] | None:
         """Count the soft taints that `pod` does not tolerate; fewer is better."""
         if not cluster.soft_tainted:

@@ -1,0 +1,111 @@
+"""Sets of nodes as bitmaps, so that one operation handles all nodes at once. Pure.
+
+Bit n of an integer stands for `Cluster.nodes[n]`. A thousand nodes have few different scores,
+so a *partition* keeps the nodes of each score, not the score of each node:
+
+    nodes    n3  n2  n1  n0
+    scores   70  90  70  70      {70: 0b1011, 90: 0b0100}
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import compress
+from typing import Final, TypeAlias, TypeVar
+
+from wherry.scheduler.node_info import NodeInfo
+
+T = TypeVar("T")
+Number = TypeVar("Number", int, float)
+
+NodeSet: TypeAlias = int
+Partition: TypeAlias = Mapping[T, NodeSet]
+"""The nodes that have each value. No set is empty, and no node is in two."""
+
+_DIGITS_TO_FLAGS: Final = bytes.maketrans(b"01", b"\0\1")
+
+
+def span(begin: int, end: int) -> NodeSet:
+    """Return the nodes from position `begin` up to, and without, `end`."""
+    return (1 << end) - (1 << begin)
+
+
+def set_of(members: Iterable[int]) -> NodeSet:
+    """Return the nodes at these different positions."""
+    return sum(1 << position for position in members)
+
+
+def select(column: Sequence[T], nodes: NodeSet) -> Iterator[T]:
+    """Return the entries of some nodes from a sequence that has one for each node."""
+    digits = f"{nodes:b}".encode()
+    flags = digits[digits.rfind(b"1") :: -1].translate(_DIGITS_TO_FLAGS)
+    return compress(column[len(digits) - len(flags) : len(digits)], flags)
+
+
+def positions(nodes: NodeSet) -> Iterable[int]:
+    """Return the positions of the nodes, the lowest first."""
+    if nodes.bit_count() == 1:  # the node that took the last pod
+        return (nodes.bit_length() - 1,)
+    return select(range(nodes.bit_length()), nodes)
+
+
+def partition(values: Iterable[tuple[int, T]]) -> dict[T, NodeSet]:
+    """Group nodes, given as (position, value), by their values."""
+    found: dict[T, NodeSet] = {}
+    for position, value in values:
+        found[value] = found.get(value, 0) | 1 << position
+    return found
+
+
+def merged(parts: Iterable[tuple[T, NodeSet]]) -> dict[T, NodeSet]:
+    """Unite the sets that have the same value."""
+    found: dict[T, NodeSet] = {}
+    for value, nodes in parts:
+        if nodes:
+            found[value] = found.get(value, 0) | nodes
+    return found
+
+
+def move(parts: dict[T, NodeSet], position: int, old: T, new: T) -> None:
+    """Change the value of one node."""
+    node = 1 << position
+    if others := parts.pop(old) ^ node:
+        parts[old] = others
+    parts[new] = parts.get(new, 0) | node
+
+
+def added(
+    left: Partition[Number], right: Partition[Number], weight: int = 1
+) -> dict[Number, NodeSet]:
+    """Return `left + weight * right` for the nodes that are in both."""
+    sums: dict[Number, NodeSet] = {}
+    for first, these in left.items():
+        for second, those in right.items():
+            if both := these & those:
+                total = first + weight * second
+                sums[total] = sums.get(total, 0) | both
+    return sums
+
+
+def highest(left: Partition[int], right: Partition[int]) -> NodeSet:
+    """Return the nodes with the highest sum of two scores, without computing every sum."""
+    best = winners = 0
+    falling = sorted(right, reverse=True)
+    for first in sorted(left, reverse=True):
+        for second in falling:
+            if first + second < best:
+                break
+            if both := left[first] & right[second]:
+                winners = winners | both if first + second == best else both
+                best = first + second
+    return winners
+
+
+class Selection:
+    """Some of the nodes, looked up only if a plugin reads them: most plugins skip most pods."""
+
+    def __init__(self, infos: Sequence[NodeInfo], nodes: NodeSet) -> None:
+        self._infos = infos
+        self._nodes = nodes
+
+    def __iter__(self) -> Iterator[NodeInfo]:
+        """Return the nodes in the order of their positions."""
+        return select(self._infos, self._nodes)
