@@ -13,6 +13,8 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+import orjson
+
 from wherry.api.kinds import CONTROLLER_REVISION, Kind
 from wherry.api.objects import ObjectMeta
 from wherry.controllers.framework import Action, Create, Delete, Json, Patch, controller_reference
@@ -102,6 +104,8 @@ def record(
             revision=meta.resource_version,
         )
     labels = (template.get("metadata") or {}).get("labels") or {}
+    # Go clients compare the bytes of `data` with their own encoding, whose keys are sorted.
+    patch = {"spec": {"template": {**template, "$patch": "replace"}}}
     body = {
         "apiVersion": CONTROLLER_REVISION.api_version,
         "kind": CONTROLLER_REVISION.kind,
@@ -112,7 +116,7 @@ def record(
             "annotations": {k: v for k, v in owner.annotations.items() if k != _NOT_COPIED},
             "ownerReferences": [controller_reference(kind, owner)],
         },
-        "data": {"spec": {"template": {**template, "$patch": "replace"}}},
+        "data": orjson.loads(orjson.dumps(patch, option=orjson.OPT_SORT_KEYS)),
         "revision": history.next_number,
     }
     return Create(CONTROLLER_REVISION, owner.namespace, body)

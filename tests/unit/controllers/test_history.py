@@ -31,6 +31,7 @@ def test_a_new_template_gets_a_revision_after_all_others() -> None:
     assert isinstance(action, Create)
     made = view(ControllerRevision, orjson.loads(orjson.dumps(action.body)))
     assert made.revision == 5
+    assert orjson.dumps(made.data) == orjson.dumps(made.data, option=orjson.OPT_SORT_KEYS)
     assert made.metadata.name == revision_name(OWNER, template("nginx:3"), 0)
     assert made.metadata.name == f"web-{made.metadata.labels[HASH]}"
     assert made.metadata.labels["app"] == "web"
