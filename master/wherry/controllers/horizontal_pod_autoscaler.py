@@ -341,6 +341,10 @@ def scaled_kind(ref: TargetRef) -> Kind | None:
     return next(found, None)
 
 
+def _any_kind(caches: Caches, ref: TargetRef) -> Kind | None:
+    return scaled_kind(ref) or referenced_kind(caches, ref.api_version, ref.kind)
+
+
 class HorizontalPodAutoscalerController:
     """Scales for every autoscaler."""
 
@@ -419,7 +423,9 @@ class HorizontalPodAutoscalerController:
         measured = any(metric.type.endswith("Resource") for metric in hpa.spec.metrics)
         usage = await _usage(env, namespace, text) if measured else ()
         readings = {
-            at: await read(env, each, namespace, text, scaled_kind(each.object.described_object))
+            at: await read(
+                env, each, namespace, text, _any_kind(env.caches, each.object.described_object)
+            )
             for at, each in enumerate(hpa.spec.metrics)
         }
         return Target(
