@@ -131,8 +131,11 @@ def schema_and_value(draw: st.DrawFn, depth: int = 3) -> tuple[Any, Any]:
     if depth:
         below, inner = draw(schema_and_value(depth - 1))
         word = draw(st.sampled_from(["properties", "additionalProperties", "items"]))
-        schema[word] = {"a": below, "c": below} if word == "properties" else below
-        value = [inner, value] if word == "items" else {"a": inner, draw(NAMES): value}
+        schema[word] = (
+            dict.fromkeys(("a", "null", "absent"), below) if word == "properties" else below
+        )
+        fields = {"a": inner, "null": None, draw(NAMES): value}
+        value = list(fields.values()) if word == "items" else fields
     if value is not None and draw(st.booleans()):
         schema["default"] = copy.deepcopy(value)
     return schema, value
