@@ -6,7 +6,7 @@ from typing import Any
 
 import orjson
 
-from wherry.api.errors import AlreadyExistsError, NotFoundError
+from wherry.api.errors import AlreadyExistsError, InvalidError, NotFoundError
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Operation, Request
 from wherry.apiserver.cache.storage import encode
@@ -168,12 +168,22 @@ async def _plan_whole(
         new = scale.scaled(action, new, asked) if request.mutated else new
     else:
         new = await _mutated(parts, request, new, old, settle)
-    prepare.finish_update(action, new, old)
+    _finish_update(action, new, old, current)
     await parts.admission.validate(request, parts)
     allocation = await parts.addresses.allocate(resource, new, old, again=current.fresh)
     plan = plan_of(resource, new, old, current)
     also = parts.addresses.freed(resource, old) if plan.value is None else allocation.ops
     return Plan(plan.value, [*request.guards, *allocation.guards], also)
+
+
+def _finish_update(action: Action, new: Object, old: Object, current: Current) -> None:
+    """Validate the step. Losing a stored field that the schema no longer has is not a change."""
+    try:
+        prepare.finish_update(action, new, old)
+    except InvalidError:
+        if action.resource.custom or (known := conformed(action.resource, current.decode())) == old:
+            raise
+        prepare.finish_update(action, new, known)
 
 
 async def _mutated(

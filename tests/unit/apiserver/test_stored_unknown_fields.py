@@ -1,0 +1,24 @@
+"""Release 487e1b7 stored fields that Kubernetes 1.36 does not have."""
+
+import pytest
+from registry_world import in_world
+
+from wherry.api.errors import InvalidError
+from wherry.api.kinds import POD
+from wherry.apiserver.cache.storage import encode
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.store.kv import Put
+
+
+def test_a_pod_with_such_a_field_can_be_patched_and_its_spec_stays_immutable():
+    async def story(w):
+        spec = {"containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "v"}]}
+        pod = await w.create(POD, "default", name="p", spec=spec)
+        pod["spec"]["volumes"][0]["emptyDir"] = {"mode": 0o700}
+        await w.store.txn((), [Put(BUILT_IN[POD].key("default", "p"), encode(pod))])
+        with pytest.raises(InvalidError, match="pod updates may not change"):
+            await w.api.patch(POD, "p", b'{"spec":{"hostname":"h"}}', "default")
+        await w.api.patch(POD, "p", b'{"metadata":{"labels":{"a":"b"}}}', "default")
+        assert (await w.get(POD, "p", "default"))["metadata"]["labels"] == {"a": "b"}
+
+    in_world(story)
