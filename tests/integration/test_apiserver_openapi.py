@@ -16,7 +16,7 @@ from random import Random
 import orjson
 import pytest
 import yaml
-from apiserver_victim import Victim, victim_in
+from apiserver_victim import NO_WEBHOOKS, Victim, victim_in
 from openapi_requests import Asked, Document
 
 pytestmark = pytest.mark.integration
@@ -30,7 +30,7 @@ UPSTREAMS_500 = b"failed to create typed patch object"
 
 @pytest.fixture(scope="module")
 def victim(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Victim]:
-    with victim_in(tmp_path_factory.mktemp("openapi")) as one:
+    with victim_in(tmp_path_factory.mktemp("openapi"), NO_WEBHOOKS) as one:
         yield one
 
 

@@ -10,7 +10,7 @@ import subprocess
 from collections.abc import Iterator
 
 import pytest
-from apiserver_victim import Victim, victim_in
+from apiserver_victim import NO_WEBHOOKS, Victim, victim_in
 from schemathesis_run import STREAMS, Schemathesis
 
 pytestmark = pytest.mark.integration
@@ -22,7 +22,7 @@ ACTS = ("--include-path-regex", "/(bindings?|eviction|token|scale|finalize|confi
 
 @pytest.fixture(scope="module")
 def victim(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Victim]:
-    with victim_in(tmp_path_factory.mktemp("server")) as one:
+    with victim_in(tmp_path_factory.mktemp("server"), NO_WEBHOOKS) as one:
         yield one
 
 

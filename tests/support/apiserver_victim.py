@@ -20,6 +20,8 @@ from wherry.pki.tls import client_context
 from wherry.process.clock import SystemClock
 
 MAPS = "/api/v1/namespaces/default/configmaps"
+NO_WEBHOOKS = "--disable-admission-plugins=MutatingAdmissionWebhook,ValidatingAdmissionWebhook"
+"""For a server that gets generated objects: it must not call the URLs in them."""
 START_S = 90.0
 CLOCK = SystemClock()
 PROMPT_S = 3.0  # an ordinary request takes milliseconds; machines that run tests may be loaded

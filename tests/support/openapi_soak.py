@@ -12,7 +12,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from apiserver_victim import victim_in
+from apiserver_victim import NO_WEBHOOKS, victim_in
 from schemathesis_run import STREAMS, Schemathesis
 
 V2 = "/openapi/v2"
@@ -20,14 +20,20 @@ V2 = "/openapi/v2"
 
 def documents() -> list[str]:
     """Return the paths of all documents, v2 last: it is as long as all others together."""
-    with tempfile.TemporaryDirectory() as directory, victim_in(Path(directory)) as victim:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        victim_in(Path(directory), NO_WEBHOOKS) as victim,
+    ):
         root = json.loads(victim.answer("GET", "/openapi/v3")[1])["paths"]
     return [*(f"/openapi/v3/{path}" for path in root), V2]
 
 
 def soak(document: str, asked: argparse.Namespace) -> bool:
     """Ask one document; tell whether nothing was found."""
-    with tempfile.TemporaryDirectory() as directory, victim_in(Path(directory)) as victim:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        victim_in(Path(directory), NO_WEBHOOKS) as victim,
+    ):
         options = ("--max-examples", str(asked.examples), *STREAMS, *asked.options.split())
         done = Schemathesis(victim, Path(directory)).run(document, *options, seed=asked.seed)
     made = re.search(r"(\d+) generated", done.stdout)
