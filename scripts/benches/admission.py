@@ -57,6 +57,7 @@ class Side:
 
         used = self._servers.apiserver_cpu_s()
         await asyncio.gather(*map(client, self._connections))
+        await asyncio.sleep(0.12)  # the audit log writes its batch
         return (self._servers.apiserver_cpu_s() - used) / len(numbers) * 1000
 
 
