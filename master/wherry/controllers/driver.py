@@ -82,10 +82,8 @@ class Pass:
         try:
             return _decode(await self.api.get(kind, name, namespace))
         except NotFoundError as error:
-            if (
-                not error.name
-            ):  # this server does not know the kind, which says nothing of the object
-                raise
+            if not error.name:
+                raise  # this server does not know the kind, which says nothing of the object
             return None
 
     async def fetch_all(self, kind: Kind, namespace: str) -> Sequence[Meta]:

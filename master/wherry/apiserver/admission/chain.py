@@ -75,7 +75,7 @@ class Request:
 
     @property
     def user(self) -> User:
-        """Who sends the request."""
+        """The user of the request."""
         return self.ctx.user
 
     def warn(self, text: str) -> None:

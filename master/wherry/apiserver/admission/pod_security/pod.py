@@ -33,7 +33,7 @@ def named(noun: str, names: Collection[str]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Offenders:
-    """Who has forbidden values, and which; printed as `pod and container "a"`."""
+    """The parts of a pod with forbidden values; printed as `pod and container "a"`."""
 
     pod: bool
     containers: list[str]
