@@ -18,7 +18,9 @@ from wherry.process.clock import SystemClock
 pytestmark = pytest.mark.integration
 
 DEADLINE_S = 120
-WITH_CONFIG = sorted(set(SUBCOMMANDS) - {"init", "join", "kubeconfig", "secrets-encrypt", "token"})
+WITH_CONFIG = sorted(
+    set(SUBCOMMANDS) - {"init", "join", "kubeconfig", "secrets-encrypt", "why", "token"}
+)
 CLIENTS = {
     "scheduler": [],
     "controller-manager": [],
