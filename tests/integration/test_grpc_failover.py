@@ -7,7 +7,7 @@ import subprocess
 import sys
 import textwrap
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 
 import orjson
@@ -233,19 +233,22 @@ def test_a_server_that_is_slow_at_handshakes_gets_the_time_it_needs(pki: TestPki
             async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
                 await asyncio.sleep(1.5 * CONNECT_S)
                 inner = await asyncio.open_connection("127.0.0.1", port)
-                with suppress(OSError):
-                    await asyncio.gather(pump(reader, inner[1]), pump(inner[0], writer))
+                await asyncio.gather(pump(reader, inner[1]), pump(inner[0], writer))
 
             async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-                while data := await reader.read(65536):
-                    writer.write(data)
-                writer.close()
+                with closing(writer), suppress(OSError):
+                    while (data := await reader.read(65536)) and not writer.is_closing():
+                        writer.write(data)
 
-            slow = await asyncio.start_server(relay, "127.0.0.1", 0)
-            address = f"127.0.0.1:{slow.sockets[0].getsockname()[1]}"
-            async with client(pki, [address]) as api:
-                await api.create(CONFIG_MAP, config_map("a"), "default")
+            async with (
+                asyncio.TaskGroup() as relays
+            ):  # each closes its sockets before the loop ends
+                slow = await asyncio.start_server(
+                    lambda *streams: relays.create_task(relay(*streams)), "127.0.0.1", 0
+                )
+                address = f"127.0.0.1:{slow.sockets[0].getsockname()[1]}"
+                async with slow, client(pki, [address]) as api:
+                    await api.create(CONFIG_MAP, config_map("a"), "default")
             assert [call[0] for call in door.verbs.calls] == ["create"]
-            slow.close()
 
     in_loop(main)
