@@ -1,6 +1,7 @@
 """PySyncObj's private names: every one that is used is checked when the store starts."""
 
 import ast
+import socket
 from pathlib import Path
 
 from pysyncobj.syncobj import SyncObj
@@ -40,3 +41,7 @@ def test_what_is_checked_is_there() -> None:
     stock._check_audited()
     methods = [f"{PREFIX}{name}" for name in stock._PRIVATE_METHODS]
     assert all(callable(getattr(SyncObj, name)) for name in methods)
+
+
+def test_addresses_can_be_printed_after_pysyncobj_was_imported() -> None:
+    assert socket.inet_ntop(socket.AF_INET, bytes((10, 0, 0, 1))) == "10.0.0.1"

@@ -6,7 +6,9 @@ what is unsafe in that. Private names of PySyncObj (Python's name mangling calls
 stand here only, behind plain ones; the version and the presence of each are checked on import.
 """
 
+import _socket
 import asyncio
+import socket
 import zlib
 from abc import ABC, abstractmethod
 from random import Random
@@ -24,6 +26,9 @@ from wherry.store.membership import Configuration
 from wherry.store.raft import message as msg
 from wherry.store.raft.machine import R_co, RaftConfig
 from wherry.store.raft.wal import Wal
+
+# Importing PySyncObj replaces this function by one that works on Windows only; pyroute2 needs it.
+socket.inet_ntop = _socket.inet_ntop
 
 _PRIVATE_METHODS: Final = [
     "applyLogEntries",
