@@ -10,8 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from hollow_cluster import HollowCluster, until
-from widgets import CRD, V1, definition
+from hollow_cluster import HollowCluster
 
 pytestmark = pytest.mark.integration
 
@@ -284,16 +283,9 @@ def test_a_warning_is_a_header_and_the_object_is_made_without_the_field(
 
 
 def test_a_watch_from_before_memory_ends_with_gone(hollow: HollowCluster, namespace: str) -> None:
-    """200 first, as upstream: the error is the stream's only event.
-
-    A young cluster has the whole history of built-in kinds; that of a custom kind begins later.
-    """
-    path = V1.path(namespace)
-    assert hollow.ask(CRD.path(), method="POST", body=definition())[0] == 201
-    until(lambda: hollow.ask(path)[0] == 200, "the kind is served")
-    code, event = hollow.ask(f"{path}?watch=1&resourceVersion=1&timeoutSeconds=5")
-    hollow.ask(CRD.path(name=V1.qualified), method="DELETE")
-    until(lambda: hollow.ask(path)[0] == 404, "the kind is gone")
+    """200 first, as upstream: the error is the stream's only event."""
+    path = f"/api/v1/namespaces/{namespace}/configmaps?watch=1&resourceVersion=1&timeoutSeconds=5"
+    code, event = hollow.ask(path)
     assert code == 200
     assert event["type"] == "ERROR"
     assert (event["object"]["code"], event["object"]["reason"]) == (410, "Expired")

@@ -215,6 +215,7 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
     endpoints = [url for value in flags.store for url in value.split(",") if url]
     encryption = Encryption(flags.encryption_provider_config)
     opened = open_store(endpoints, tls, clock=clock, rng=rng)
+    await opened.prepare()
     store = TransformingStore(
         opened.store, encryption, skip_unreadable=flags.unsafe_skip_unreadable_objects
     )

@@ -10,7 +10,7 @@ from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.reload import CertificateReload
 from wherry.store.client import StoreClient
 from wherry.store.etcd_client import EtcdStore
-from wherry.store.kv import Store
+from wherry.store.kv import Put, Store
 from wherry.store.memory import MemoryStore
 from wherry.store.net import Sockets
 
@@ -25,6 +25,14 @@ class Opened:
 
     store: Store
     reload: CertificateReload | None = None
+
+    async def prepare(self) -> None:
+        """Move a store in memory past revision 1, before the caches are filled.
+
+        Tests of operators watch from resourceVersion 1 to get 410 Gone.
+        """
+        if isinstance(self.store, MemoryStore):
+            await self.store.txn((), [Put(b"started", b"")])
 
 
 def open_store(endpoints: Sequence[str], tls: TlsFiles, *, clock: Clock, rng: Random) -> Opened:
