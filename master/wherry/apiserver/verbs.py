@@ -115,6 +115,8 @@ class Context:
     warnings: list[str] = field(default_factory=list)
     advice: list[str] = field(default_factory=list)
     """Warnings that are no errors in the body, so strict validation does not refuse them."""
+    if_valid: list[str] = field(default_factory=list)
+    """The kind's own warnings. As upstream, they do not come with a refusal of an invalid object."""
     annotations: dict[str, str] = field(default_factory=dict)
     """For the request's event in the audit log."""
 

@@ -77,7 +77,8 @@ def check_types(
     if len(out["metadata"].get("ownerReferences") or ()) > 1:
         _drop_repeated_owners(ctx, out["metadata"], patched=refuse is not None)
     if not out["metadata"].get("uid"):
-        _advise(ctx, resource.strategy.warnings(out))
+        ctx.if_valid += resource.strategy.warnings(out)
+        _advise(ctx, dict.fromkeys(ctx.if_valid))
     return out
 
 

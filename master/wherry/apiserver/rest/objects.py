@@ -10,7 +10,7 @@ import msgspec
 import orjson
 
 from wherry.api.clock import Clock
-from wherry.api.errors import BadRequestError, MethodNotAllowedError, StatusError
+from wherry.api.errors import BadRequestError, InvalidError, MethodNotAllowedError, StatusError
 from wherry.api.objects import Decoder, Meta
 from wherry.apiserver.access.gate import Gate, authorize
 from wherry.apiserver.bodies.decode import decode_object, decode_options, decode_patch, strictly
@@ -76,6 +76,9 @@ class Objects:
                 own = _write_context(action, request, query, ctx)
                 try:
                     return await self._change(action, request, query, own)
+                except InvalidError:
+                    own.warnings = [each for each in own.warnings if each not in own.if_valid]
+                    raise
                 finally:
                     ctx.warnings += own.warnings
 
