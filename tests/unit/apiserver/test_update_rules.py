@@ -47,6 +47,7 @@ NEED_A_VERSION = {
 ALL = {"labels", "annotations", "finalizers", "ownerReferences"}
 CHANGED_BY_STATUS = {
     "APIService": set[str](),
+    "CustomResourceDefinition": set[str](),
     "Deployment": ALL - {"labels"},
     "FlowSchema": set[str](),
     "Pod": ALL - {"ownerReferences"},
