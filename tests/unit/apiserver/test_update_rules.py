@@ -32,6 +32,7 @@ NEED_A_VERSION = {
     "CSIDriver",
     "CSINode",
     "CSIStorageCapacity",
+    "CustomResourceDefinition",
     "Lease",
     "MutatingAdmissionPolicy",
     "MutatingAdmissionPolicyBinding",
