@@ -273,7 +273,7 @@ def _workload(kind: str, name: str, replicas: int, namespace: str = "") -> dict[
         "labelSelector": {"matchLabels": labels},
     }
     pod = {
-        "terminationGracePeriodSeconds": 0,
+        "terminationGracePeriodSeconds": 1,  # with 0 a deletion does not wait for the node
         "tolerations": lost,
         "topologySpreadConstraints": [spread],
         "containers": [_SLEEP],
