@@ -13,6 +13,8 @@ from lablib import demo as demo_of
 from lablib.chaos.cli import chaos
 from lablib.errors import LabError
 from lablib.etcdctl import etcdctl_command
+from lablib.images import on_demand
+from lablib.images.applications import APPLICATIONS
 from lablib.kubectl import Kubectl
 from lablib.layout import Layout
 from lablib.names import Host, Role, Runtime, validate_lab
@@ -194,6 +196,18 @@ def heal(layout: Layout, host: str) -> None:
 def etcdctl(layout: Layout, arguments: tuple[str, ...]) -> None:
     """Run etcdctl against the stores: scripts/lab etcdctl -- get --prefix --keys-only /."""
     _become(etcdctl_command(layout, arguments), {"ETCDCTL_API": "3"})
+
+
+@cli.command()
+@_layout
+@click.argument("names", nargs=-1, required=True, type=click.Choice(list(APPLICATIONS)))
+def image(layout: Layout, names: tuple[str, ...]) -> None:
+    """Build larger images from Debian packages and put them into the lab's registry."""
+    if layout.runtime is not Runtime.CRI:
+        raise LabError("a lab of hollow nodes has no registry, and needs no images")
+    for name in names:
+        tags = on_demand.ensure(layout, APPLICATIONS[name])
+        click.echo(" ".join(f"{name}:{tag}" for tag in tags))
 
 
 def _follow(layout: Layout) -> None:

@@ -10,7 +10,7 @@ import json
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
@@ -50,7 +50,7 @@ def cached_storage(warn: Callable[[str], None], cache: Path = CACHE) -> Path:
         LabError: there is none and it cannot be made.
     """
     names = {*recipes.BASE, *(name for recipe in recipes.RECIPES for name in recipe.packages)}
-    made_by = _recipes_key()
+    made_by = recipes_key()
     try:
         versions = debian.candidates(names)
         storage = cache / "registry" / f"{made_by}-{_digest(json.dumps(versions, sort_keys=True))}"
@@ -75,7 +75,8 @@ def _kept(cache: Path) -> list[Path]:
     return sorted(found, key=lambda path: path.stat().st_mtime)
 
 
-def _recipes_key() -> str:
+def recipes_key() -> str:
+    """A digest of the code that makes images."""
     here = Path(__file__).parent
     return _digest("".join((here / name).read_text() for name in _SOURCES))
 
@@ -92,17 +93,24 @@ def _fill(storage: Path, versions: Mapping[str, str], packages: Mapping[str, Pat
         with _serving(work / "storage", work) as address:
             for repository, images in build(versions, packages):
                 directory = work / repository
-                for path, data in oci.layout(images).items():
-                    file = directory / path
-                    file.parent.mkdir(parents=True, exist_ok=True)
-                    file.write_bytes(data)
+                write_layout(directory, images)
                 for tag in images:
                     push(directory, tag, f"{address}/{repository}")
         (work / "storage").rename(storage)
 
 
+def write_layout(directory: Path, images: Mapping[str, oci.Image]) -> None:
+    """Write images, by tag, as an OCI layout."""
+    for path, data in oci.layout(images).items():
+        file = directory / path
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(data)
+
+
 def build(
-    versions: Mapping[str, str], packages: Mapping[str, Path]
+    versions: Mapping[str, str],
+    packages: Mapping[str, Path],
+    wanted: Sequence[recipes.Recipe] = recipes.RECIPES,
 ) -> Iterator[tuple[str, dict[str, oci.Image]]]:
     """Each repository with its images by tag."""
     applets = _applets(packages["busybox-static"])
@@ -112,7 +120,7 @@ def build(
     recipes.finish_base(base_tree)
     recipes.busybox_commands(base_tree, applets)
     base = oci.Layer.of(base_tree.pack())
-    for recipe in recipes.RECIPES:
+    for recipe in wanted:
         tree = Rootfs()
         for package in recipe.packages:
             tree.unpack(debian.filesystem(packages[package]))

@@ -10,6 +10,8 @@ from lablib.errors import LabError
 from lablib.shell import run
 
 _ADVICE: Final = "the images are made from Debian packages: check `apt-get update`"
+_LIBRARY: Final = re.compile(r"Depends: (?!libllvm|libapache2|\S+-perl\b)(z?lib\S+)")
+"""Not those that are large and optional: PostgreSQL's JIT compiler, modules of Apache and Perl."""
 
 
 def candidates(packages: Iterable[str]) -> dict[str, str]:
@@ -28,6 +30,26 @@ def candidates(packages: Iterable[str]) -> dict[str, str]:
     unknown = [name for name in wanted if name not in found]
     if unknown:
         raise LabError(f"apt knows no package {' '.join(unknown)}", _ADVICE)
+    return found
+
+
+def libraries(packages: Sequence[str]) -> set[str]:
+    """The library packages that these need, directly or through other libraries.
+
+    Other dependencies mostly serve Debian's installation scripts, which no image runs.
+
+    Raises:
+        LabError: apt knows none of them.
+    """
+    text = run(["apt-cache", "depends", "--recurse", "--important", *packages], advice=_ADVICE)
+    needs = {
+        stanza.partition("\n")[0]: _LIBRARY.findall(stanza)
+        for stanza in re.split(r"\n(?=\S)", text)
+    }
+    found: set[str] = set()
+    new = set(packages)
+    while new := {library for name in new for library in needs.get(name, ())} - found:
+        found |= new
     return found
 
 

@@ -23,7 +23,7 @@ class Layer:
     @classmethod
     def of(cls, tar: bytes) -> "Layer":
         """Compress a tar archive into a layer."""
-        return cls(gzip.compress(tar, 6, mtime=0), _digest(tar))
+        return cls(gzip.compress(tar, 1, mtime=0), _digest(tar))
 
 
 @dataclass(frozen=True, slots=True)
