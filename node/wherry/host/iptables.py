@@ -14,7 +14,7 @@ TABLES = tuple(BUILTIN)
 
 
 class Iptables(Protocol):
-    """The packet filter of one host, IPv4."""
+    """The packet filter of one host, for one IP family."""
 
     async def save(self, tables: Sequence[str] = TABLES) -> dict[Chain, list[Rule]]:
         """Return every chain of these tables with its rules.
@@ -36,9 +36,9 @@ class Iptables(Protocol):
 class IptablesCommand:
     """The host's own iptables programs; `variant` is "", "nft" or "legacy"."""
 
-    def __init__(self, host: HostThread, variant: str = "") -> None:
+    def __init__(self, host: HostThread, variant: str = "", *, ipv6: bool = False) -> None:
         self._host = host
-        self._program = f"iptables-{variant}" if variant else "iptables"
+        self._program = ("ip6tables" if ipv6 else "iptables") + (f"-{variant}" if variant else "")
 
     async def save(self, tables: Sequence[str] = TABLES) -> dict[Chain, list[Rule]]:
         """Read the tables; a table that was never used has only empty chains."""

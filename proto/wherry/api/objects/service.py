@@ -2,7 +2,7 @@
 
 import msgspec
 
-from wherry.api.objects.meta import ObjectMeta, ObjectReference
+from wherry.api.objects.meta import Condition, ObjectMeta, ObjectReference
 from wherry.api.objects.view import View
 
 
@@ -45,6 +45,32 @@ class ServiceSpec(View, frozen=True, kw_only=True):
     external_ips: list[str] = msgspec.field(name="externalIPs", default_factory=list)
     external_name: str = ""
     publish_not_ready_addresses: bool = False
+    ip_families: list[str] = []
+    load_balancer_class: str | None = None
+    load_balancer_ip: str = msgspec.field(name="loadBalancerIP", default="")
+    load_balancer_source_ranges: list[str] = []
+    health_check_node_port: int = 0
+
+
+class LoadBalancerIngress(View, frozen=True, kw_only=True):
+    """An address of a load balancer; with `ip_mode` Proxy its packets never reach a node."""
+
+    ip: str = ""
+    hostname: str = ""
+    ip_mode: str | None = None
+
+
+class LoadBalancerStatus(View, frozen=True, kw_only=True):
+    """`.status.loadBalancer`."""
+
+    ingress: list[LoadBalancerIngress] = []
+
+
+class ServiceStatus(View, frozen=True, kw_only=True):
+    """`.status` of a Service."""
+
+    load_balancer: LoadBalancerStatus = LoadBalancerStatus()
+    conditions: list[Condition] = []
 
 
 class Service(View, frozen=True, kw_only=True):
@@ -52,6 +78,7 @@ class Service(View, frozen=True, kw_only=True):
 
     metadata: ObjectMeta = ObjectMeta()
     spec: ServiceSpec = ServiceSpec()
+    status: ServiceStatus = ServiceStatus()
 
 
 class EndpointConditions(View, frozen=True, kw_only=True):

@@ -1,0 +1,43 @@
+"""nftables, through the program `nft`."""
+
+from typing import Protocol
+
+from wherry.host.thread import HostThread
+
+
+class Nft(Protocol):
+    """The nftables of one host. A table is named with its family: `ip kube-proxy`.
+
+    Every method raises `HostError`.
+    """
+
+    async def apply(self, script: str) -> None:
+        """Run a script of `nft -f` as one transaction: all of it takes effect, or nothing."""
+        ...
+
+    async def read(self, table: str, *, elements: bool = True) -> str:
+        """Return the table as `nft list table` prints it without counters, "" if it is missing."""
+        ...
+
+
+class NftCommand:
+    """The host's own `nft`."""
+
+    def __init__(self, host: HostThread) -> None:
+        self._host = host
+
+    async def apply(self, script: str) -> None:
+        """Run the script."""
+        await self._host.run(["nft", "-f", "-"], stdin=script, timeout_s=120)
+
+    async def read(self, table: str, *, elements: bool = True) -> str:
+        """List the table; leaving out the elements of its sets is much faster."""
+        if f"table {table}" not in (await self._host.run(["nft", "list", "tables"])).splitlines():
+            return ""
+        options = ["--stateless"] if elements else ["--stateless", "--terse"]
+        return await self._host.run(["nft", *options, "list", "table", *table.split()])
+
+
+def removal(table: str) -> str:
+    """Return the script that deletes a table, whether it exists or not."""
+    return f"add table {table}\ndelete table {table}\n"
