@@ -1,0 +1,120 @@
+"""Views of the kinds that describe CSI drivers: CSIDriver, CSINode, capacities and attachments."""
+
+import hashlib
+
+import msgspec
+
+from wherry.api.objects.meta import LabelSelector, ObjectMeta
+from wherry.api.objects.storage import CSISource, Quantity
+from wherry.api.objects.view import View
+
+
+class TokenRequest(View, frozen=True, kw_only=True):
+    """A token of the pod's ServiceAccount that a driver wants with each mount."""
+
+    audience: str = ""
+    expiration_seconds: int | None = None
+
+
+class CSIDriverSpec(View, frozen=True, kw_only=True):
+    """`.spec` of a CSIDriver; the defaults also hold for a driver without such an object."""
+
+    attach_required: bool = True
+    pod_info_on_mount: bool = False
+    volume_lifecycle_modes: list[str] = []
+    storage_capacity: bool = False
+    fs_group_policy: str = "ReadWriteOnceWithFSType"
+    token_requests: list[TokenRequest] = []
+    requires_republish: bool = False
+
+
+class CSIDriver(View, frozen=True, kw_only=True):
+    """A CSIDriver."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: CSIDriverSpec = CSIDriverSpec()
+
+
+class VolumeLimit(View, frozen=True, kw_only=True):
+    """How many volumes of a driver a node can have; None is any number."""
+
+    count: int | None = None
+
+
+class CSINodeDriver(View, frozen=True, kw_only=True):
+    """A driver that has registered with a node."""
+
+    name: str = ""
+    node_id: str = msgspec.field(name="nodeID", default="")
+    topology_keys: list[str] | None = None
+    allocatable: VolumeLimit = VolumeLimit()
+
+
+class CSINodeSpec(View, frozen=True, kw_only=True):
+    """`.spec` of a CSINode."""
+
+    drivers: list[CSINodeDriver] | None = None
+
+
+class CSINode(View, frozen=True, kw_only=True):
+    """A CSINode, which has the name of its Node."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: CSINodeSpec = CSINodeSpec()
+
+    def driver(self, name: str) -> CSINodeDriver | None:
+        """Return a driver, if it has registered."""
+        return next((each for each in self.spec.drivers or () if each.name == name), None)
+
+
+class CSIStorageCapacity(View, frozen=True, kw_only=True):
+    """The room for new volumes of a class that some nodes can reach."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    storage_class_name: str = ""
+    node_topology: LabelSelector | None = None
+    capacity: Quantity | None = None
+    maximum_volume_size: Quantity | None = None
+
+
+class AttachmentSource(View, frozen=True, kw_only=True):
+    """`.spec.source` of a VolumeAttachment."""
+
+    persistent_volume_name: str = ""
+
+
+class VolumeAttachmentSpec(View, frozen=True, kw_only=True):
+    """`.spec` of a VolumeAttachment; `attacher` is the driver."""
+
+    attacher: str = ""
+    node_name: str = ""
+    source: AttachmentSource = AttachmentSource()
+
+
+class VolumeError(View, frozen=True, kw_only=True):
+    """The last failure of a driver."""
+
+    message: str = ""
+
+
+class VolumeAttachmentStatus(View, frozen=True, kw_only=True):
+    """`.status` of a VolumeAttachment, which the driver's attacher writes."""
+
+    attached: bool = False
+    attachment_metadata: dict[str, str] = {}
+    attach_error: VolumeError | None = None
+    detach_error: VolumeError | None = None
+
+
+class VolumeAttachment(View, frozen=True, kw_only=True):
+    """A VolumeAttachment."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: VolumeAttachmentSpec = VolumeAttachmentSpec()
+    status: VolumeAttachmentStatus = VolumeAttachmentStatus()
+
+
+def attachment_name(source: CSISource, node: str) -> str:
+    """Return the name of a volume's VolumeAttachment, which controller and node both compute."""
+    text = f"{source.volume_handle}{source.driver}{node}"
+    return f"csi-{hashlib.sha256(text.encode()).hexdigest()}"
