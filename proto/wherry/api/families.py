@@ -1,0 +1,33 @@
+"""IP families, and flags that name a range for each: `10.244.0.0/16,fd00:10:244::/56`. Pure."""
+
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_network
+from typing import Final
+
+from wherry.api.errors import ConfigError
+
+IPV4: Final = "IPv4"
+IPV6: Final = "IPv6"
+IpAddress = IPv4Address | IPv6Address
+IpNetwork = IPv4Network | IPv6Network
+
+
+def family_of(text: str) -> str:
+    """Return the family of a valid address or range, as the API spells it."""
+    return IPV6 if ":" in text else IPV4
+
+
+def parse_ranges(text: str, flag: str) -> tuple[IpNetwork, ...]:
+    """Read an IPv4 range, which an IPv6 range follows in a dual-stack cluster.
+
+    Raises:
+        ConfigError: it is something else; the message names `flag`.
+    """
+    try:
+        ranges = tuple(ip_network(part.strip()) for part in text.split(","))
+    except ValueError as error:
+        raise ConfigError(f"{flag}: {error}") from error
+    if "%" in text or [each.version for each in ranges] not in ([4], [4, 6]):
+        raise ConfigError(
+            f"{flag} {text}: expected an IPv4 range and, for dual stack, an IPv6 range after a comma"
+        )
+    return ranges
