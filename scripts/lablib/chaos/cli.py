@@ -1,6 +1,7 @@
 """The command lines of scripts/chaos/*: `scripts/lab chaos EXPERIMENT`."""
 
 import asyncio
+import secrets
 from collections.abc import Callable
 from functools import partial, wraps
 from pathlib import Path
@@ -9,7 +10,8 @@ from typing import Any
 import click
 
 from lablib import state
-from lablib.chaos import scenarios
+from lablib.chaos import database as database_of
+from lablib.chaos import node_soak, scenarios
 from lablib.chaos import upgrade as upgrade_of
 from lablib.chaos.experiment import Scenario, run
 from lablib.chaos.upgrade import ROOT
@@ -27,7 +29,7 @@ def chaos() -> None:
     """Break one thing of a running lab under load; fails if the failure contract is broken."""
 
 
-def _experiment(name: str) -> Callable[[Function], click.Command]:
+def _experiment(name: str, *, writers: bool = True) -> Callable[[Function], click.Command]:
     """A command that runs the scenario which the function returns."""
 
     def decorate(function: Function) -> click.Command:
@@ -35,17 +37,17 @@ def _experiment(name: str) -> Callable[[Function], click.Command]:
         @wraps(function)
         def call(lab: str, **flags: Any) -> None:
             layout = state.running(validate_lab(lab))
-            _conduct(layout, function(layout, **flags))
+            _conduct(layout, function(layout, **flags), writers=writers)
 
         return chaos.command(name, context_settings={"show_default": True})(call)
 
     return decorate
 
 
-def _conduct(layout: Layout, scenario: Scenario) -> None:
+def _conduct(layout: Layout, scenario: Scenario, *, writers: bool) -> None:
     out, _ = consoles()
     steps = Steps(out)
-    verdict = asyncio.run(run(layout, steps, scenario))
+    verdict = asyncio.run(run(layout, steps, scenario, writers=writers))
     for line in verdict.lines:
         steps.note(line)
     if verdict.broken:
@@ -95,6 +97,21 @@ def cut_node(layout: Layout, node: str | None) -> Scenario:
 def workloads(_layout: Layout) -> Scenario:
     """Let every kind of workload lose the leading controller-manager in the middle of its work."""
     return stories
+
+
+@_experiment("database", writers=False)
+def database(_layout: Layout) -> Scenario:
+    """Kill the pod, the agent, the node and the whole lab of a PostgreSQL on a claim."""
+    return database_of.database
+
+
+@_experiment("node", writers=False)
+@click.option("--seconds", type=click.FloatRange(0), default=3600, help="How long; 0: one round.")
+@click.option("--seed", type=int, help="Repeats the order of the kills and of the load.")
+def node(_layout: Layout, seconds: float, seed: int | None) -> Scenario:
+    """Kill agents, containerd, shims and pause processes at random while pods come and go."""
+    chosen = secrets.randbits(24) if seed is None else seed
+    return partial(node_soak.soak, seconds=seconds, seed=chosen)
 
 
 @_experiment("upgrade")

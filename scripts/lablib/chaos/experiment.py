@@ -109,22 +109,25 @@ class Experiment:
 Scenario = Callable[[Experiment], Awaitable[None]]
 
 
-async def run(layout: Layout, steps: Steps, scenario: Scenario) -> Verdict:
+async def run(layout: Layout, steps: Steps, scenario: Scenario, *, writers: bool = True) -> Verdict:
     """Put the lab under load, run the scenario, restore, judge what was written.
+
+    Without `writers` the client pods are the only load.
 
     Raises:
         LabError: the experiment itself could not be done, or the lab did not return to normal.
     """
     async with _prepared(layout, steps) as experiment:
         try:
-            await _under_load(experiment, scenario)
+            await (_under_load(experiment, scenario) if writers else scenario(experiment))
         except BaseExceptionGroup as group:
             failed, rest = group.split(LabError)
             if failed is None or rest is not None:
                 raise
             raise failed.exceptions[0] from None
-        kept = await read_back(layout, experiment.namespace)
-        judge_writes(experiment.verdict, experiment.ledger, kept.values)
+        if writers:
+            kept = await read_back(layout, experiment.namespace)
+            judge_writes(experiment.verdict, experiment.ledger, kept.values)
         return experiment.verdict
 
 
@@ -168,7 +171,7 @@ async def _prepared(layout: Layout, steps: Steps) -> AsyncIterator[Experiment]:
         layout, kubectl, processes, namespace, Clients(kubectl, namespace, nodes), steps
     )
     try:
-        with steps.step("load: writers through the API, a client pod on every node"):
+        with steps.step("load: a client pod on every node"):
             await aside(demo.deploy, kubectl)
             address = await aside(demo.cluster_ip, kubectl)
             await aside(kubectl, "create", "namespace", namespace)
