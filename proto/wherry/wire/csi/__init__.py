@@ -1,0 +1,1 @@
+"""Generated from csi.proto: the Container Storage Interface."""

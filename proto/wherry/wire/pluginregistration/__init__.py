@@ -1,0 +1,1 @@
+"""Generated from registration.proto: how a plugin on a node registers with the agent."""
