@@ -52,9 +52,9 @@ class Deployment:
         )
         ready: set[str] = set()
         began = time.perf_counter()
-        self._api.Create(wire.CreateRequest(resource=DEPLOYMENTS, namespace="default", json=body))
+        self._api.Create(wire.CreateRequest(resource=DEPLOYMENTS, namespace="default", object=body))
         for batch in watch:
-            pods = [json.loads(event.json) for event in batch.events if event.json]
+            pods = [json.loads(event.object) for event in batch.events if event.object]
             ready |= {pod["metadata"]["name"] for pod in pods if has_condition(pod, "Ready")}
             if len(ready) == replicas:
                 return time.perf_counter() - began
