@@ -25,6 +25,7 @@ from wherry.agent.machine import Machine
 from wherry.agent.node_object import NodeIdentity, NodeState
 from wherry.agent.plan import Rejection
 from wherry.agent.pod_host import PodHost
+from wherry.agent.pod_plugin import PodPlugin
 from wherry.agent.pod_worker import PodWorker
 from wherry.agent.probe_runner import ProbeRunner
 from wherry.agent.resize import NodeSize
@@ -124,6 +125,7 @@ class Agent:
         self._tasks: asyncio.TaskGroup | None = None
         self._relist = asyncio.Event()
         self._node_state: NodeState | None = None
+        self.plugins: list[PodPlugin] = []
         self.heartbeat = Heartbeat(
             config.identity, api, clock, self._observe, self._node_event, self._node
         )
@@ -159,6 +161,27 @@ class Agent:
         """Return the pods that are to run here."""
         return [w.pod for w in self._workers.values() if w.pod is not None]
 
+    def active_pods(self) -> list[Pod]:
+        """Return the pods that were admitted and have not ended; terminating ones are among them."""
+        return [
+            w.pod
+            for w in self._workers.values()
+            if w.pod is not None
+            and w.pod.status.phase not in ("Succeeded", "Failed")
+            and not w.released.is_set()
+            and (w.rejection is None or w.runtime.sandboxes)
+        ]
+
+    def reject(self, uid: str, rejection: Rejection) -> None:
+        """Stop a pod and make it Failed."""
+        if worker := self._workers.get(uid):
+            worker.reject(rejection)
+
+    async def stopped(self, uid: str) -> None:
+        """Wait until nothing of the pod runs any more."""
+        if worker := self._workers.get(uid):
+            await worker.released.wait()
+
     def references_changed(self, uid: str) -> None:
         """Wake the pod's worker: a ConfigMap or Secret that it uses has changed."""
         worker = self._workers.get(uid)
@@ -189,6 +212,7 @@ class Agent:
             statuses=self._parts.statuses,
             checkpoint=self._parts.checkpoint,
             event=self._parts.event,
+            plugins=self.plugins,
             slots=asyncio.Semaphore(START_SLOTS),
             clock=self._clock,
             rng=self._rng,
@@ -230,16 +254,21 @@ class Agent:
 
     def _update(self, pod: Pod) -> None:
         worker = self._workers.get(pod.metadata.uid)
-        rejection: Rejection | None = None
         if worker is None:
-            if pod.status.phase in ("", "Pending"):
-                rejection = admit(
-                    pod, self.pods(), self._config.identity, self._nodes.get(self.name)
-                )
             worker = self._new_worker(pod_ref(pod))
+            new = pod.status.phase in ("", "Pending") and pod.status.start_time is None
+            if new and (rejection := self._admit(pod)):
+                worker.reject(rejection)
         elif worker.pod is None:
             return  # it was deleted, and this event is late
-        worker.update(pod, rejection or worker.rejection)
+        worker.update(pod)
+
+    def _admit(self, pod: Pod) -> Rejection | None:
+        others = self.active_pods()
+        rejection = admit(pod, others, self._config.identity, self._node())
+        for plugin in self.plugins:
+            rejection = rejection or plugin.admit(pod, others)
+        return rejection
 
     def _promised_but(self, uid: str) -> NodeSize:
         """Return the resources that are reserved by all pods of the node but one."""

@@ -11,6 +11,7 @@ from wherry.agent.resources import container_resources, pod_cgroup
 from wherry.agent.runtime import Image
 from wherry.agent.runtime_config import (
     BACKOFF_ANNOTATION,
+    GRACE_ANNOTATION,
     IMAGE_ANNOTATION,
     INIT_ANNOTATION,
     CgroupDriver,
@@ -23,8 +24,8 @@ from wherry.agent.runtime_config import (
     SandboxConfig,
     Security,
 )
-from wherry.agent.sync import GRACE_ANNOTATION
-from wherry.agent.views import Container, Pod, SeccompProfile
+from wherry.agent.security_views import Profile
+from wherry.agent.views import Container, Pod
 
 POD_NAME: Final = "io.kubernetes.pod.name"
 POD_NAMESPACE: Final = "io.kubernetes.pod.namespace"
@@ -108,7 +109,6 @@ def sandbox_config(
         privileged=any(
             c.security_context.privileged for c in (*spec.containers, *spec.init_containers)
         ),
-        seccomp=_seccomp(spec.security_context.seccomp_profile, None, settings.seccomp_default),
     )
 
 
@@ -234,11 +234,15 @@ def security(pod: Pod, container: Container, image: Image, seccomp_default: str)
     non_root = own.run_as_non_root if own.run_as_non_root is not None else whole.run_as_non_root
     if non_root:
         _refuse_root(container, user, image)
+    username = ""
+    if user is None and group is not None:  # the runtime takes no group without a user
+        user, username = (None, image.username) if image.username else (image.uid or 0, "")
     groups = (*whole.supplemental_groups, *(() if whole.fs_group is None else (whole.fs_group,)))
     capabilities = own.capabilities
     return Security(
         privileged=own.privileged,
         run_as_user=user,
+        run_as_username=username,
         run_as_group=group,
         supplemental_groups=groups,
         readonly_rootfs=own.read_only_root_filesystem,
@@ -272,7 +276,7 @@ def _refuse_root(container: Container, user: int | None, image: Image) -> None:
         )
 
 
-def _seccomp(whole: SeccompProfile | None, own: SeccompProfile | None, default: str) -> str:
+def _seccomp(whole: Profile | None, own: Profile | None, default: str) -> str:
     profile = own or whole
     if profile is None or not profile.type:
         return default

@@ -4,7 +4,7 @@
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
@@ -15,12 +15,14 @@ from wherry.agent.hooks import run_hook
 from wherry.agent.images import ImagePuller
 from wherry.agent.plan import KillContainer, StartContainer
 from wherry.agent.pod_host import PodHost
+from wherry.agent.pod_plugin import PodPlugin
 from wherry.agent.probe_runner import ProbeRunner
 from wherry.agent.resize import NodeSize
 from wherry.agent.resources import container_resources
 from wherry.agent.runtime import Runtime, RuntimeRefusedError, Sandbox
 from wherry.agent.runtime_config import ContainerConfig, DnsSettings, PodRef, SandboxConfig
 from wherry.agent.status_writer import StatusWriter
+from wherry.agent.termination import LEAST_GRACE_S
 from wherry.agent.views import Container, LifecycleHandler, Pod
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
@@ -42,6 +44,7 @@ class NodeServices:
     statuses: StatusWriter
     checkpoint: Checkpoint
     event: Event
+    plugins: Sequence[PodPlugin]
     slots: asyncio.Semaphore
     clock: Clock
     rng: Random
@@ -137,6 +140,9 @@ class ContainerActions:
         )
         if action.target_id:
             config = replace(config, target_id=action.target_id)
+        for plugin in node.plugins:
+            if edits := await plugin.edits(pod, container):
+                config = edits.apply(config)
         async with node.slots:
             container_id = await self._create_and_start(pod, sandbox, container, config)
         hook = container.lifecycle.post_start
@@ -196,15 +202,14 @@ class ContainerActions:
         """
         container = pod.container(action.name) if pod is not None else None
         began = self._node.clock.monotonic()
-        grace_s = action.grace_s
         if pod is not None and container is not None:
             self._events.container(pod, container, "Normal", "Killing", action.message)
             hook = container.lifecycle.pre_stop
-            if hook is not None and action.id not in self._pre_stopped and grace_s > 0:
+            if hook is not None and action.id not in self._pre_stopped:
                 self._pre_stopped.add(action.id)  # once, also if the grace period is cut short
                 await self._pre_stop(pod, container, hook, action, pod_ip)
-                grace_s = max(grace_s - (self._node.clock.monotonic() - began), 2.0)
-        await self._node.runtime.stop_container(action.id, grace_s)
+        left_s = action.grace_s - int(self._node.clock.monotonic() - began)
+        await self._node.runtime.stop_container(action.id, max(left_s, LEAST_GRACE_S))
 
     async def _pre_stop(
         self,
@@ -215,7 +220,7 @@ class ContainerActions:
         pod_ip: str,
     ) -> None:
         try:
-            async with asyncio.timeout(action.grace_s):
+            async with asyncio.timeout(max(action.grace_s, 1)):
                 failure = await run_hook(self._node.runtime, hook, container, action.id, pod_ip)
         except TimeoutError:
             failure = "preStop hook did not end within the grace period"

@@ -24,6 +24,7 @@ from wherry.agent.runtime import (
     ImageAuth,
     RuntimeEvent,
     RuntimeEventKind,
+    RuntimeFeatures,
     RuntimeHealth,
     RuntimePod,
     RuntimeRefusedError,
@@ -70,6 +71,7 @@ class CriRuntime:
         self._endpoint = endpoint
         self._given_driver = self._driver = cgroup_driver
         self._shown: values.Configuration | None = None
+        self._features: RuntimeFeatures | None = None
         self._channel: grpc.aio.Channel | None = None
         self._runtime: rpc.RuntimeServiceAsyncStub
         self._images: rpc.ImageServiceAsyncStub
@@ -107,6 +109,15 @@ class CriRuntime:
             if not c.status
         }
         return RuntimeHealth(bad.get("RuntimeReady", ""), bad.get("NetworkReady", ""))
+
+    async def features(self) -> RuntimeFeatures:
+        """Return what the runtime reports, and what its configuration and version imply."""
+        if self._features is None:
+            reply = await _call(self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S))
+            self._features = values.features(
+                reply, await self._configuration(), await self.version()
+            )
+        return self._features
 
     async def cgroup_driver(self) -> CgroupDriver:
         """Return the driver that was given, else the runtime's own.
@@ -197,7 +208,9 @@ class CriRuntime:
 
     async def run_sandbox(self, config: SandboxConfig) -> str:
         """Make and start a sandbox."""
-        request = pb.RunPodSandboxRequest(config=values.sandbox_message(config))
+        request = pb.RunPodSandboxRequest(
+            config=values.sandbox_message(config), runtime_handler=config.runtime_handler
+        )
         reply = await _call(self._runtime.RunPodSandbox(request, timeout=CALL_TIMEOUT_S))
         return reply.pod_sandbox_id
 
@@ -332,7 +345,8 @@ class CriRuntime:
 
     async def events(self) -> AsyncIterator[RuntimeEvent]:
         """Yield starts, exits and OOM kills of tasks, which are containers and sandboxes."""
-        self._driver, self._shown = self._given_driver, None  # it may be configured otherwise now
+        # containerd may have restarted with another configuration.
+        self._driver, self._shown, self._features = self._given_driver, None, None
         request = events_pb2.SubscribeRequest(filters=[TASK_FILTER])
         call = self._events.Subscribe(
             request, metadata=(("containerd-namespace", NAMESPACE),), wait_for_ready=True

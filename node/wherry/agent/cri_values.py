@@ -1,7 +1,8 @@
 """Converts CRI messages to and from the agent's values; no I/O."""
 
+import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Final
 
 import msgspec
@@ -11,12 +12,16 @@ from wherry.agent.runtime import (
     ContainerRecord,
     ContainerState,
     ContainerStats,
+    HandlerFeatures,
     Image,
     RuntimeEvent,
     RuntimeEventKind,
+    RuntimeFeatures,
+    RuntimeVersion,
     Sandbox,
 )
 from wherry.agent.runtime_config import (
+    IDS_PER_POD,
     CgroupDriver,
     ContainerConfig,
     Namespaces,
@@ -47,6 +52,7 @@ _PROTOCOLS: Final[dict[str, "pb.Protocol.ValueType"]] = {
 MASKED_PATHS: Final = (
     "/proc/asound",
     "/proc/acpi",
+    "/proc/interrupts",
     "/proc/kcore",
     "/proc/keys",
     "/proc/latency_stats",
@@ -55,6 +61,7 @@ MASKED_PATHS: Final = (
     "/proc/sched_debug",
     "/proc/scsi",
     "/sys/firmware",
+    "/sys/devices/virtual/powercap",
 )
 READONLY_PATHS: Final = (
     "/proc/bus",
@@ -80,11 +87,13 @@ def sandbox(item: pb.PodSandbox, address: str) -> Sandbox:
         ready=item.state == pb.SANDBOX_READY,
         created_at=item.created_at / _NS,
         ip=address,
+        runtime_handler=item.runtime_handler,
     )
 
 
 def record(status: pb.ContainerStatus, sandbox_id: str) -> ContainerRecord:
     """Read a container's status."""
+    user = status.user.linux if status.user.HasField("linux") else None
     return ContainerRecord(
         id=status.id,
         sandbox_id=sandbox_id,
@@ -100,6 +109,7 @@ def record(status: pb.ContainerStatus, sandbox_id: str) -> ContainerRecord:
         reason=status.reason,
         message=status.message,
         annotations=dict(status.annotations),
+        user=(user.uid, user.gid, *user.supplemental_groups) if user is not None else (),
     )
 
 
@@ -120,6 +130,8 @@ class _Containerd(msgspec.Struct, rename="camel"):
 
 class _Config(msgspec.Struct, rename="camel"):
     sandbox_image: str = ""
+    enable_selinux: bool = False
+    enable_cdi: bool = msgspec.field(name="enableCDI", default=False)
     containerd: _Containerd = msgspec.field(default_factory=_Containerd)
 
 
@@ -129,6 +141,8 @@ class Configuration:
 
     cgroup_driver: CgroupDriver = CgroupDriver.CGROUPFS
     sandbox_image: str = ""
+    selinux: bool = False
+    cdi: bool = False
 
 
 def configuration(text: str) -> Configuration:
@@ -141,7 +155,27 @@ def configuration(text: str) -> Configuration:
     runtime = containerd.runtimes.get(containerd.default_runtime_name, _Runtime())
     systemd = (runtime.options or {}).get("SystemdCgroup") is True
     driver = CgroupDriver.SYSTEMD if systemd else CgroupDriver.CGROUPFS
-    return Configuration(driver, config.sandbox_image)
+    return Configuration(driver, config.sandbox_image, config.enable_selinux, config.enable_cdi)
+
+
+def features(
+    status: pb.StatusResponse, config: Configuration, version: RuntimeVersion
+) -> RuntimeFeatures:
+    """Read what the runtime can do; what the CRI does not report is assumed of all but containerd."""
+    other = version.name != "containerd"
+    release = tuple(int(number) for number in re.findall(r"\d+", version.version)[:2])
+    return RuntimeFeatures(
+        handlers={
+            h.name: HandlerFeatures(
+                h.features.recursive_read_only_mounts, h.features.user_namespaces
+            )
+            for h in status.runtime_handlers
+        },
+        supplemental_groups_policy=status.features.supplemental_groups_policy,
+        image_volumes=other or release >= (2, 1),
+        cdi=other or config.cdi,
+        selinux=other or config.selinux,
+    )
 
 
 def image(message: pb.Image) -> Image:
@@ -218,7 +252,14 @@ def sandbox_message(config: SandboxConfig) -> pb.PodSandboxConfig:
     security = message.linux.security_context
     security.namespace_options.CopyFrom(_namespaces(config.namespaces))
     security.privileged = config.privileged
-    security.seccomp.CopyFrom(_seccomp("Unconfined" if config.privileged else config.seccomp))
+    # Not the pod's profile, which need not allow the system calls of the pause process.
+    security.seccomp.CopyFrom(_profile("Unconfined" if config.privileged else "RuntimeDefault"))
+    if config.selinux is not None:
+        security.selinux_options.CopyFrom(pb.SELinuxOption(**asdict(config.selinux)))
+    if config.resources is not None:
+        write_resources(config.resources, message.linux.resources)
+    if config.overhead is not None:
+        write_resources(config.overhead, message.linux.overhead)
     return message
 
 
@@ -237,13 +278,22 @@ def container_message(config: ContainerConfig, sandbox_config: SandboxConfig) ->
         stdin=config.stdin,
         stdin_once=config.stdin_once,
         tty=config.tty,
+        devices=[pb.Device(**asdict(device)) for device in config.devices],
+        CDI_devices=[pb.CDIDevice(name=name) for name in config.cdi_devices],
     )
+    ids = _id_mappings(sandbox_config.namespaces)
     for mount in config.mounts:
         message.mounts.add(
             container_path=mount.container_path,
             host_path=mount.host_path,
             readonly=mount.readonly,
             propagation=_PROPAGATION.get(mount.propagation, pb.PROPAGATION_PRIVATE),
+            recursive_read_only=mount.recursive_readonly,
+            selinux_relabel=mount.selinux_relabel,
+            image=pb.ImageSpec(image=mount.image) if mount.image else None,
+            image_sub_path=mount.image_sub_path,
+            uidMappings=ids,
+            gidMappings=ids,
         )
     write_resources(config.resources, message.linux.resources)
     _write_security(config, sandbox_config, message.linux.security_context)
@@ -257,6 +307,10 @@ def write_resources(resources: Resources, message: pb.LinuxContainerResources) -
     message.cpu_period = resources.cpu_period_us
     message.memory_limit_in_bytes = resources.memory_limit_bytes
     message.oom_score_adj = resources.oom_score_adj
+    message.memory_swap_limit_in_bytes = resources.memory_swap_limit_bytes
+    for page_size, limit in resources.hugepage_limits:
+        message.hugepage_limits.add(page_size=page_size, limit=limit)
+    message.unified.update(resources.unified)
 
 
 def _write_security(
@@ -272,31 +326,45 @@ def _write_security(
     message.privileged = security.privileged
     if security.run_as_user is not None:
         message.run_as_user.value = security.run_as_user
-    if security.run_as_group is not None and security.run_as_user is not None:
+    message.run_as_username = security.run_as_username
+    if security.run_as_group is not None:
         message.run_as_group.value = security.run_as_group
     message.supplemental_groups.extend(security.supplemental_groups)
     message.readonly_rootfs = security.readonly_rootfs
     message.no_new_privs = security.no_new_privs
     message.capabilities.add_capabilities.extend(security.add_capabilities)
     message.capabilities.drop_capabilities.extend(security.drop_capabilities)
-    message.seccomp.CopyFrom(_seccomp(security.seccomp))
-    if not security.privileged:
+    message.seccomp.CopyFrom(_profile(security.seccomp))
+    if security.apparmor:
+        message.apparmor.CopyFrom(_profile(security.apparmor))
+    if security.selinux is not None:
+        message.selinux_options.CopyFrom(pb.SELinuxOption(**asdict(security.selinux)))
+    message.supplemental_groups_policy = pb.Strict if security.strict_groups else pb.Merge
+    if not (security.privileged or security.unmasked_proc):
         message.masked_paths.extend(MASKED_PATHS)
         message.readonly_paths.extend(READONLY_PATHS)
 
 
 def _namespaces(namespaces: Namespaces) -> pb.NamespaceOption:
     shared = pb.POD if namespaces.share_pid else pb.CONTAINER
+    ids = _id_mappings(namespaces)
     return pb.NamespaceOption(
         network=pb.NODE if namespaces.host_network else pb.POD,
         pid=pb.NODE if namespaces.host_pid else shared,
         ipc=pb.NODE if namespaces.host_ipc else pb.POD,
+        userns_options=pb.UserNamespace(mode=pb.POD, uids=ids, gids=ids) if ids else None,
     )
 
 
-def _seccomp(profile: str) -> pb.SecurityProfile:
+def _id_mappings(namespaces: Namespaces) -> list[pb.IDMapping]:
+    root_id = namespaces.root_id
+    return [pb.IDMapping(host_id=root_id, container_id=0, length=IDS_PER_POD)] if root_id else []
+
+
+def _profile(profile: str) -> pb.SecurityProfile:
     if profile == "RuntimeDefault":
         return pb.SecurityProfile(profile_type=pb.SecurityProfile.RuntimeDefault)
     if profile == "Unconfined":
         return pb.SecurityProfile(profile_type=pb.SecurityProfile.Unconfined)
-    return pb.SecurityProfile(profile_type=pb.SecurityProfile.Localhost, localhost_ref=profile)
+    name = profile.removeprefix("localhost/")
+    return pb.SecurityProfile(profile_type=pb.SecurityProfile.Localhost, localhost_ref=name)

@@ -19,10 +19,12 @@ from wherry.agent.runtime import (
     ContainerState,
     ContainerStats,
     ExecResult,
+    HandlerFeatures,
     Image,
     ImageAuth,
     RuntimeEvent,
     RuntimeEventKind,
+    RuntimeFeatures,
     RuntimeHealth,
     RuntimePod,
     RuntimeRefusedError,
@@ -41,6 +43,13 @@ from wherry.agent.runtime_config import (
 from wherry.api.clock import Clock
 
 MISSING_PREFIX: Final = "does-not-exist/"
+ALL_FEATURES: Final = RuntimeFeatures(
+    {"": HandlerFeatures(recursive_readonly_mounts=True, user_namespaces=True)},
+    supplemental_groups_policy=True,
+    image_volumes=True,
+    cdi=True,
+    selinux=True,
+)
 
 
 @dataclass(slots=True)
@@ -64,6 +73,7 @@ class HollowRuntime:
         pod_cidr: Where addresses come from until `use_pod_cidr` gives the node's own.
         start_latency_s: How long a container takes to start.
         load: Shared with the runtimes of other nodes.
+        features: What it claims to be able to do.
     """
 
     def __init__(
@@ -74,7 +84,9 @@ class HollowRuntime:
         pod_cidr: str = "10.244.0.0/24",
         start_latency_s: float = 0.0,
         load: SharedLoad | None = None,
+        features: RuntimeFeatures = ALL_FEATURES,
     ) -> None:
+        self._features = features
         self._clock = clock
         self._load = load or SharedLoad()
         self._name = name
@@ -100,6 +112,10 @@ class HollowRuntime:
     async def health(self) -> RuntimeHealth:
         """Return that all is well."""
         return RuntimeHealth()
+
+    async def features(self) -> RuntimeFeatures:
+        """Return those that were given."""
+        return self._features
 
     async def cgroup_driver(self) -> CgroupDriver:
         """Return cgroupfs; hollow containers have no cgroups."""
@@ -127,7 +143,15 @@ class HollowRuntime:
             )
         sandbox_id = self._new_id()
         ip = "" if config.namespaces.host_network else self._address()
-        sandbox = Sandbox(sandbox_id, config.pod, config.attempt, True, self._clock.now(), ip)  # noqa: FBT003
+        sandbox = Sandbox(
+            sandbox_id,
+            config.pod,
+            config.attempt,
+            ready=True,
+            created_at=self._clock.now(),
+            ip=ip,
+            runtime_handler=config.runtime_handler,
+        )
         self._boxes[sandbox_id] = _Box(sandbox, config)
         self._uids.setdefault(config.pod.uid, []).append(sandbox_id)
         self._homes[sandbox_id] = sandbox_id

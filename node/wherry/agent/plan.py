@@ -19,10 +19,15 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Rejection:
-    """Why this node refuses the pod, which becomes Failed with this message."""
+    """Why this node refuses or ends the pod, which becomes Failed with this message.
+
+    `grace_s` shortens the pod's grace period; `disruption` adds the condition DisruptionTarget.
+    """
 
     reason: str
     message: str
+    grace_s: float | None = None
+    disruption: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +38,7 @@ class Snapshot:
     `started` are the ids of running containers whose startup probe has passed, or that have none.
     `stopped` are the ids of sandboxes that the worker has stopped: one that is not ready, but was not
     stopped either (a reboot, a killed pause container), still holds its address and host ports.
+    `last_seen` is a pod that is gone; `ending_since` is when the worker saw that the pod must end.
     `applied`, `size` and `others` are what resizes are decided on: see `resize`.
     """
 
@@ -44,6 +50,8 @@ class Snapshot:
     started: frozenset[str] = frozenset()
     stopped: frozenset[str] = frozenset()
     rejection: Rejection | None = None
+    last_seen: Pod | None = None
+    ending_since: float | None = None
     applied: Applied = field(default_factory=dict)
     size: NodeSize = field(default_factory=NodeSize)
     others: NodeSize = field(default_factory=NodeSize)

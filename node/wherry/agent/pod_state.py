@@ -27,10 +27,10 @@ def ending(snapshot: Snapshot) -> Rejection | None:
     A pod that is deleted, or has come to its end, has no reason of its own: both are "".
     """
     pod = snapshot.pod
-    if pod is None or pod.metadata.deleting:
-        return Rejection("", "")
     if snapshot.rejection is not None:
         return snapshot.rejection
+    if pod is None or pod.metadata.deleting:
+        return Rejection("", "")
     if pod.status.phase in ("Succeeded", "Failed"):
         return Rejection(pod.status.reason, pod.status.message)
     limit = deadline(pod)

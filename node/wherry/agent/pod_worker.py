@@ -28,6 +28,7 @@ from wherry.agent.plan import (
     StartContainer,
     StopSandbox,
 )
+from wherry.agent.pod_plugin import PrepareError
 from wherry.agent.pod_reporter import PodReporter
 from wherry.agent.pod_state import ending
 from wherry.agent.pod_volumes import PodVolumes
@@ -60,6 +61,8 @@ class PodWorker:
         self._node = node
         self._seen = seen
         self._pod: Pod | None = None
+        self._last_seen: Pod | None = None
+        self._ending_since: float | None = None
         self._wake = asyncio.Event()
         self._interrupt = asyncio.Event()
         self._failures = Failures(node.clock)
@@ -75,7 +78,8 @@ class PodWorker:
         self._prober = Prober(node.probes, node.clock, node.rng, self._probe_failed, self.wake)
         self._reporter = PodReporter(ref, node, self._prober, self.wake)
         self.runtime = RuntimePod(ref)
-        self.settled = False
+        self.released = asyncio.Event()  # nothing of the pod runs, and the plugins have released it
+        self._removed = False
 
     @property
     def pod(self) -> Pod | None:
@@ -95,10 +99,10 @@ class PodWorker:
             return NodeSize()
         return promised(pod, self.runtime, self._applied)
 
-    def update(self, pod: Pod | None, rejection: Rejection | None = None) -> None:
+    def update(self, pod: Pod | None) -> None:
         """Take the pod as the API server has it now; None: it is gone."""
         old, self._pod = self._pod, pod
-        self._rejection = rejection
+        self._last_seen = pod or self._last_seen
         if pod is not None:
             self._reporter.seen(pod)
         if old is not None and _sooner(old, pod):
@@ -109,6 +113,13 @@ class PodWorker:
             for name in _other_images(old, pod):
                 self._failures.end(name)  # the pod has another image now: try at once
         self._wake.set()
+
+    def reject(self, rejection: Rejection) -> None:
+        """End the pod as Failed, unless it has ended or was rejected before."""
+        if self._rejection is None and not self.released.is_set():
+            self._rejection = rejection
+            self._interrupt.set()
+            self._wake.set()
 
     def wake(self) -> None:
         """Make the worker run another pass soon."""
@@ -137,7 +148,7 @@ class PodWorker:
                 except Exception:  # a bug that one pod meets must not stop the others
                     log.exception("pod %s/%s", self.ref.namespace, self.ref.name)
                     wake_at = self._node.clock.now() + MOST_RETRY_S
-                if self._pod is None and self.settled:
+                if self._removed:
                     break
                 await self._wait(wake_at)
             self._prober.reconcile(tasks, _NOTHING, RuntimePod(self.ref), "", stop=True)
@@ -160,15 +171,20 @@ class PodWorker:
                 await self._node.checkpoint.save_pod(self._pod)
             self._interrupt.clear()  # the snapshot covers all requests until now
             snapshot = self._snapshot()
+            stop = ending(snapshot) is not None
+            if stop and self._ending_since is None:
+                self._ending_since = snapshot.now
             if snapshot.pod is not None:
-                stop = ending(snapshot) is not None
                 self._prober.reconcile(
                     tasks, snapshot.pod, self.runtime, self._pod_ip(snapshot.pod), stop=stop
                 )
                 snapshot = self._snapshot()
                 self._crash_loops.note(snapshot)
             plan = sync_pod(snapshot)
-            self.settled = plan.settled
+            if plan.settled and not self.released.is_set():
+                for plugin in reversed(self._node.plugins):
+                    await plugin.release(self.ref)
+                self.released.set()
             if snapshot.pod is not None:
                 await self._reporter.report(snapshot, snapshot.pod, plan)
             elif plan.settled:
@@ -193,6 +209,8 @@ class PodWorker:
             started=self._prober.started,
             stopped=frozenset(self._stopped),
             rejection=self._rejection,
+            last_seen=self._last_seen,
+            ending_since=self._ending_since,
             applied=dict(self._applied),
             size=self._size,
             others=self._others(),
@@ -301,13 +319,18 @@ class PodWorker:
             self._events.pod(
                 "Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created."
             )
-        config = await self._node.sandbox_config(pod, attempt)
         try:
+            for plugin in self._node.plugins:
+                await plugin.prepare(pod)
+            config = await self._node.sandbox_config(pod, attempt)
             await self._prepare(pod)
             async with self._node.slots:
                 await self._node.runtime.run_sandbox(config)
         except MountError as error:
             self._failures.add("", "FailedMount", str(error))
+        except PrepareError as error:
+            self._events.pod("Warning", error.reason, str(error))
+            self._failures.add("", error.reason, str(error))
         except RuntimeRefusedError as error:
             message = f"Failed to create pod sandbox: {error}"
             self._events.pod("Warning", "FailedCreatePodSandBox", message)
@@ -363,7 +386,7 @@ class PodWorker:
         self._applied[action.id] = container.resources
 
     async def _kill(self, action: KillContainer, errors: list[WherryError | OSError]) -> None:
-        pod = self._pod
+        pod = self._last_seen
         try:
             await self._containers.kill(pod, action, self._pod_ip(pod) if pod is not None else "")
         except _ORDINARY as error:
@@ -374,6 +397,7 @@ class PodWorker:
         await self._node.checkpoint.forget_pod(self.ref.uid)
         self._node.images.forget(self.ref.uid)
         self._node.statuses.forget(self.ref.uid)
+        self._removed = True
 
     def _probe_failed(self, container: Container, kind: ProbeKind, message: str) -> None:
         self._container_event(container, "Warning", "Unhealthy", f"{kind} probe failed: {message}")

@@ -51,6 +51,7 @@ class Sandbox:
     ready: bool
     created_at: float
     ip: str = ""
+    runtime_handler: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +72,8 @@ class ContainerRecord:
     reason: str = ""
     message: str = ""
     annotations: Mapping[str, str] = field(default_factory=dict)
+    user: tuple[int, ...] = ()
+    """uid, gid and supplemental groups of its first process, where the runtime reports them."""
 
     @property
     def backoff_s(self) -> float:
@@ -166,6 +169,30 @@ class RuntimeHealth:
     network_message: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class HandlerFeatures:
+    """What one runtime handler (runc, runsc ...) can do."""
+
+    recursive_readonly_mounts: bool = False
+    user_namespaces: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RuntimeFeatures:
+    """What the runtime can do; it would ignore the fields of anything else without an error."""
+
+    handlers: Mapping[str, HandlerFeatures] = field(default_factory=dict)
+    """By name, "" for the default one. containerd lists them since 2.0."""
+    supplemental_groups_policy: bool = False
+    image_volumes: bool = False
+    cdi: bool = False
+    selinux: bool = False
+
+    def of(self, handler: str = "") -> HandlerFeatures:
+        """Return the features of a handler."""
+        return self.handlers.get(handler, HandlerFeatures())
+
+
 class RuntimeEventKind(StrEnum):
     """What happened in the runtime."""
 
@@ -192,6 +219,10 @@ class Runtime(Protocol):
 
     async def health(self) -> RuntimeHealth:
         """Return whether containers and networks can be made."""
+        ...
+
+    async def features(self) -> RuntimeFeatures:
+        """Return what the runtime can do."""
         ...
 
     async def cgroup_driver(self) -> CgroupDriver:

@@ -7,10 +7,14 @@ from typing import Final
 
 BACKOFF_ANNOTATION: Final = "wherry.io/restart-backoff-seconds"
 """On a container: how many seconds the next attempt waits after its end (see `crash_loop`)."""
+GRACE_ANNOTATION: Final = "io.kubernetes.pod.terminationGracePeriod"
+"""On a container: its pod's grace period, used when the agent knows nothing else of the pod."""
 IMAGE_ANNOTATION: Final = "wherry.io/image"
 """On a container: the image as the pod names it; the runtime may show another name."""
 INIT_ANNOTATION: Final = "wherry.io/init-container"
 """On init containers, which the hollow runtime ends at once."""
+IDS_PER_POD: Final = 65536
+"""How many user and group ids the user namespace of a pod has."""
 
 
 class CgroupDriver(StrEnum):
@@ -56,6 +60,34 @@ class Namespaces:
     host_pid: bool = False
     host_ipc: bool = False
     share_pid: bool = False
+    root_id: int = 0
+    """The node's user and group id of the pod's root; 0: the pod has no user namespace."""
+
+
+@dataclass(frozen=True, slots=True)
+class Resources:
+    """cgroup values; 0 means not set. The quota is per `cpu_period_us`."""
+
+    cpu_shares: int = 0
+    cpu_quota_us: int = 0
+    cpu_period_us: int = 100_000
+    memory_limit_bytes: int = 0
+    oom_score_adj: int = 0
+    memory_swap_limit_bytes: int = 0
+    hugepage_limits: tuple[tuple[str, int], ...] = ()
+    """Bytes by page size, which is written as in the names of cgroup files: `2MB`."""
+    unified: tuple[tuple[str, str], ...] = ()
+    """Contents by file of cgroup v2; runc refuses them on v1."""
+
+
+@dataclass(frozen=True, slots=True)
+class SeLinuxLabel:
+    """An SELinux label; the runtime chooses the parts that are empty."""
+
+    user: str = ""
+    role: str = ""
+    type: str = ""
+    level: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +106,11 @@ class SandboxConfig:
     namespaces: Namespaces = Namespaces()
     sysctls: Mapping[str, str] = field(default_factory=dict)
     privileged: bool = False
-    seccomp: str = "RuntimeDefault"
+    selinux: SeLinuxLabel | None = None
+    runtime_handler: str = ""
+    resources: Resources | None = None
+    """Those of all containers together, by which a runtime of virtual machines sizes the sandbox."""
+    overhead: Resources | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,17 +121,20 @@ class Mount:
     host_path: str
     readonly: bool = False
     propagation: str = "None"
+    recursive_readonly: bool = False
+    selinux_relabel: bool = False
+    image: str = ""
+    """The id of an image that is mounted in place of `host_path`."""
+    image_sub_path: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Resources:
-    """cgroup values; 0 means not set. The quota is per `cpu_period_us`."""
+class Device:
+    """A device file of the node; `permissions` has the letters of read, write and mknod."""
 
-    cpu_shares: int = 0
-    cpu_quota_us: int = 0
-    cpu_period_us: int = 100_000
-    memory_limit_bytes: int = 0
-    oom_score_adj: int = 0
+    container_path: str
+    host_path: str
+    permissions: str = "rwm"
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +150,13 @@ class Security:
     add_capabilities: tuple[str, ...] = ()
     drop_capabilities: tuple[str, ...] = ()
     seccomp: str = "RuntimeDefault"
+    apparmor: str = ""
+    """RuntimeDefault, Unconfined, `localhost/NAME`, or "" for the default where there is AppArmor."""
+    selinux: SeLinuxLabel | None = None
+    run_as_username: str = ""
+    strict_groups: bool = False
+    """Leave out the groups that the image's /etc/group gives the user."""
+    unmasked_proc: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,6 +171,8 @@ class ContainerConfig:
     working_dir: str = ""
     env: tuple[tuple[str, str], ...] = ()
     mounts: tuple[Mount, ...] = ()
+    devices: tuple[Device, ...] = ()
+    cdi_devices: tuple[str, ...] = ()
     labels: Mapping[str, str] = field(default_factory=dict)
     annotations: Mapping[str, str] = field(default_factory=dict)
     log_path: str = ""

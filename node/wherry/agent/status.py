@@ -79,6 +79,8 @@ def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
         "containerStatuses": apps,
         "qosClass": qos_class(pod),
     }
+    if pod.metadata.generation:
+        status["observedGeneration"] = pod.metadata.generation
     if inits:
         status["initContainerStatuses"] = inits
     if ephemeral:
@@ -300,6 +302,10 @@ def _conditions(
         ("PodScheduled", True, "", ""),
     ]
     wanted += _resizing(pod, snapshot)
+    if snapshot.rejection is not None and snapshot.rejection.disruption:
+        wanted.append(
+            ("DisruptionTarget", True, "TerminationByKubelet", snapshot.rejection.message)
+        )
     before = {c.type: c for c in pod.status.conditions}
     result: list[Json] = []
     for kind, holds, reason, message in wanted:
@@ -312,12 +318,15 @@ def _conditions(
             "lastProbeTime": None,
             "lastTransitionTime": since or format_time(snapshot.now),
         }
+        if pod.metadata.generation:
+            condition["observedGeneration"] = pod.metadata.generation
         if reason:
             condition["reason"] = reason
         if message:
             condition["message"] = message
         result.append(condition)
-    return result + [_foreign(c) for c in pod.status.conditions if c.type not in OURS]
+    own = {*OURS, *(c["type"] for c in result)}
+    return result + [_foreign(c) for c in pod.status.conditions if c.type not in own]
 
 
 def _resizing(pod: Pod, snapshot: Snapshot) -> list[tuple[str, bool, str, str]]:
@@ -342,6 +351,7 @@ def _foreign(condition: Any) -> Json:
         "message": condition.message,
         "lastProbeTime": condition.last_probe_time,
         "lastTransitionTime": condition.last_transition_time,
+        "observedGeneration": condition.observed_generation,
     }
     return {k: v for k, v in fields.items() if v or k == "lastProbeTime"}
 

@@ -6,7 +6,7 @@ pass. It recomputes everything each time, so a lost or repeated event is harmles
 
     gone ------------------------> kill containers, stop and remove sandboxes
     ending (deleted, finished,
-      deadline, rejected) -------> kill containers (apps, then sidecars), stop sandboxes
+      deadline, rejected) -------> kill containers (see `termination`), stop sandboxes
     no ready sandbox ------------> kill what is left of the old one, run the next attempt
     ready sandbox ---------------> init containers in order, then app containers,
                                    each restarted as the restart policy says
@@ -45,12 +45,11 @@ from wherry.agent.pod_state import (
 )
 from wherry.agent.resize import wanted
 from wherry.agent.runtime import ContainerRecord, ContainerState, RuntimePod, Sandbox
-from wherry.agent.views import Container, Pod
+from wherry.agent.termination import alive, next_kills
+from wherry.agent.views import Container, Pod, Probe
 
 DEFERRED_S: Final = 10.0
 """How often a resize for which there is no room is looked at again."""
-GRACE_ANNOTATION: Final = "io.kubernetes.pod.terminationGracePeriod"
-"""On a container: its pod's grace period, used when the pod is gone from the API."""
 
 
 def sync_pod(snapshot: Snapshot) -> Plan:
@@ -59,7 +58,7 @@ def sync_pod(snapshot: Snapshot) -> Plan:
     if pod is None:
         return _remove_all(snapshot)
     if ending(snapshot) is not None:
-        return _end(snapshot, pod)
+        return _end(snapshot)
     sandbox = usable_sandbox(pod, snapshot.runtime)
     plan = _replace_sandbox(snapshot, pod) if sandbox is None else _run(snapshot, pod, sandbox)
     wakes = [t for t in (plan.wake_at, deadline(pod)) if t is not None]
@@ -71,8 +70,7 @@ def sync_pod(snapshot: Snapshot) -> Plan:
 
 
 def _remove_all(snapshot: Snapshot) -> Plan:
-    kills = tuple(_kills(snapshot, None))
-    if kills:
+    if kills := next_kills(snapshot):
         return Plan(kills)
     stops = [StopSandbox(s.id) for s in snapshot.runtime.sandboxes if s.ready]
     removals = [RemoveSandbox(s.id) for s in snapshot.runtime.sandboxes]
@@ -86,12 +84,9 @@ def _remove_all(snapshot: Snapshot) -> Plan:
     return Plan(actions, settled=not actions)
 
 
-def _end(snapshot: Snapshot, pod: Pod) -> Plan:
-    kills = list(_kills(snapshot, pod))
-    sidecars = {c.name for c in pod.spec.init_containers if c.sidecar}
-    apps = tuple(k for k in kills if k.name not in sidecars)
-    if apps or kills:
-        return Plan(apps or tuple(kills))
+def _end(snapshot: Snapshot) -> Plan:
+    if kills := next_kills(snapshot):
+        return Plan(kills)
     stops = tuple(_stops(snapshot))
     return Plan(stops, settled=not stops)
 
@@ -102,42 +97,29 @@ def _stops(snapshot: Snapshot) -> Iterator[StopSandbox]:
             yield StopSandbox(sandbox.id)
 
 
-def _kills(snapshot: Snapshot, pod: Pod | None) -> Iterator[KillContainer]:
-    for record in snapshot.runtime.containers:
-        if record.state in (ContainerState.RUNNING, ContainerState.UNKNOWN):
-            yield KillContainer(
-                record.id, record.name, grace_s(pod, record), f"Stopping container {record.name}"
-            )
-
-
-def grace_s(pod: Pod | None, record: ContainerRecord) -> float:
-    """Return how long a container may take to end."""
-    if pod is None:
-        return float(record.annotations.get(GRACE_ANNOTATION, "30"))
-    given = pod.metadata.deletion_grace_period_seconds
-    if pod.metadata.deleting and given is not None:
-        return float(given)
-    return float(pod.spec.termination_grace_period_seconds)
-
-
 # -- running ----------------------------------------------------------------------------
 
 
 def _replace_sandbox(snapshot: Snapshot, pod: Pod) -> Plan:
     runtime = snapshot.runtime
-    kills = [
-        KillContainer(
-            k.id, k.name, k.grace_s, "Pod sandbox changed, it will be killed and re-created."
-        )
-        for k in _kills(snapshot, pod)
-    ]
-    if kills:
-        return Plan(tuple(kills))
+    if left := alive(runtime):
+        message = "Pod sandbox changed, it will be killed and re-created."
+        return Plan(tuple(_kill(pod, record, message) for record in left))
     failure = snapshot.failures.get("")
     if failure is not None and snapshot.now < failure.retry_at:
         return Plan(wake_at=failure.retry_at)
     attempt = runtime.sandbox.attempt + 1 if runtime.sandbox is not None else 0
     return Plan((*_stops(snapshot), RunSandbox(attempt)))
+
+
+def _kill(
+    pod: Pod, record: ContainerRecord, message: str, probe: Probe | None = None
+) -> KillContainer:
+    """Stop one container of a pod that goes on; a probe that failed may set the grace period."""
+    grace_s = probe.termination_grace_period_seconds if probe is not None else None
+    return KillContainer(
+        record.id, record.name, grace_s or pod.spec.termination_grace_period_seconds, message
+    )
 
 
 def _run(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
@@ -164,8 +146,7 @@ def _resize_step(snapshot: Snapshot, pod: Pod) -> Plan:
             continue
         if resize.restart:
             message = f"Container {record.name} resize requires restart"
-            grace = grace_s(pod, record)
-            actions.append(KillContainer(record.id, record.name, grace, message))
+            actions.append(_kill(pod, record, message))
         else:
             actions.append(ResizeContainer(record.id, record.name))
     return Plan(tuple(actions))
@@ -249,9 +230,8 @@ def _container_step(
         match record.state:
             case ContainerState.RUNNING | ContainerState.UNKNOWN:
                 message = _why_killed(snapshot, container, record, init=init)
-                unhealthy = record.id in snapshot.unhealthy
-                grace = _probe_grace_s(pod, container) if unhealthy else grace_s(pod, record)
-                return Plan((KillContainer(record.id, name, grace, message),) if message else ())
+                probe = _failed_probe(snapshot, container, record)
+                return Plan((_kill(pod, record, message, probe),) if message else ())
             case ContainerState.CREATED:  # an agent died between create and start
                 again = StartContainer(name, record.attempt, record.backoff_s, init)
                 return Plan((RemoveContainer(record.id, name, record.attempt), again))
@@ -282,11 +262,13 @@ def _why_killed(
     return ""
 
 
-def _probe_grace_s(pod: Pod, container: Container) -> float:
-    probe = container.liveness_probe
-    if probe is not None and probe.termination_grace_period_seconds is not None:
-        return float(probe.termination_grace_period_seconds)
-    return float(pod.spec.termination_grace_period_seconds)
+def _failed_probe(
+    snapshot: Snapshot, container: Container, record: ContainerRecord
+) -> Probe | None:
+    if record.id not in snapshot.unhealthy:
+        return None
+    starting = container.startup_probe is not None and record.id not in snapshot.started
+    return container.startup_probe if starting else container.liveness_probe
 
 
 def _first_attempt(pod: Pod, name: str) -> int:

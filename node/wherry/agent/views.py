@@ -8,8 +8,17 @@ from typing import Any
 
 import msgspec
 
+from wherry.agent.security_views import PodSecurityContext, SecurityContext
 from wherry.agent.volume_views import FieldRef, ResourceFieldRef, Volume
-from wherry.api.objects import Condition, ContainerPort, ObjectMeta, ResourceRequirements, View
+from wherry.api.objects import (
+    Affinity,
+    Condition,
+    ContainerPort,
+    ObjectMeta,
+    ResourceRequirements,
+    Toleration,
+    View,
+)
 
 
 class LocalObjectReference(View, frozen=True, kw_only=True):
@@ -131,52 +140,6 @@ class Lifecycle(View, frozen=True, kw_only=True):
     pre_stop: LifecycleHandler | None = None
 
 
-class SeccompProfile(View, frozen=True, kw_only=True):
-    """RuntimeDefault, Unconfined or Localhost."""
-
-    type: str = ""
-    localhost_profile: str = ""
-
-
-class Capabilities(View, frozen=True, kw_only=True):
-    """Names without `CAP_`, or ALL."""
-
-    add: list[str] = []
-    drop: list[str] = []
-
-
-class SecurityContext(View, frozen=True, kw_only=True):
-    """A container's `.securityContext`; None means: as the pod says."""
-
-    privileged: bool = False
-    run_as_user: int | None = None
-    run_as_group: int | None = None
-    run_as_non_root: bool | None = None
-    read_only_root_filesystem: bool = False
-    allow_privilege_escalation: bool | None = None
-    capabilities: Capabilities | None = None
-    seccomp_profile: SeccompProfile | None = None
-
-
-class Sysctl(View, frozen=True, kw_only=True):
-    """Entry of `.securityContext.sysctls`."""
-
-    name: str = ""
-    value: str = ""
-
-
-class PodSecurityContext(View, frozen=True, kw_only=True):
-    """A pod's `.securityContext`."""
-
-    run_as_user: int | None = None
-    run_as_group: int | None = None
-    run_as_non_root: bool | None = None
-    fs_group: int | None = None
-    supplemental_groups: list[int] = []
-    seccomp_profile: SeccompProfile | None = None
-    sysctls: list[Sysctl] = []
-
-
 class VolumeMount(View, frozen=True, kw_only=True):
     """Entry of `.volumeMounts`."""
 
@@ -284,6 +247,19 @@ class PodSpec(View, frozen=True, kw_only=True):
     service_account_name: str = ""
     node_selector: dict[str, str] = {}
     readiness_gates: list[ReadinessGate] = []
+    affinity: Affinity | None = None
+    tolerations: list[Toleration] = []
+    priority: int = 0
+    priority_class_name: str = ""
+    overhead: dict[str, str | int | float] = {}
+    resources: ResourceRequirements | None = None
+    runtime_class_name: str = ""
+    host_users: bool = True
+
+    @property
+    def sidecars(self) -> list[Container]:
+        """Return the init containers that keep running, in their order."""
+        return [c for c in self.init_containers if c.sidecar]
 
 
 class ContainerStatus(View, frozen=True, kw_only=True):
