@@ -9,12 +9,13 @@ import ssl
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from pyroute2 import netns as namespaces
 
-from lablib import components, containerd, kernel, kubectl, network, ranges, state, teardown
+from lablib import components, containerd, kernel, kubectl, mounts, network, ranges, state, teardown
 from lablib.errors import LabError
 from lablib.images import build
 from lablib.layout import APISERVER_PORT, SERVICE_CIDR, Layout
@@ -32,7 +33,23 @@ NODES_READY_S: Final = 180.0
 CONTAINERD_S: Final = 90.0
 
 
-def up(lab: str, masters: int, nodes: int, runtime: Runtime, steps: Steps) -> Layout:
+@dataclass(frozen=True, slots=True)
+class NodeOptions:
+    """The size of each node's own file system (0: it uses the machine's); more flags for agents."""
+
+    disk_bytes: int = 0
+    agent_args: tuple[str, ...] = ()
+
+
+def up(
+    lab: str,
+    masters: int,
+    nodes: int,
+    runtime: Runtime,
+    steps: Steps,
+    *,
+    options: NodeOptions | None = None,
+) -> Layout:
     """Build the lab, start everything, wait until every node is Ready.
 
     Raises:
@@ -45,6 +62,7 @@ def up(lab: str, masters: int, nodes: int, runtime: Runtime, steps: Steps) -> La
             kernel.check()
         layout = _hosts(lab, masters, nodes, runtime, steps)
         try:
+            _prepare_nodes(layout, options or NodeOptions())
             _start(layout, steps)
         except BaseException:
             state.write(layout, state.Phase.FAILED)
@@ -92,6 +110,14 @@ def _hosts(lab: str, masters: int, nodes: int, runtime: Runtime, steps: Steps) -
     return layout
 
 
+def _prepare_nodes(layout: Layout, options: NodeOptions) -> None:
+    layout.data.mkdir(parents=True, exist_ok=True, mode=0o700)
+    components.agent_args(layout).write_text("\n".join(options.agent_args))
+    if layout.runtime is Runtime.CRI:
+        for host in layout.of(Role.NODE):
+            mounts.create(layout, host, options.disk_bytes)
+
+
 def _start(layout: Layout, steps: Steps) -> None:
     processes = Processes(layout)
     with steps.step("keys and certificates (wherry init)"):
@@ -129,7 +155,10 @@ def launch(layout: Layout, processes: Processes, at: Sequence[Host], process: st
             write_lists(machine)
         processes.check_dead(host, process)
         check_ports(layout, host, process)
-        processes.start(host, process, components.command(layout, host, process))
+        command = components.command(layout, host, process)
+        if process in ("containerd", "agent"):
+            command = mounts.inside(layout, host, command)
+        processes.start(host, process, command)
 
 
 def check_ports(layout: Layout, host: Host, process: str) -> None:
@@ -154,7 +183,6 @@ def _init(layout: Layout) -> None:
             command += [flag, f"{host.name}={layout.address(host)}"]
     if layout.runtime is Runtime.HOLLOW:
         command.append("--hollow")
-    layout.data.mkdir(parents=True, exist_ok=True, mode=0o700)
     run([*command, "--service-cidr", str(SERVICE_CIDR)])
     ensure_front_proxy(layout.pki, now_s=SystemClock().now())
     for host in layout.hosts:

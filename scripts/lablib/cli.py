@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from lablib import access, bringup, network, state, status, teardown
+from lablib import access, bringup, mounts, network, state, status, teardown
 from lablib import demo as demo_of
 from lablib.chaos.cli import chaos
 from lablib.errors import LabError
@@ -67,11 +67,28 @@ cli.add_command(chaos)
     help="cri: containers; hollow: pods that exist in the API only.",
 )
 @click.option("--demo/--no-demo", default=True, help="End with the proof that it works.")
-def up(lab: str, masters: int, nodes: int, runtime: str, *, demo: bool) -> None:
+@click.option(
+    "--node-disk",
+    type=click.IntRange(min=64),
+    metavar="MIB",
+    help="Give each node a file system of its own, of this size.",
+)
+@click.option("--agent-arg", multiple=True, metavar="--FLAG=VALUE", help="A flag for every agent.")
+def up(
+    lab: str,
+    masters: int,
+    nodes: int,
+    runtime: str,
+    *,
+    demo: bool,
+    node_disk: int | None,
+    agent_arg: tuple[str, ...],
+) -> None:
     """Start a lab; clears away a half-dead one of that name first."""
     out, _ = consoles()
     steps = Steps(out)
-    layout = bringup.up(lab, masters, nodes, Runtime(runtime), steps)
+    options = bringup.NodeOptions((node_disk or 0) << 20, agent_arg)
+    layout = bringup.up(lab, masters, nodes, Runtime(runtime), steps, options=options)
     steps.note(f"ready after {steps.elapsed_s:.1f} s")
     if demo and nodes and layout.runtime is Runtime.CRI:
         demo_of.run(layout, steps)
@@ -130,7 +147,7 @@ def exec_(layout: Layout, host: str, command: tuple[str, ...]) -> None:
     environment = {"KUBECONFIG": str(layout.kubeconfig)}
     if at.role is Role.NODE:
         environment["CONTAINERD_ADDRESS"] = str(layout.containerd_socket(at))
-    _become(in_netns(layout.netns(at), command), environment)
+    _become(in_netns(layout.netns(at), mounts.inside(layout, at, command)), environment)
 
 
 @cli.command()

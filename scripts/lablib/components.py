@@ -1,4 +1,4 @@
-"""The command line of every process of a lab. Pure, but for the files containerd needs.
+"""The command line of every process of a lab. Pure, but for a few files of the lab.
 
 The flags of Wherry's own processes are those of `wherry up`: both ask `wherry.cli.plan`, so
 a lab runs what a user runs. Only what several hosts on one machine would share is set here.
@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from lablib import containerd
+from lablib import containerd, mounts
 from lablib.layout import REGISTRY_PORT, SERVICE_CIDR, Layout
 from lablib.names import Host, Role, Runtime
 from wherry.cli.layout import Host as ClusterHost
@@ -75,13 +75,29 @@ def registry_storage(layout: Layout) -> Path:
     return layout.data / "images"
 
 
+def agent_args(layout: Layout) -> Path:
+    """The file with the user's flags for the agents, one on each line."""
+    return layout.data / "agent-args"
+
+
 def _extra(layout: Layout, host: Host, process: str) -> list[str]:
-    if layout.runtime is Runtime.HOLLOW:
-        return []
-    return {
-        "overlay": [
+    if process == "agent":
+        return _agent_flags(layout, host)
+    if process == "overlay":
+        return [
             *("--cni-conf-dir", str(containerd.cni_conf(layout, host))),
             *("--cni-data-dir", str(containerd.cni_data(layout, host))),
-        ],
-        "agent": ["--cgroup-root", layout.cgroup(host)],
-    }.get(process, [])
+        ]
+    return []
+
+
+def _agent_flags(layout: Layout, host: Host) -> list[str]:
+    file = agent_args(layout)
+    given = file.read_text().splitlines() if os.access(file, os.R_OK) else []
+    if layout.runtime is Runtime.HOLLOW:
+        return given
+    flags = ["--cgroup-root", layout.cgroup(host)]
+    if not mounts.has_own(layout, host):  # an older version made the lab
+        root = layout.data_of(host) / "agent"
+        flags += ["--log-dir", str(root / "logs")]
+    return [*flags, *given]

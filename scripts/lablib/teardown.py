@@ -17,6 +17,7 @@ from typing import Final
 from lablib import cgroups, containerd, network, processes, state
 from lablib.errors import LabError
 from lablib.layout import DATA, NETNS, RUN, Layout
+from lablib.mounts import remove_mount_point
 from lablib.names import Role
 from lablib.shell import attempt
 from lablib.waiting import CLOCK
@@ -59,6 +60,8 @@ def destroy(lab: str) -> None:
     shutil.rmtree(DATA / lab, ignore_errors=True)
     # The state file is removed last, so that it names a lab of which something is left.
     shutil.rmtree(RUN / lab, ignore_errors=True)
+    if not state.labs():
+        remove_mount_point()
     remaining = leftovers(lab)
     if remaining:
         raise LabError(

@@ -2,6 +2,7 @@
 
 import os
 import secrets
+import shutil
 import signal
 import subprocess
 import time
@@ -11,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from lablib import kernel, network, ranges, state, teardown
+from lablib import kernel, mounts, network, ranges, state, teardown
 from lablib.cgroups import REMOVE_S
 from lablib.errors import LabError
 from lablib.images.recipes import pause_program
 from lablib.layout import RUN, Layout
 from lablib.names import Host, Role, Runtime
 from lablib.processes import Identity, Processes, State, identify, is_alive, send
-from lablib.shell import attempt, in_netns
+from lablib.shell import attempt, in_netns, run
 from lablib.waiting import until
 
 pytestmark = pytest.mark.netns
@@ -161,6 +162,29 @@ def test_down_removes_a_lab_that_was_left_in_the_middle(layout: Layout) -> None:
     assert not mount.exists()
     assert not group.exists()
     teardown.destroy(layout.lab)  # and once more is harmless
+
+
+@pytest.mark.parametrize("disk_bytes", [0, 64 << 20])
+def test_a_node_has_directories_of_its_own(layout: Layout, disk_bytes: int) -> None:
+    _, node = pair(layout)
+    mounts.create(layout, node, disk_bytes)
+    data, name = layout.data_of(node), layout.lab
+
+    def on_node(script: str) -> list[str]:
+        return mounts.inside(layout, node, ["sh", "-ec", script])
+
+    earlier = Processes(layout).start(node, "agent", on_node(f"touch /var/log/{name}; sleep 1000"))
+    until((data / "var/log" / name).exists, "the node's file", timeout_s=60)
+    assert not Path("/var/log", name).exists()
+    # A mount is seen by the machine, and by the node's earlier and later processes.
+    volume = f"var/lib/kubelet/{name}"
+    run(on_node(f"mkdir /{volume}; mount -t tmpfs tmpfs /{volume}; echo x >/{volume}/file"))
+    assert (data / volume / "file").exists()
+    assert Path(f"/proc/{earlier.pid}/root/{volume}/file").exists()
+    assert run(on_node(f"cat /{volume}/file")) == "x\n"
+    assert (shutil.disk_usage(data).total <= 64 << 20) == bool(disk_bytes)
+    teardown.destroy(name)
+    until(lambda: name not in run(["losetup", "--list"]), "a free loop device", timeout_s=60)
 
 
 def test_down_ends_what_has_left_the_network_namespaces(layout: Layout) -> None:

@@ -21,7 +21,9 @@ OWN = (
     "run/netns",
     "var/lib/cni",
     "var/lib/containerd",
+    "var/lib/kubelet",
     "var/lib/wherry",
+    "var/log",
 )
 """Directories of which every machine has its own."""
 
