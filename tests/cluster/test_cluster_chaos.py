@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from lab_cluster import Lab
+from lab_cluster import ROOT, Lab, call
 
 pytestmark = pytest.mark.cluster
 
@@ -37,6 +37,13 @@ def holds(lab: Lab, experiment: str) -> bool:
         return False
     assert "the failure contract holds" in done.stdout
     return True
+
+
+def test_random_kills_on_the_nodes_leave_nothing_behind(lab: Lab) -> None:
+    arguments = ("--name", lab.name, "--seconds", "0", "--seed", "1")
+    done = call([ROOT / "scripts/soak", "node", *arguments], timeout_s=1800)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "4 kills" in done.stdout
 
 
 def test_a_killed_process_stays_dead_until_started(lab: Lab) -> None:

@@ -16,7 +16,9 @@ set -eu
 [[ $1 != -* ]] || set -- postgres "$@"
 [ "$1" = postgres ] || exec "$@"
 if [ "$(id -u)" = 0 ]; then
-  install -d -o postgres -g postgres -m 700 "$PGDATA"
+  mkdir -p "$PGDATA"
+  chown postgres:postgres "$PGDATA"
+  chmod 700 "$PGDATA"
   exec setpriv --reuid postgres --regid postgres --clear-groups "$0" "$@"
 fi
 if [ ! -s "$PGDATA/PG_VERSION" ]; then
