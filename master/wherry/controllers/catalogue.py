@@ -35,6 +35,12 @@ from wherry.controllers.stateful_set import StatefulSetController
 from wherry.controllers.taint_eviction import TaintEvictionController
 from wherry.controllers.token_cleaner import TokenCleaner
 from wherry.controllers.ttl_after_finished import TTLAfterFinishedController
+from wherry.controllers.volume import protection
+from wherry.controllers.volume.attachment import AttachDetachController, AttachedVolumes
+from wherry.controllers.volume.binder import ClaimBinder
+from wherry.controllers.volume.ephemeral import EphemeralVolumeController
+from wherry.controllers.volume.expansion import ExpansionController
+from wherry.controllers.volume.reclaim import VolumeReclaimer
 
 Config = ControllerManagerConfig
 Make = Callable[[Config, Clock], Sequence[Controller]]
@@ -161,6 +167,12 @@ CONTROLLERS: Final = (
         account="endpointslicemirroring-controller",
     ),
     Row(
+        "ephemeral-volume-controller",
+        _plain(EphemeralVolumeController),
+        "ephemeral-volume",
+        source="ephemeral_volume",
+    ),
+    Row(
         "garbage-collector-controller",
         _plain(GarbageCollector),
         "garbagecollector",
@@ -182,6 +194,41 @@ CONTROLLERS: Final = (
         "nodelifecycle",
         account="node-controller",
         workers=8,
+    ),
+    Row(
+        "persistentvolume-attach-detach-controller",
+        _plain(AttachDetachController, AttachedVolumes),
+        "attachdetach",
+        source="attachdetach-controller",
+        account="attachdetach-controller",
+    ),
+    Row(
+        "persistentvolume-binder-controller",
+        _plain(ClaimBinder, VolumeReclaimer),
+        "persistentvolume-binder",
+        workers=1,  # more would all choose the same free volume
+        source="persistentvolume-controller",
+        account="persistent-volume-binder",
+    ),
+    Row(
+        "persistentvolume-expander-controller",
+        _plain(ExpansionController),
+        "persistentvolume-expander",
+        workers=1,
+        source="volume_expand",
+        account="expand-controller",
+    ),
+    Row(
+        "persistentvolume-protection-controller",
+        _plain(protection.VolumeProtection),
+        "pv-protection",
+        account="pv-protection-controller",
+    ),
+    Row(
+        "persistentvolumeclaim-protection-controller",
+        _plain(protection.ClaimProtection),
+        "pvc-protection",
+        account="pvc-protection-controller",
     ),
     Row(
         "pod-garbage-collector-controller",
@@ -215,6 +262,11 @@ CONTROLLERS: Final = (
     Row("token-cleaner-controller", _plain(TokenCleaner), "tokencleaner", account="token-cleaner"),
     Row("ttl-after-finished-controller", _plain(TTLAfterFinishedController), "ttl-after-finished"),
     Row("validatingadmissionpolicy-status-controller", _plain(PolicyStatusController), workers=1),
+    Row(
+        "volumeattributesclass-protection-controller",
+        _plain(protection.AttributesClassProtection),
+        workers=1,
+    ),
 )
 
 

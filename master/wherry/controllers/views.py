@@ -20,7 +20,9 @@ from wherry.api.objects import (
     Pod,
     Service,
     View,
+    csi,
     null_free,
+    storage,
 )
 from wherry.controllers.autoscaler_views import HorizontalPodAutoscaler
 from wherry.controllers.batch_views import CronJob, Job
@@ -455,6 +457,12 @@ VIEWS: dict[Kind, type[View]] = {
     kinds.DAEMON_SET: DaemonSet,
     kinds.CONTROLLER_REVISION: ControllerRevision,
     kinds.HORIZONTAL_POD_AUTOSCALER: HorizontalPodAutoscaler,
+    kinds.PERSISTENT_VOLUME: storage.PersistentVolume,
+    kinds.PERSISTENT_VOLUME_CLAIM: storage.PersistentVolumeClaim,
+    kinds.STORAGE_CLASS: storage.StorageClass,
+    kinds.CSI_DRIVER: csi.CSIDriver,
+    kinds.CSI_NODE: csi.CSINode,
+    kinds.VOLUME_ATTACHMENT: csi.VolumeAttachment,
     kinds.JOB: Job,
     kinds.CRON_JOB: CronJob,
     kinds.CUSTOM_RESOURCE_DEFINITION: Definition,

@@ -7,7 +7,7 @@ from typing import Final, Literal
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
-from wherry.apiserver.admission import certificates, defaults
+from wherry.apiserver.admission import certificates, defaults, storage
 from wherry.apiserver.admission.chain import Chain, Object, Plugin
 from wherry.apiserver.admission.config import AdmissionConfig
 from wherry.apiserver.admission.escalation import PrivilegeEscalation
@@ -69,6 +69,9 @@ ROWS: Final = (
         "off",
         configurable=True,
     ),
+    Row("DefaultStorageClass", lambda _: storage.DefaultStorageClass()),
+    Row("StorageObjectInUseProtection", lambda _: storage.StorageObjectInUseProtection()),
+    Row("PersistentVolumeClaimResize", lambda _: storage.PersistentVolumeClaimResize()),
     Row("RuntimeClass", lambda _: RuntimeClass()),
     Row("CertificateApproval", lambda _: certificates.CertificateApproval()),
     Row("CertificateSigning", lambda _: certificates.CertificateSigning()),

@@ -23,6 +23,12 @@ class NodeAddress(View, frozen=True, kw_only=True):
     address: str = ""
 
 
+class AttachedVolume(View, frozen=True, kw_only=True):
+    """Entry of `.status.volumesAttached`."""
+
+    name: str = ""
+
+
 class NodeStatus(View, frozen=True, kw_only=True):
     """`.status` of a Node."""
 
@@ -30,6 +36,8 @@ class NodeStatus(View, frozen=True, kw_only=True):
     allocatable: dict[str, str] = {}
     conditions: list[Condition] = []
     addresses: list[NodeAddress] = []
+    volumes_in_use: tuple[str, ...] = ()
+    volumes_attached: tuple[AttachedVolume, ...] = ()
 
 
 class Node(View, frozen=True, kw_only=True):

@@ -73,6 +73,40 @@ class Affinity(View, frozen=True, kw_only=True):
     node_affinity: NodeAffinity | None = None
 
 
+class ClaimSource(View, frozen=True, kw_only=True):
+    """`.persistentVolumeClaim` of a volume."""
+
+    claim_name: str = ""
+
+
+class EphemeralSource(View, frozen=True, kw_only=True):
+    """`.ephemeral` of a volume; the template is only copied."""
+
+    volume_claim_template: dict[str, Any] = {}
+
+
+class Volume(View, frozen=True, kw_only=True):
+    """Entry of `.spec.volumes`, as far as it needs a PersistentVolumeClaim."""
+
+    name: str = ""
+    persistent_volume_claim: ClaimSource | None = None
+    ephemeral: EphemeralSource | None = None
+
+    def claim_name(self, pod: ObjectMeta) -> str:
+        """Return the name of its claim, "" for none."""
+        if self.persistent_volume_claim is not None:
+            return self.persistent_volume_claim.claim_name
+        return "" if self.ephemeral is None else f"{pod.name}-{self.name}"
+
+
+class PodResourceClaim(View, frozen=True, kw_only=True):
+    """Entry of `.spec.resourceClaims`, and of `.status.resourceClaimStatuses`."""
+
+    name: str = ""
+    resource_claim_name: str | None = None
+    resource_claim_template_name: str | None = None
+
+
 class PodSpec(View, frozen=True, kw_only=True):
     """`.spec` of a Pod, for scheduler and controllers."""
 
@@ -91,6 +125,8 @@ class PodSpec(View, frozen=True, kw_only=True):
     subdomain: str = ""
     priority: int | None = None
     termination_grace_period_seconds: int | None = None
+    volumes: tuple[Volume, ...] = ()
+    resource_claims: tuple[PodResourceClaim, ...] = ()
 
 
 class ContainerState(View, frozen=True, kw_only=True):
@@ -130,6 +166,14 @@ class PodStatus(View, frozen=True, kw_only=True):
     container_statuses: list[ContainerStatus] = []
     init_container_statuses: list[ContainerStatus] = []
     start_time: str | None = None
+    resource_claim_statuses: tuple[PodResourceClaim, ...] = ()
+
+
+def not_made_for(pod: ObjectMeta, kind: str, claim: ObjectMeta) -> str:
+    """Return the error if a claim with the name of a pod's own claim is another's, else ""."""
+    if claim.controller is not None and claim.controller.uid == pod.uid:
+        return ""
+    return f"{kind} {claim.key} was not created for pod {pod.key} (pod is not owner)"
 
 
 class Pod(View, frozen=True, kw_only=True):
@@ -153,3 +197,13 @@ class Pod(View, frozen=True, kw_only=True):
     def active(self) -> bool:
         """Tell whether the pod counts as a replica: neither finished nor being deleted."""
         return not self.finished and not self.metadata.deleting
+
+    @property
+    def claim_keys(self) -> tuple[str, ...]:
+        """Return `namespace/name` of its PersistentVolumeClaims, each once."""
+        keys: tuple[str, ...] = ()
+        for volume in self.spec.volumes:
+            name = volume.claim_name(self.metadata)
+            if name and (key := f"{self.metadata.namespace}/{name}") not in keys:
+                keys += (key,)
+        return keys

@@ -1,0 +1,70 @@
+"""Plugins for claims and volumes: the default class, protection finalizers, and expansion."""
+
+from typing import Final
+
+import msgspec
+
+from wherry.api import kinds
+from wherry.api.objects import storage
+from wherry.api.objects.storage import PersistentVolumeClaim, StorageClass
+from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.kinds.catalogue import BUILT_IN
+
+_CLASSES: Final = BUILT_IN[kinds.STORAGE_CLASS]
+_CLAIM: Final = kinds.PERSISTENT_VOLUME_CLAIM
+_FINALIZERS: Final = {
+    _CLAIM: storage.CLAIM_PROTECTION,
+    kinds.PERSISTENT_VOLUME: storage.VOLUME_PROTECTION,
+    kinds.VOLUME_ATTRIBUTES_CLASS: storage.ATTRIBUTES_PROTECTION,
+}
+_decode_class: Final = msgspec.json.Decoder(StorageClass).decode
+
+
+class DefaultStorageClass(Plugin):
+    """A claim that names no class gets the default one; the binder does so for older claims."""
+
+    def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
+        """Select new claims."""
+        return (operation, kind, subresource) == (Operation.CREATE, _CLAIM, "")
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Set `spec.storageClassName`."""
+        name = storage.default_class(_decode_class(each.object) for each in view.known(_CLASSES))
+        if name and storage.BETA_CLASS not in request.object["metadata"].get("annotations", {}):
+            request.object["spec"].setdefault("storageClassName", name)
+
+
+class StorageObjectInUseProtection(Plugin):
+    """Adds the finalizers that `controllers/volume/protection.py` removes."""
+
+    def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
+        """Select new claims, volumes and VolumeAttributesClasses."""
+        return operation is Operation.CREATE and kind in _FINALIZERS and not subresource
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Add the finalizer of the kind."""
+        meta, finalizer = request.object["metadata"], _FINALIZERS[request.action.resource.kind]
+        if finalizer not in meta.setdefault("finalizers", []):
+            meta["finalizers"].append(finalizer)
+
+
+class PersistentVolumeClaimResize(Plugin):
+    """A claim grows only if its class has `allowVolumeExpansion`."""
+
+    def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
+        """Select updates of claims."""
+        return (operation, kind, subresource) == (Operation.UPDATE, _CLAIM, "")
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Refuse a larger request that nothing would act on."""
+        new, old = (
+            msgspec.convert(o, PersistentVolumeClaim) for o in (request.object, request.old)
+        )
+        if new.requested_bytes <= old.requested_bytes:
+            return
+        found = old.class_name and await view.find(_CLASSES, "", old.class_name, fresh=True)
+        if not found or not _decode_class(found.object).allow_volume_expansion:
+            raise request.forbidden(
+                "only dynamically provisioned pvc can be resized and the storageclass that "
+                "provisions the pvc must support resize"
+            )

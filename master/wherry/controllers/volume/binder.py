@@ -1,0 +1,213 @@
+"""Binds each PersistentVolumeClaim to one PersistentVolume, or asks a provisioner for one. Pure.
+
+A binding is a reference in each direction, and no transaction covers two objects. The volume is
+written first, on condition that it has not changed, so of two claims only one gets it:
+
+    1  volume.spec.claimRef     by the binder, the scheduler, a provisioner or a user
+    2  volume.status.phase      Bound
+    3  claim.spec.volumeName    with the annotation bind-completed
+    4  claim.status             Bound, with the volume's capacity and access modes
+
+A pass continues at the first step that is missing, so a crash between two steps costs nothing.
+`reclaim` looks from the volume's side, and undoes step 1 where the claim got another volume.
+Source: kubernetes `pkg/controller/volume/persistentvolume`.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
+from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
+from wherry.api.kinds import POD, STORAGE_CLASS
+from wherry.api.objects.storage import (
+    BIND_COMPLETED,
+    BOUND_BY_CONTROLLER,
+    SELECTED_NODE,
+    STORAGE_PROVISIONER,
+    PersistentVolume,
+    PersistentVolumeClaim,
+    StorageClass,
+    default_class,
+)
+from wherry.api.volume_match import candidates, claim_ref_patch, is_free, mismatch
+from wherry.controllers.framework import (
+    NOTHING,
+    Action,
+    Caches,
+    Environment,
+    Index,
+    Json,
+    Result,
+    Source,
+    own_key,
+)
+from wherry.controllers.guarded import normal, patch, patch_status, warning
+from wherry.controllers.volume.indices import (
+    PODS_BY_CLAIM,
+    VOLUMES_BY_CLAIM,
+    claims_of_pod,
+    pods_of,
+    volumes_of,
+)
+
+REMIND_S: Final = 600.0
+"""Events expire, so a pending claim repeats its reason."""
+_BY_VOLUME: Final = Index(CLAIM, "volume", lambda claim: (claim.spec.volume_name,))
+_BETA_PROVISIONER: Final = "volume.beta.kubernetes.io/storage-provisioner"
+
+
+def _naming(caches: Caches, volume: str) -> Sequence[PersistentVolumeClaim]:
+    return caches[CLAIM].by_index(_BY_VOLUME.name, volume)
+
+
+def _claims_of_volume(caches: Caches, old: Any, new: Any) -> Iterator[str]:
+    volume: PersistentVolume = new or old
+    yield from (each.claim_key for each in (old, new) if each and each.claim_key)
+    yield from (claim.metadata.key for claim in _naming(caches, volume.metadata.name))
+    if is_free(volume):
+        yield from (c.metadata.key for c in _naming(caches, "") if not mismatch(volume, c))
+
+
+def _claims_of_class(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    name = (new or old).metadata.name
+    return [c.metadata.key for c in _naming(caches, "") if c.class_name in ("", name)]
+
+
+class ClaimBinder:
+    """See the module."""
+
+    name = "persistentvolume-binder-controller"
+    indices = (_BY_VOLUME, VOLUMES_BY_CLAIM, PODS_BY_CLAIM)
+    sources = (
+        Source(CLAIM, own_key),
+        Source(VOLUME, _claims_of_volume),
+        Source(STORAGE_CLASS, _claims_of_class),
+        Source(POD, claims_of_pod, delay_s=5.0),  # only the text of an event depends on pods
+    )
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Take the next step for the claim `key`."""
+        claim: PersistentVolumeClaim | None = env.caches[CLAIM].get(key)
+        if claim is None or not env.current:
+            return NOTHING
+        volume = env.caches[VOLUME].get(claim.spec.volume_name)
+        if BIND_COMPLETED in claim.metadata.annotations:
+            return Result(_keep_bound(claim, volume))
+        if claim.metadata.deleting:
+            return NOTHING
+        named = claim.spec.volume_name
+        return Result(_take(claim, volume) if named else _choose(claim, env.caches), REMIND_S)
+
+
+def _bind(claim: PersistentVolumeClaim, volume: PersistentVolume) -> list[Action]:
+    meta, ref = claim.metadata, volume.spec.claim_ref
+    if ref is None or ref.uid != meta.uid:
+        return [patch(VOLUME, volume.metadata, claim_ref_patch(volume, meta))]
+    actions: list[Action] = []
+    if volume.status.phase != "Bound":
+        actions.append(patch_status(VOLUME, volume.metadata, {"phase": "Bound", "message": None}))
+    if not claim.bound:
+        chosen = {} if claim.spec.volume_name else {BOUND_BY_CONTROLLER: "yes"}
+        body = {
+            "metadata": {"annotations": {BIND_COMPLETED: "yes", **chosen}},
+            "spec": {"volumeName": volume.metadata.name},
+        }
+        actions.append(patch(CLAIM, meta, body))
+    elif status := _bound_status(claim, volume):
+        actions.append(patch_status(CLAIM, meta, status))
+    return actions
+
+
+def _bound_status(claim: PersistentVolumeClaim, volume: PersistentVolume) -> Json:
+    """Return what the status lacks. Once it is Bound, capacity and attributes are the resizer's."""
+    status: Json = {}
+    if claim.status.access_modes != volume.spec.access_modes:
+        status["accessModes"] = volume.spec.access_modes
+    if claim.status.phase != "Bound":
+        status |= {
+            "phase": "Bound",
+            "capacity": volume.spec.capacity,
+            "currentVolumeAttributesClassName": volume.spec.volume_attributes_class_name or None,
+        }
+    return status
+
+
+def _keep_bound(claim: PersistentVolumeClaim, volume: PersistentVolume | None) -> list[Action]:
+    meta = claim.metadata
+    if volume is None:
+        what = "its" if claim.spec.volume_name else "reference to"
+        reason = "ClaimLost"
+        message = f"Bound claim has lost {what} PersistentVolume. Data on the volume is lost!"
+    elif volume.spec.claim_ref is None or volume.names(meta):
+        return _bind(claim, volume)
+    else:
+        reason = "ClaimMisbound"
+        message = "Two claims are bound to the same volume, this one is bound incorrectly"
+    if claim.status.phase == "Lost":
+        return []
+    lost = {"phase": "Lost", "accessModes": None, "capacity": None}
+    return [patch_status(CLAIM, meta, lost), warning(CLAIM, meta, reason, message)]
+
+
+def _take(claim: PersistentVolumeClaim, volume: PersistentVolume | None) -> list[Action]:
+    """Bind a claim to the volume that its user has named."""
+    meta, name = claim.metadata, claim.spec.volume_name
+    if volume is None:
+        return [normal(CLAIM, meta, "FailedBinding", f'persistentvolume "{name}" not found')]
+    if volume.names(meta):
+        return _bind(claim, volume)
+    if volume.spec.claim_ref is not None:
+        message = f'volume "{name}" already bound to a different claim.'
+        return [warning(CLAIM, meta, "FailedBinding", message)]
+    if why := mismatch(volume, claim):
+        message = f'Cannot bind to requested volume "{name}": {why}'
+        return [warning(CLAIM, meta, "VolumeMismatch", message)]
+    return _bind(claim, volume)
+
+
+def _choose(claim: PersistentVolumeClaim, caches: Caches) -> list[Action]:
+    """Find a volume for a claim; with WaitForFirstConsumer the scheduler picks among free ones."""
+    meta = claim.metadata
+    storage_class: StorageClass | None = caches[STORAGE_CLASS].get(claim.class_name)
+    waits = storage_class is not None and storage_class.waits_for_consumer
+    free = () if waits else volumes_of(caches, "")
+    if found := candidates(claim, (*volumes_of(caches, meta.key), *free)):
+        return _bind(claim, found[0])
+    if claim.wants_default_class and (name := default_class(caches[STORAGE_CLASS].values())):
+        return [patch(CLAIM, meta, {"spec": {"storageClassName": name}})]
+    if waits and SELECTED_NODE not in meta.annotations:
+        return [normal(CLAIM, meta, *_awaited(claim, caches))]
+    if not claim.class_name:
+        message = "no persistent volumes available for this claim and no storage class is set"
+        return [normal(CLAIM, meta, "FailedBinding", message)]
+    return [_provision(claim, storage_class)]
+
+
+def _awaited(claim: PersistentVolumeClaim, caches: Caches) -> tuple[str, str]:
+    pods = [pod for pod in pods_of(caches, claim.metadata.key) if pod.active]
+    if names := sorted(pod.metadata.name for pod in pods if not pod.spec.node_name):
+        which = f"{'pods' if len(names) > 1 else 'pod'} {','.join(names)}"
+        return "WaitForPodScheduled", f"waiting for {which} to be scheduled"
+    message = "waiting for first consumer to be created before binding"
+    if pods:
+        message += f"; pod {pods[0].metadata.name} does not count: nodeName bypasses the scheduler"
+    return "WaitForFirstConsumer", message
+
+
+def _provision(claim: PersistentVolumeClaim, storage_class: StorageClass | None) -> Action:
+    meta = claim.metadata
+    if storage_class is None:
+        message = f'storageclass.storage.k8s.io "{claim.class_name}" not found'
+        return warning(CLAIM, meta, "ProvisioningFailed", message)
+    name = storage_class.provisioner
+    if name.startswith("kubernetes.io/"):  # the in-tree provisioners, and `no-provisioner`
+        return warning(CLAIM, meta, "ProvisioningFailed", f"no volume plugin matched name: {name}")
+    if meta.annotations.get(STORAGE_PROVISIONER) != name:
+        asked = {STORAGE_PROVISIONER: name, _BETA_PROVISIONER: name}
+        return patch(CLAIM, meta, {"metadata": {"annotations": asked}})
+    message = (
+        f"Waiting for a volume to be created either by the external provisioner '{name}' or "
+        "manually by the system administrator. If volume creation is delayed, please verify that "
+        "the provisioner is running and correctly registered."
+    )
+    return normal(CLAIM, meta, "ExternalProvisioning", message)

@@ -1,0 +1,34 @@
+"""The indices that lead from a claim to its pods and volumes. Pure."""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from wherry.api.kinds import PERSISTENT_VOLUME, POD
+from wherry.api.objects import Pod
+from wherry.api.objects.storage import PersistentVolume
+from wherry.controllers.framework import Caches, Index
+
+PODS_BY_CLAIM: Final = Index(POD, "claim", lambda pod: pod.claim_keys)
+VOLUMES_BY_CLAIM: Final = Index(PERSISTENT_VOLUME, "claim", lambda volume: (volume.claim_key,))
+
+
+def pods_of(caches: Caches, claim_key: str) -> Sequence[Pod]:
+    """Return the pods that name a claim."""
+    return caches[POD].by_index(PODS_BY_CLAIM.name, claim_key)
+
+
+def volumes_of(caches: Caches, claim_key: str) -> Sequence[PersistentVolume]:
+    """Return the volumes that name a claim; for "" those that name none."""
+    return caches[PERSISTENT_VOLUME].by_index(VOLUMES_BY_CLAIM.name, claim_key)
+
+
+def claims_of_pod(_caches: Caches, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    """Wake a pod's claims when it comes, gets a node, ends or goes."""
+    if old is not None and new is not None and _stage(old) == _stage(new):
+        return ()
+    return [key for pod in (old, new) if pod is not None for key in pod.claim_keys]
+
+
+def _stage(pod: Pod) -> tuple[object, ...]:
+    meta = pod.metadata
+    return meta.uid, pod.spec.node_name, pod.status.phase, meta.deletion_grace_period_seconds

@@ -1,0 +1,132 @@
+"""Holds back the deletion of a claim, volume or VolumeAttributesClass that is in use. Pure.
+
+The admission plugin StorageObjectInUseProtection gives each new object its finalizer. These
+controllers add it to older objects, and remove it.
+Source: kubernetes `pkg/controller/volume/{pvc,pv,vac}protection`.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from typing import Any, ClassVar
+
+import msgspec
+
+from wherry.api.kinds import (
+    PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+    VOLUME_ATTRIBUTES_CLASS,
+    Kind,
+)
+from wherry.api.objects import Meta, ObjectMeta, Pod
+from wherry.api.objects.pod import not_made_for
+from wherry.api.objects.storage import (
+    ATTRIBUTES_PROTECTION,
+    CLAIM_PROTECTION,
+    VOLUME_PROTECTION,
+    PersistentVolume,
+    PersistentVolumeClaim,
+)
+from wherry.controllers.framework import NOTHING, Caches, Environment, Result, Source, own_key
+from wherry.controllers.guarded import patch, remove_finalizer
+from wherry.controllers.volume.indices import PODS_BY_CLAIM, claims_of_pod, pods_of
+
+_RECHECK_S = 60.0
+"""A pod that only the API server knew may go without ever appearing in the cache."""
+
+
+class _Protection(ABC):
+    kind: ClassVar[Kind]
+    finalizer: ClassVar[str]
+
+    @abstractmethod
+    async def _in_use(self, obj: Any, env: Environment, /) -> bool: ...
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Add or remove the finalizer of the object `key`."""
+        obj = env.caches[self.kind].get(key)
+        if obj is None or not env.current:
+            return NOTHING
+        meta: ObjectMeta = obj.metadata
+        protected = self.finalizer in meta.finalizers
+        if not meta.deleting and not protected:
+            body = {"metadata": {"finalizers": [*meta.finalizers, self.finalizer]}}
+            return Result([patch(self.kind, meta, body)])
+        if not (meta.deleting and protected):
+            return NOTHING
+        if await self._in_use(obj, env):
+            return Result(again_s=_RECHECK_S)
+        return Result([remove_finalizer(self.kind, meta, self.finalizer)])
+
+
+class ClaimProtection(_Protection):
+    """A claim stays while a pod that has a node names it."""
+
+    name = "persistentvolumeclaim-protection-controller"
+    kind = PERSISTENT_VOLUME_CLAIM
+    finalizer = CLAIM_PROTECTION
+    indices = (PODS_BY_CLAIM,)
+    sources = (Source(kind, own_key), Source(POD, claims_of_pod))
+
+    async def _in_use(self, claim: PersistentVolumeClaim, env: Environment, /) -> bool:
+        meta = claim.metadata
+        if any(_holds(pod, meta) for pod in pods_of(env.caches, meta.key)):
+            return True
+        live = await env.fetch_objects(POD, meta.namespace)  # one may have just got its node
+        return any(_holds(msgspec.convert(pod, Pod), meta) for pod in live)
+
+
+def _holds(pod: Pod, claim: ObjectMeta) -> bool:
+    # In a foreground deletion a pod waits for its ephemeral claim, which must not wait for the pod.
+    stopped = pod.metadata.deleting and not pod.metadata.deletion_grace_period_seconds
+    return bool(pod.spec.node_name) and any(
+        volume.ephemeral is None or not (stopped or not_made_for(pod.metadata, "PVC", claim))
+        for volume in pod.spec.volumes
+        if volume.claim_name(pod.metadata) == claim.name
+    )
+
+
+class VolumeProtection(_Protection):
+    """A volume stays while it is bound."""
+
+    name = "persistentvolume-protection-controller"
+    kind = PERSISTENT_VOLUME
+    finalizer = VOLUME_PROTECTION
+    indices = ()
+    sources = (Source(kind, own_key),)
+
+    async def _in_use(self, volume: PersistentVolume, _env: Environment, /) -> bool:
+        return volume.status.phase == "Bound"
+
+
+def _attributes(obj: PersistentVolume | PersistentVolumeClaim) -> list[str]:
+    names = [obj.spec.volume_attributes_class_name]
+    if isinstance(obj, PersistentVolumeClaim):
+        names.append(obj.status.current_volume_attributes_class_name)
+        names.append(obj.status.modify_volume_status.target_volume_attributes_class_name)
+    return [name for name in names if name]
+
+
+def _former_attributes(_caches: Caches, old: Any, _new: Any) -> Iterable[str]:
+    return () if old is None else _attributes(old)
+
+
+class AttributesClassProtection(_Protection):
+    """A VolumeAttributesClass stays while a volume or claim names it."""
+
+    name = "volumeattributesclass-protection-controller"
+    kind = VOLUME_ATTRIBUTES_CLASS
+    finalizer = ATTRIBUTES_PROTECTION
+    indices = ()
+    sources = (
+        Source(kind, own_key),
+        Source(PERSISTENT_VOLUME, _former_attributes),
+        Source(PERSISTENT_VOLUME_CLAIM, _former_attributes),
+    )
+
+    async def _in_use(self, attributes: Meta, env: Environment, /) -> bool:
+        return any(
+            attributes.metadata.name in _attributes(obj)
+            for kind in (PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM)
+            for obj in env.caches[kind].values()
+        )

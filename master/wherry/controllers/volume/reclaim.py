@@ -1,0 +1,174 @@
+"""Keeps the phase of each PersistentVolume, and reclaims one whose claim is gone. Pure.
+
+    Pending -> Available -> Bound -> Released --Retain--> stays, until a user removes claimRef
+                   ^       (`binder`)         --Delete--> its provisioner deletes it, or Failed
+                   +--------------------------- Recycle: a pod empties it, or Failed
+
+Released may cost the data, so the controller asks the API server, not its cache, whether the claim
+is gone. Source: kubernetes `syncVolume`.
+"""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
+from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
+from wherry.api.kinds import POD
+from wherry.api.objects import Pod
+from wherry.api.objects.storage import (
+    BOUND_BY_CONTROLLER,
+    PROVISIONED_BY,
+    PersistentVolume,
+    PersistentVolumeClaim,
+)
+from wherry.api.volume_match import mismatch
+from wherry.controllers.framework import (
+    NOTHING,
+    Action,
+    Caches,
+    Create,
+    Delete,
+    Environment,
+    Json,
+    Result,
+    Source,
+    Telling,
+    own_key,
+    reference,
+)
+from wherry.controllers.guarded import normal, patch, patch_status, warning
+from wherry.controllers.views import to_dict
+from wherry.controllers.volume.indices import PODS_BY_CLAIM, VOLUMES_BY_CLAIM, pods_of, volumes_of
+
+_RECYCLER_NAMESPACE: Final = "kube-system"
+_RECYCLER_POLL_S: Final = 5.0
+_RECYCLER_DEADLINE_S: Final = 3600
+_NOT_RECYCLED: Final = "VolumeFailedRecycle"
+
+
+def _volumes_of_claim(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    return [volume.metadata.name for volume in volumes_of(caches, (new or old).metadata.key)]
+
+
+class VolumeReclaimer:
+    """See the module."""
+
+    name = "persistentvolume-reclaimer"
+    indices = (VOLUMES_BY_CLAIM, PODS_BY_CLAIM)
+    sources = (Source(VOLUME, own_key), Source(CLAIM, _volumes_of_claim))
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Take the next step for the volume `key`."""
+        volume: PersistentVolume | None = env.caches[VOLUME].get(key)
+        if volume is None or not env.current:
+            return NOTHING
+        ref = volume.spec.claim_ref
+        if ref is None or not ref.uid:
+            return Result(_enter(volume, "Available"))
+        claim: PersistentVolumeClaim | None = env.caches[CLAIM].get(volume.claim_key)
+        if claim is not None and claim.metadata.uid == ref.uid:
+            return _with_claim(volume, claim, env.caches)
+        live = await env.fetch(CLAIM, ref.name, ref.namespace)
+        if live is not None and live.metadata.uid == ref.uid:
+            return Result(again_s=5.0)
+        return _reclaim(volume, env.caches)
+
+
+def _enter(volume: PersistentVolume, phase: str, message: str | None = None) -> list[Action]:
+    if volume.status.phase == phase:
+        return []
+    return [patch_status(VOLUME, volume.metadata, {"phase": phase, "message": message})]
+
+
+def _fail(volume: PersistentVolume, reason: str, message: str) -> list[Action]:
+    return [*_enter(volume, "Failed", message), warning(VOLUME, volume.metadata, reason, message)]
+
+
+def _with_claim(volume: PersistentVolume, claim: PersistentVolumeClaim, caches: Caches) -> Result:
+    meta, chosen = volume.metadata, claim.spec.volume_name
+    if not chosen and (why := mismatch(volume, claim)):
+        message = f'Cannot bind PersistentVolume "{meta.name}" to the claim that it names: {why}'
+        return Result([warning(CLAIM, claim.metadata, "VolumeMismatch", message)])
+    if chosen in ("", meta.name):
+        return NOTHING
+    deletes = volume.spec.persistent_volume_reclaim_policy == "Delete"
+    if deletes and PROVISIONED_BY in meta.annotations:  # another volume was ready first
+        return _reclaim(volume, caches)
+    return Result([_unbind(volume)])
+
+
+def _unbind(volume: PersistentVolume) -> Action:
+    """Free a volume; one that a user has reserved stays so for the next claim of that name."""
+    body: Json = {"spec": {"claimRef": {"uid": None}}}
+    if BOUND_BY_CONTROLLER in volume.metadata.annotations:
+        body = {
+            "metadata": {"annotations": {BOUND_BY_CONTROLLER: None}},
+            "spec": {"claimRef": None},
+        }
+    return patch(VOLUME, volume.metadata, body)
+
+
+def _reclaim(volume: PersistentVolume, caches: Caches) -> Result:
+    meta, policy = volume.metadata, volume.spec.persistent_volume_reclaim_policy
+    if volume.status.phase not in ("Released", "Failed"):
+        return Result(_enter(volume, "Released"))
+    if volume.status.phase == "Failed" or meta.deleting:
+        return NOTHING
+    if policy == "Recycle":
+        return Result(_recycle(volume, caches), _RECYCLER_POLL_S)
+    if policy == "Delete" and volume.spec.csi is None and PROVISIONED_BY not in meta.annotations:
+        what = f'error getting deleter volume plugin for volume "{meta.name}"'
+        message = f"{what}: no deletable volume plugin matched"
+        return Result(_fail(volume, "VolumeFailedDelete", message))
+    return NOTHING
+
+
+def _recycle(volume: PersistentVolume, caches: Caches) -> list[Action]:
+    meta, spec = volume.metadata, volume.spec
+    if spec.claim_ref is None or not (spec.host_path or spec.nfs):
+        return _fail(volume, _NOT_RECYCLED, "No recycler plugin found for the volume!")
+    pods = pods_of(caches, volume.claim_key)
+    users = sorted(pod.metadata.key for pod in pods if pod.spec.node_name and not pod.finished)
+    if users:
+        return [normal(VOLUME, meta, _NOT_RECYCLED, f"Volume is used by pods: {','.join(users)}")]
+    # With the claim's uid in the name, the pod of an earlier release is not taken for this one's.
+    name = f"recycler-for-{meta.name[:200].rstrip('.')}-{spec.claim_ref.uid}"
+    pod: Pod | None = caches[POD].get(f"{_RECYCLER_NAMESPACE}/{name}")
+    if pod is None:
+        told = Telling(reference(VOLUME, meta), failure=(_NOT_RECYCLED, "Recycle failed: {error}"))
+        body = _recycler(name, volume)
+        return [Create(POD, _RECYCLER_NAMESPACE, body, exists_ok=True, telling=told)]
+    if pod.status.phase == "Failed":
+        return _fail(volume, _NOT_RECYCLED, f"Recycle failed: see pod {pod.metadata.key}")
+    done: list[Action] = [
+        Delete(POD, _RECYCLER_NAMESPACE, name, pod.metadata.uid),
+        _unbind(volume),
+        normal(VOLUME, meta, "VolumeRecycled", "Volume recycled"),
+    ]
+    return done if pod.finished else []
+
+
+def _recycler(name: str, volume: PersistentVolume) -> Json:
+    spec = volume.spec
+    container = {
+        "name": "pv-recycler",
+        "image": "busybox",
+        "imagePullPolicy": "IfNotPresent",
+        "command": ["find", "/scrub", "-mindepth", "1", "-maxdepth", "1"],
+        "args": ["-exec", "rm", "-rf", "{}", "+"],
+        "volumeMounts": [{"name": "vol", "mountPath": "/scrub"}],
+    }
+    nodes = {"requiredDuringSchedulingIgnoredDuringExecution": spec.node_affinity.required}
+    pod = {
+        "restartPolicy": "Never",
+        "activeDeadlineSeconds": _RECYCLER_DEADLINE_S,
+        "automountServiceAccountToken": False,
+        "affinity": {"nodeAffinity": nodes},
+        "containers": [container],
+        "volumes": [{"name": "vol", "hostPath": spec.host_path, "nfs": spec.nfs}],
+    }
+    owner = {
+        key: reference(VOLUME, volume.metadata)[key]
+        for key in ("apiVersion", "kind", "name", "uid")
+    }
+    return {"metadata": {"name": name, "ownerReferences": [owner]}, "spec": to_dict(pod)}
