@@ -21,6 +21,8 @@ from wherry.scheduler.plugins.node_resources import (
     requested_to_capacity_ratio,
 )
 from wherry.scheduler.plugins.pod_topology_spread import SYSTEM_DEFAULTS, PodTopologySpread
+from wherry.scheduler.plugins.volume_binding import VolumeBinding
+from wherry.scheduler.reservation import BIND_TIMEOUT_S
 from wherry.scheduler.views import TopologySpreadConstraint
 
 
@@ -98,6 +100,20 @@ class PreemptionArgs(NoArgs, frozen=True, kw_only=True):
 
     min_candidate_nodes_percentage: int = 10
     min_candidate_nodes_absolute: int = 100
+
+
+class VolumeBindingArgs(NoArgs, frozen=True, kw_only=True):
+    """Arguments of VolumeBinding."""
+
+    bind_timeout_seconds: int = BIND_TIMEOUT_S
+
+
+def make_volume_binding(args: VolumeBindingArgs) -> VolumeBinding:
+    """Make VolumeBinding."""
+    if args.bind_timeout_seconds <= 0:
+        why = "must be greater than zero"
+        raise ValueError(invalid("bindTimeoutSeconds", args.bind_timeout_seconds, why))
+    return VolumeBinding(timeout_s=args.bind_timeout_seconds)
 
 
 def make_fit(args: FitArgs) -> NodeResourcesFit:

@@ -16,10 +16,11 @@ from typing import TypeVar
 
 from wherry.api.objects import Service
 from wherry.scheduler.affinity import AffinityTerm, Wish
+from wherry.scheduler.assumed import Claimable
 from wherry.scheduler.framework import ClusterEvent
 from wherry.scheduler.node_info import Group, NodeInfo, PodInfo
 from wherry.scheduler.node_set import NodeSet, Partition, move, partition, set_of, span
-from wherry.scheduler.views import ContainerImage, Node, Object
+from wherry.scheduler.views import ContainerImage, Node
 
 K = TypeVar("K")
 Counts = dict[K, Counter[str]]
@@ -54,7 +55,7 @@ class Cache:
         self._images: dict[str, dict[str, int]] = {}
         self._services: dict[str, dict[str, Service]] = {}
         self._namespaces: dict[str, Mapping[str, str]] = {}
-        self._claims: dict[str, Object] = {}
+        self.claimable = Claimable()
 
     # -- reading ------------------------------------------------------------------
 
@@ -168,10 +169,6 @@ class Cache:
         """Return the size of an image in bytes on each node that has it."""
         return self._images.get(image, {})
 
-    def claim(self, namespace: str, name: str) -> Object | None:
-        """Return a PersistentVolumeClaim."""
-        return self._claims.get(f"{namespace}/{name}")
-
     def services(self, namespace: str, labels: Mapping[str, str]) -> Sequence[Service]:
         """Return the Services that select a pod."""
         return [
@@ -265,7 +262,7 @@ class Cache:
             for name in image.names:
                 self._images.setdefault(name, {})[node] = image.size_bytes
 
-    # -- services, namespaces, claims -------------------------------------------------
+    # -- services, namespaces ---------------------------------------------------------
 
     def set_service(self, service: Service) -> None:
         """Take over a Service."""
@@ -283,13 +280,6 @@ class Cache:
             self._namespaces.pop(name, None)
         else:
             self._namespaces[name] = labels
-
-    def set_claim(self, key: str, claim: Object | None) -> None:
-        """Take over a PersistentVolumeClaim by `namespace/name`; None forgets it."""
-        if claim is None:
-            self._claims.pop(key, None)
-        else:
-            self._claims[key] = claim
 
     # -- pods -----------------------------------------------------------------------
 
@@ -349,6 +339,7 @@ class Cache:
                 counts[domain] += sign
                 if not counts[domain]:
                     del counts[domain]
+        self.claimable.count_user(pod.claims, sign)
         for term in pod.terms.apart:
             _tally(self._apart, term, node, sign)
         for wish in pod.terms.draws:

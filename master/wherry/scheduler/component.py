@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from random import Random
 from typing import Any, Final, TypeVar
 
@@ -10,7 +11,6 @@ from wherry.api.clock import Clock
 from wherry.api.kinds import (
     NAMESPACE,
     NODE,
-    PERSISTENT_VOLUME_CLAIM,
     POD,
     POD_DISRUPTION_BUDGET,
     SERVICE,
@@ -21,6 +21,7 @@ from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.events import EventRecorder
 from wherry.client.informer import HasMetadata, Informer
+from wherry.scheduler.assumed import Claimable
 from wherry.scheduler.binder import DefaultBinder
 from wherry.scheduler.configuration import PUBLISHED
 from wherry.scheduler.framework import BindPlugin, Profile
@@ -92,7 +93,8 @@ class Scheduler:
         self._follow(NODE, Node, Term.node_changed)
         self._follow(SERVICE, Service, Term.service_changed)
         self._follow(NAMESPACE, Object, Term.namespace_changed)
-        self._follow(PERSISTENT_VOLUME_CLAIM, Object, Term.claim_changed)
+        for kind, cache in Claimable().caches.items():
+            self._follow(kind, cache.view, partial(Term.claimable_changed, kind=kind))
         self._follow(POD_DISRUPTION_BUDGET, PodDisruptionBudget, Term.budget_changed)
         self._pods = self._follow(POD, Pod, Term.pod_changed)
 

@@ -8,7 +8,7 @@ Kubernetes', in the form that is cheapest to call a hundred times a pod:
                          filter for each node; None if the plugin has nothing to say, or
                          the rejection if no node can help
     Score + Normalize    score(pod, nodes, cluster) ranks all remaining nodes in one call
-    Reserve              reserve(pod, node) before, unreserve after a binding that failed
+    Reserve + PreBind    reserve(pod, node, cluster) returns the writes that precede the binding
     Bind                 the effect (`wherry.scheduler.binder`)
 """
 
@@ -18,11 +18,12 @@ from enum import Flag, auto
 from functools import cached_property
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
-from wherry.api.objects import Service
+from wherry.api.objects import Node, Service
 from wherry.scheduler.affinity import AffinityTerm, Wish
+from wherry.scheduler.assumed import Claimable
 from wherry.scheduler.node_info import Group, NodeInfo, PodInfo
 from wherry.scheduler.node_set import NodeSet, Partition
-from wherry.scheduler.views import Object
+from wherry.scheduler.reservation import Writes
 
 MAX_NODE_SCORE: Final = 100
 """Best normalised score; the worst is 0."""
@@ -38,7 +39,8 @@ class ClusterEvent(Flag):
     NODE_TAINT = auto()
     POD_ADDED = auto()
     POD_GONE = auto()
-    CLAIM = auto()
+    STORAGE = auto()
+    DEVICE = auto()
 
 
 NOWHERE_ELSE: Final = ClusterEvent(0)
@@ -165,8 +167,9 @@ class Cluster(Protocol):
         """Return the size of an image in bytes on each node that has it."""
         ...
 
-    def claim(self, namespace: str, name: str) -> Object | None:
-        """Return a PersistentVolumeClaim."""
+    @property
+    def claimable(self) -> Claimable:
+        """Volumes and devices, with their claims and classes."""
         ...
 
 
@@ -234,17 +237,12 @@ class SetScorePlugin(ScorePlugin, Protocol):
 class ReservePlugin(Protocol):
     """Reserves resources for a pod from the decision until the binding."""
 
-    @property
-    def name(self) -> str:
-        """Name used in events and configuration."""
+    def reserve(self, pod: PodInfo, node: Node, cluster: Cluster) -> Writes | None:
+        """Assume what the pod gets on a node that fits; return what makes it true."""
         ...
 
-    def reserve(self, pod: PodInfo, node: str) -> Rejection | None:
-        """Reserve; a rejection calls the decision off."""
-        ...
-
-    def unreserve(self, pod: PodInfo, node: str) -> None:
-        """Give back; called in any case after a failure, also where nothing was reserved."""
+    def unreserve(self, pod: PodInfo, cluster: Cluster) -> Writes | None:
+        """Return what gives back the reservations of a pod that now fits nowhere."""
         ...
 
 

@@ -6,11 +6,14 @@ its relation to other pods also waits for those, wherever they are.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
+from typing import Any
 
+from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, Kind
 from wherry.scheduler.cache import Cache
 from wherry.scheduler.core import rejection_on
-from wherry.scheduler.framework import Cluster, Profile, is_about
+from wherry.scheduler.framework import Cluster, ClusterEvent, Profile, is_about
 from wherry.scheduler.node_info import NodeInfo, PodInfo
+from wherry.scheduler.queue import Queued
 
 
 def takers(
@@ -51,9 +54,20 @@ def takers(
     return taken + evicting
 
 
+def claimants(waiting: Iterable[Queued], kind: Kind, old: Any, new: Any) -> list[str]:
+    """Return the uids of the pods that a change of an object in `Claimable` may help."""
+    pods = [entry.info for entry in waiting if entry.wakes & ClusterEvent.STORAGE]
+    key = (new or old).metadata.key
+    if kind == PERSISTENT_VOLUME_CLAIM:
+        pods = [pod for pod in pods if key in pod.claims]
+    return [pod.uid for pod in pods]
+
+
 def related(pod: PodInfo, other: PodInfo, cluster: Cluster) -> bool:
     """Tell whether a rule of one pod is about the other, so that its coming or going may help."""
     meta = other.pod.metadata
+    if not set(pod.claims).isdisjoint(other.claims):
+        return True
     mine = (*pod.terms.near, *pod.terms.apart)
     if any(is_about(term, other, cluster) for term in mine):
         return True

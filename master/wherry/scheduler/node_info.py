@@ -50,6 +50,7 @@ class PodInfo:
     group: Group
     terms: PodTerms
     priority: int
+    claims: tuple[str, ...]
 
     @staticmethod
     def of(pod: Pod) -> "PodInfo":
@@ -73,6 +74,7 @@ class PodInfo:
             ),
             terms=terms_of(spec.affinity, meta.namespace),
             priority=spec.priority or 0,
+            claims=pod.claim_keys,
         )
 
 

@@ -16,11 +16,13 @@ from wherry.scheduler.arguments import (
     NoArgs,
     PreemptionArgs,
     SpreadArgs,
+    VolumeBindingArgs,
     make_balanced,
     make_fit,
     make_inter_pod,
     make_preemption,
     make_spread,
+    make_volume_binding,
 )
 from wherry.scheduler.configuration import (
     Document,
@@ -36,8 +38,10 @@ from wherry.scheduler.plugins.image_locality import ImageLocality
 from wherry.scheduler.plugins.node_affinity import NodeAffinity
 from wherry.scheduler.plugins.node_name import NodeName, NodeUnschedulable
 from wherry.scheduler.plugins.node_ports import NodePorts
+from wherry.scheduler.plugins.node_volume_limits import NodeVolumeLimits
 from wherry.scheduler.plugins.taint_toleration import TaintToleration
-from wherry.scheduler.plugins.volume_binding import VolumeBinding
+from wherry.scheduler.plugins.volume_restrictions import VolumeRestrictions
+from wherry.scheduler.plugins.volume_zone import VolumeZone
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +56,7 @@ class Known:
 
 _FILTER: Final = ("pre_filter", "filter")
 _SCORE: Final = ("pre_score", "score")
+_RESERVE: Final = ("reserve", "pre_bind")
 _BOTH: Final = (*_FILTER, *_SCORE)
 
 KNOWN: Final[Mapping[str, Known]] = {
@@ -63,7 +68,10 @@ KNOWN: Final[Mapping[str, Known]] = {
     "NodeAffinity": Known(_BOTH, lambda a: NodeAffinity(added=a.added_affinity), 2, AffinityArgs),
     "NodePorts": Known(_FILTER, lambda _: NodePorts()),
     "NodeResourcesFit": Known(_BOTH, make_fit, 1, FitArgs),
-    "VolumeBinding": Known(("reserve", "pre_bind", *_FILTER), lambda _: VolumeBinding()),
+    "VolumeRestrictions": Known(_FILTER, lambda _: VolumeRestrictions()),
+    "NodeVolumeLimits": Known(_FILTER, lambda _: NodeVolumeLimits()),
+    "VolumeBinding": Known((*_FILTER, *_RESERVE), make_volume_binding, 0, VolumeBindingArgs),
+    "VolumeZone": Known(_FILTER, lambda _: VolumeZone()),
     "PodTopologySpread": Known(_BOTH, make_spread, 2, SpreadArgs),
     "InterPodAffinity": Known(_BOTH, make_inter_pod, 2, InterPodArgs),
     "DefaultPreemption": Known(("post_filter",), make_preemption, 0, PreemptionArgs),
@@ -108,6 +116,7 @@ def _profile(name: str, percentage: int, plugins: Plugins, made: Mapping[str, An
     return Profile(
         filters=[made[plugin.name] for plugin in at["filter"]],
         scores=[(made[plugin.name], plugin.weight or 1) for plugin in at["score"]],
+        reserves=[made[plugin.name] for plugin in at["reserve"]],
         name=name,
         percentage=percentage,
         preemption=made["DefaultPreemption"] if at["post_filter"] else None,

@@ -67,6 +67,11 @@ class Queued:
     likeness: Likeness | None = None
 
 
+def _asked(info: PodInfo) -> tuple[object, ...]:
+    """Return what a pod asks for; claims from templates differ between pods of equal specs."""
+    return info.pod.spec, info.claims, info.pod.status.resource_claim_statuses
+
+
 class SchedulingQueue:
     """See the module. Entries are known by the pod's uid.
 
@@ -103,7 +108,7 @@ class SchedulingQueue:
             entry = Queued(info, self._serial)
             self._entries[info.uid] = entry
             entry.place = Place.GATED
-        changed = entry.info.pod.spec != info.pod.spec or entry.info.group != info.group
+        changed = _asked(entry.info) != _asked(info) or entry.info.group != info.group
         entry.info = info
         if entry.place is Place.GATED:
             if not info.pod.spec.scheduling_gates:
@@ -137,7 +142,7 @@ class SchedulingQueue:
         entry.wakes = wakes
         entry.offered = ""
         entry.place = Place.UNSCHEDULABLE
-        entry.likeness = (entry.info.group, msgspec.json.encode(entry.info.pod.spec))
+        entry.likeness = (entry.info.group, msgspec.json.encode(_asked(entry.info)))
         self._entries[uid] = self._parked[uid] = entry
         if wakes:
             self._listening[uid] = entry

@@ -1,9 +1,9 @@
 """The scheduling loop of one term of leadership: decides one by one, binds in parallel.
 
     pods, nodes, ... --watch--> Cache, SchedulingQueue
-    queue.pop -> schedule(pod, cache, profile) -> Bind          -> assume, reserve -> task: bind
+    queue.pop -> schedule(pod, cache, profile) -> Bind          -> assume, reserve -> task: pre-bind, bind
                                                -> Unschedulable -> preempt, park    -> task: tell, evict
-    a binding that fails -> forget, unreserve -> queue.retry
+    a binding that fails -> forget -> queue.retry
 
 A decision never waits for I/O, so nothing changes under it. Bindings run beside it,
 bounded; the assumed pod holds its place until the watch shows the binding.
@@ -12,28 +12,29 @@ bounded; the assumed pod holds its place until the watch shows the binding.
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from prometheus_client import Counter, Gauge
 
 from wherry.api.clock import Clock
 from wherry.api.errors import NotFoundError, StatusError, UnavailableError, WherryError
-from wherry.api.kinds import POD
+from wherry.api.kinds import Kind
 from wherry.api.objects import Service
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
-from wherry.scheduler.binder import evict, set_unschedulable
 from wherry.scheduler.cache import Cache
 from wherry.scheduler.core import Bind, Decision, Unschedulable, prepare, schedule
 from wherry.scheduler.equivalence import EquivalenceCache
 from wherry.scheduler.framework import BindPlugin, ClusterEvent, Profile, Rejection
-from wherry.scheduler.hints import related, takers
+from wherry.scheduler.hints import claimants, related, takers
 from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.nomination import Nominations
+from wherry.scheduler.pre_binder import PreBinder
 from wherry.scheduler.preemption import Hopeless, Preemption, preempt, victims_still_end
 from wherry.scheduler.queue import Place, Queued, SchedulingQueue
+from wherry.scheduler.reporter import Pending, Reporter
+from wherry.scheduler.reservation import PreBindError
 from wherry.scheduler.views import Node, Object, Pod, PodDisruptionBudget
 
 log = logging.getLogger(__name__)
@@ -44,7 +45,6 @@ _TURN: Final = 32
 
 _ATTEMPTS: Final = Counter("scheduler_schedule_attempts", "Attempts to schedule a pod", ["result"])
 _PREEMPTIONS: Final = Counter("scheduler_preemption_attempts", "Attempts to make room for a pod")
-_VICTIMS: Final = Counter("scheduler_preemption_victims", "Pods evicted for more important ones")
 _PENDING: Final = Gauge("scheduler_pending_pods", "Pods that wait for a node", ["queue"])
 
 
@@ -74,17 +74,17 @@ class Term:
         queue: SchedulingQueue,
         find: Callable[[str], Pod | None],
     ) -> None:
-        self._api = api
         self._clock = clock
         self._rng = rng
         self._profiles = profiles
         self._binder = binder
-        self._events = events
         self._find = find
         self.cache = Cache()
         self.queue = queue
         self._known = {name: EquivalenceCache() for name in profiles}
         self._nominations = Nominations()
+        self._reporter = Reporter(api, clock, events, self._nominations)
+        self._pre_binder = PreBinder(api, clock, self.cache.claimable)
         self._changed_nodes: set[str] = set()
         self._budgets: dict[str, PodDisruptionBudget] = {}
         self._wake = asyncio.Event()
@@ -119,10 +119,6 @@ class Term:
     def _profile(self, info: PodInfo) -> Profile:
         return self._profiles[info.pod.spec.scheduler_name]
 
-    def _event(self, about: PodInfo, type_: str, reason: str, message: str, by: str = "") -> None:
-        events = self._events[by or about.pod.spec.scheduler_name]
-        events.event(_reference(about), type_, reason, message)
-
     def _placed(self, old: Pod | None, new: Pod) -> None:
         """Take over a pod that is bound, and tell those whom it concerns."""
         uid, node = new.metadata.uid, new.spec.node_name
@@ -146,6 +142,7 @@ class Term:
         uid, node = pod.metadata.uid, self.cache.node_of(pod.metadata.uid)
         entry = self.queue.remove(uid)
         self._nominations.remove(uid)
+        self._pre_binder.abandon(uid, "pod does not exist any more")
         if node:
             self._changed_nodes.add(node)
             self._happened(ClusterEvent.POD_GONE, self.cache.remove_pod(uid))
@@ -161,6 +158,9 @@ class Term:
                 self._changed_nodes.add(new.metadata.name)
                 self._happened(event)
         elif old is not None:
+            for uid in self._pre_binder.writers:
+                if self.cache.node_of(uid) == old.metadata.name:
+                    self._pre_binder.abandon(uid, f'node "{old.metadata.name}" not found')
             self.cache.remove_node(old.metadata.name)
             self._happened(ClusterEvent.NODE_GONE)
 
@@ -178,12 +178,13 @@ class Term:
         elif old is not None:
             self.cache.set_namespace(old.metadata.name, None)
 
-    def claim_changed(self, old: Object | None, new: Object | None) -> None:
-        """Take over a change of a PersistentVolumeClaim."""
-        known = new if new is not None else old
-        if known is not None:
-            self.cache.set_claim(known.metadata.key, new)
-            self._happened(ClusterEvent.CLAIM)
+    def claimable_changed(self, old: Any, new: Any, *, kind: Kind) -> None:
+        """Take over a change of a volume, a device, or a claim or class of them."""
+        key = (new or old).metadata.key
+        self.cache.claimable.caches[kind].set(key, new)
+        self._pre_binder.changed(kind, key)
+        self.queue.wake(claimants(self.queue.listening, kind, old, new))
+        self._wake.set()
 
     def budget_changed(
         self, old: PodDisruptionBudget | None, new: PodDisruptionBudget | None
@@ -246,20 +247,24 @@ class Term:
                 continue
 
     def _decide(self, entry: Queued) -> "Outcome":
-        """Decide, and change cache and queue accordingly, all in one step; None after a bug."""
+        """Decide, and change cache and queue accordingly, all in one step; None if it cannot."""
+        if entry.info.uid in self._pre_binder.writers:  # it is still giving its devices back
+            self.queue.retry(entry)
+            return None
         try:
             decision = self._schedule(entry.info)
             no = decision if isinstance(decision, Unschedulable) and decision.rejections else None
             room = self._make_room(entry.info, no) if no is not None else ""
+            if entry.info.claims or entry.info.pod.spec.resource_claims:
+                self._reserve(entry.info, decision)
         except Exception:  # a bug in a plugin must not stop all other pods
             log.exception("%s: scheduling failed", entry.info.key)
+            self.cache.claimable.forget(entry.info.uid)
             self.queue.retry(entry)
             return None
         match decision:
             case Bind(node=node, examined=examined):
                 self._start += examined
-                if not self._reserve(entry, node):
-                    return None
                 self._nominations.remove(entry.info.uid)
                 self.cache.set_pod(entry.info, node)
                 if entry.offered not in ("", node):  # others can have the room
@@ -311,29 +316,36 @@ class Term:
         self._nominations.add(info, answer.node, (victim.uid for victim in answer.victims))
         return answer
 
-    def _reserve(self, entry: Queued, node: str) -> bool:
-        for plugin in self._profile(entry.info).reserves:
-            rejection = plugin.reserve(entry.info, node)
-            if rejection is not None:
-                log.info("%s: %s", entry.info.key, ", ".join(rejection.reasons))
-                self._unreserve(entry.info, node)
-                self.queue.retry(entry)
-                return False
-        return True
-
-    def _unreserve(self, info: PodInfo, node: str) -> None:
-        for plugin in reversed(self._profile(info).reserves):
-            plugin.unreserve(info, node)
+    def _reserve(self, info: PodInfo, decision: Decision) -> None:
+        """Reserve volumes and devices on the pod's node; without a node, give them back."""
+        plugins = self._profile(info).reserves
+        chosen = self.cache.node(decision.node) if isinstance(decision, Bind) else None
+        if chosen is not None and chosen.node is not None:
+            work = [plugin.reserve(info, chosen.node, self.cache) for plugin in plugins]
+        else:
+            work = [plugin.unreserve(info, self.cache) for plugin in plugins]
+        self._pre_binder.begin(info.uid, [each for each in work if each is not None])
 
     # -- effects ------------------------------------------------------------------
 
     async def _perform(self, entry: Queued, outcome: "Outcome") -> None:
+        if outcome is not None and entry.info.uid in self._pre_binder.writers:
+            self._slots.release()  # provisioning may take minutes, and must not stop other pods
+            try:
+                await self._pre_binder.run(entry.info.uid)
+            except PreBindError as error:
+                if isinstance(outcome, Bind):
+                    self._unbind(entry, outcome.node, error)
+                    outcome = None
+                self._happened(ClusterEvent.STORAGE | ClusterEvent.DEVICE)
+            await self._slots.acquire()
         try:
             match outcome:
                 case Bind(node=node):
                     await self._bind(entry, node)
                 case Pending() as pending:
-                    await self._tell(entry.info, pending)
+                    _ATTEMPTS.labels("unschedulable").inc()
+                    await self._reporter.tell(entry.info, pending)
                 case None:
                     _ATTEMPTS.labels("error").inc()
         finally:
@@ -349,13 +361,12 @@ class Term:
             return
         _ATTEMPTS.labels("scheduled").inc()
         message = f"Successfully assigned {info.key} to {node}"
-        self._event(info, "Normal", "Scheduled", message)
+        self._reporter.event(info, "Normal", "Scheduled", message)
 
     def _unbind(self, entry: Queued, node: str, error: WherryError) -> None:
         """Believe the watch: bound after all, gone, or to be tried again."""
         info = entry.info
         log.info("%s: binding to %s failed: %s", info.key, node, error)
-        self._unreserve(info, node)
         current = self._find(info.key)
         same = current is not None and current.metadata.uid == info.uid
         if current is not None and same and current.spec.node_name:
@@ -366,53 +377,11 @@ class Term:
             return
         entry.info = PodInfo.of(current)
         self.queue.retry(entry)
-        if isinstance(error, StatusError) and not isinstance(error, NotFoundError):
+        if isinstance(error, PreBindError):
+            self._reporter.event(info, "Warning", "FailedScheduling", str(error))
+        elif isinstance(error, StatusError) and not isinstance(error, NotFoundError):
             message = f"binding rejected: {error}"
-            self._event(info, "Warning", "FailedScheduling", message)
-
-    async def _tell(self, info: PodInfo, pending: "Pending") -> None:
-        _ATTEMPTS.labels("unschedulable").inc()
-        message = pending.text
-        self._event(info, "Warning", "FailedScheduling", message)
-        nominated = self._nominations.node_of(info.uid)
-        try:
-            await set_unschedulable(
-                self._api, info, message, self._clock.now(), nominated=nominated
-            )
-        except (StatusError, UnavailableError) as error:
-            log.debug("%s: condition not written: %s", info.key, error)
-        if isinstance(pending.room, Preemption):
-            await self._evict(info, pending.room)
-
-    async def _evict(self, info: PodInfo, room: Preemption) -> None:
-        """Evict the victims; where one could not be, the pod looks again."""
-        name = info.pod.spec.scheduler_name
-        for victim in room.victims:
-            try:
-                await evict(self._api, victim, name, self._clock.now())
-            except NotFoundError:
-                continue
-            except (StatusError, UnavailableError) as error:
-                log.info("%s: %s not evicted: %s", info.key, victim.key, error)
-                self._nominations.remove(info.uid)
-                return
-            _VICTIMS.inc()
-            message = f"Preempted by pod {info.uid} on node {room.node}"
-            self._event(victim, "Normal", "Preempted", message, by=name)
-
-
-@dataclass(frozen=True, slots=True)
-class Pending:
-    """A pod that fits nowhere, and what was done about it: a preemption, or why there is none."""
-
-    message: str
-    room: Preemption | str
-
-    @property
-    def text(self) -> str:
-        """Return the text of event and condition."""
-        reason = self.room if isinstance(self.room, str) else ""
-        return f"{self.message} preemption: {reason}" if reason else self.message
+            self._reporter.event(info, "Warning", "FailedScheduling", message)
 
 
 Outcome = Bind | Pending | None
@@ -426,15 +395,3 @@ def _counts_else(old: Pod, new: Pod) -> bool:
         or old.metadata.owner_references != new.metadata.owner_references
         or old.spec != new.spec
     )
-
-
-def _reference(info: PodInfo) -> dict[str, str]:
-    meta = info.pod.metadata
-    return {
-        "apiVersion": POD.api_version,
-        "kind": POD.kind,
-        "namespace": meta.namespace,
-        "name": meta.name,
-        "uid": meta.uid,
-        "resourceVersion": meta.resource_version,
-    }

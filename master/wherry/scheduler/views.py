@@ -62,18 +62,6 @@ class SchedulingGate(View, frozen=True, kw_only=True):
     name: str = ""
 
 
-class ClaimSource(View, frozen=True, kw_only=True):
-    """`.persistentVolumeClaim` of a volume."""
-
-    claim_name: str = ""
-
-
-class Volume(View, frozen=True, kw_only=True):
-    """Entry of `.spec.volumes`, as far as it names a claim."""
-
-    persistent_volume_claim: ClaimSource | None = None
-
-
 class PodSpec(objects.PodSpec, frozen=True, kw_only=True):
     """`.spec` of a Pod."""
 
@@ -81,7 +69,6 @@ class PodSpec(objects.PodSpec, frozen=True, kw_only=True):
     topology_spread_constraints: list[TopologySpreadConstraint] = []
     scheduling_gates: list[SchedulingGate] = []
     preemption_policy: str | None = None
-    volumes: list[Volume] = []
 
 
 class PodStatus(objects.PodStatus, frozen=True, kw_only=True):
@@ -117,7 +104,7 @@ class Node(objects.Node, frozen=True, kw_only=True):
 
 
 class Object(View, frozen=True, kw_only=True):
-    """A Namespace or PersistentVolumeClaim, of which the metadata is enough."""
+    """A Namespace, of which the metadata is enough."""
 
     metadata: ObjectMeta = ObjectMeta()
 

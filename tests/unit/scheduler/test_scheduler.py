@@ -243,7 +243,10 @@ def test_a_pod_waits_for_its_claim() -> None:
             "0/1 nodes are available: 1 Preemption is not helpful for scheduling."
         )
         await until(lambda: cluster.events("FailedScheduling") == [why])
-        await cluster.create(kinds.PERSISTENT_VOLUME_CLAIM, {"metadata": {"name": "data"}})
+        bound = {"name": "data", "annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
+        claim = {"metadata": bound, "spec": {"volumeName": "disk"}}
+        await cluster.create(kinds.PERSISTENT_VOLUME, {"metadata": {"name": "disk"}})
+        await cluster.create(kinds.PERSISTENT_VOLUME_CLAIM, claim)
         await until(lambda: cluster.placed() == {"p": "n"})
 
     play(story)

@@ -25,6 +25,7 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.objects import Meta, Node, ObjectMeta, Service, View
+from wherry.api.objects.storage import PersistentVolumeClaim
 from wherry.cli.why.answer import Answer
 from wherry.cli.why.deletion import dependents, held_by
 from wherry.cli.why.other import (
@@ -38,7 +39,7 @@ from wherry.cli.why.other import (
 from wherry.cli.why.pod import explain_pod
 from wherry.cli.why.service import explain_service
 from wherry.cli.why.sight import Sight
-from wherry.cli.why.views import AnyObject, Claim, Pod
+from wherry.cli.why.views import AnyObject, Pod
 from wherry.cli.why.workload import (
     explain_cron_job,
     explain_daemon_set,
@@ -72,7 +73,7 @@ _KNOWN: Final[Mapping[Kind, tuple[type[View], Callable[[Any, Sight], Answer]]]] 
     JOB: (Job, explain_job),
     CRON_JOB: (CronJob, explain_cron_job),
     SERVICE: (Service, explain_service),
-    PERSISTENT_VOLUME_CLAIM: (Claim, explain_claim),
+    PERSISTENT_VOLUME_CLAIM: (PersistentVolumeClaim, explain_claim),
     POD_DISRUPTION_BUDGET: (DisruptionBudget, explain_budget),
     NODE: (Node, explain_node),
     RESOURCE_QUOTA: (ResourceQuota, explain_quota),

@@ -12,12 +12,13 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.objects import Condition, Meta, Node
+from wherry.api.objects.storage import PersistentVolumeClaim, StorageClass
 from wherry.api.quantity import parse_quantity
 from wherry.cli.why.answer import Answer, Table
 from wherry.cli.why.deletion import held_by
 from wherry.cli.why.pod import event_table
 from wherry.cli.why.sight import Sight
-from wherry.cli.why.views import AnyObject, Claim, StorageClass
+from wherry.cli.why.views import AnyObject
 from wherry.controllers.views import DisruptionBudget, Namespace, ResourceQuota
 
 _GOOD_WHEN_FALSE: Final = (
@@ -167,7 +168,7 @@ def explain_quota(quota: ResourceQuota, _sight: Sight) -> Answer:
     return Answer(f"resourcequota/{quota.metadata.name}", cause, helps, details=details)
 
 
-def explain_claim(claim: Claim, sight: Sight) -> Answer:
+def explain_claim(claim: PersistentVolumeClaim, sight: Sight) -> Answer:
     """Say why a PersistentVolumeClaim is not bound."""
     meta, spec = claim.metadata, claim.spec
     subject = f"persistentvolumeclaim/{meta.name}"
@@ -199,7 +200,6 @@ def explain_claim(claim: Claim, sight: Sight) -> Answer:
     return Answer(
         subject,
         f"waits for {by}, and no controller has said anything about it",
-        "see whether a controller for volumes runs: the table of kinds in Wherry's documentation "
-        "says what acts on PersistentVolumeClaims. A pod without one can use emptyDir or hostPath",
+        "see whether the controller manager runs (kubectl get componentstatuses)",
         details=details,
     )

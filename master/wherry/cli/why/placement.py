@@ -10,12 +10,12 @@ from wherry.api.kinds import (
     DEPLOYMENT,
     NAMESPACE,
     NODE,
-    PERSISTENT_VOLUME_CLAIM,
     POD,
     REPLICA_SET,
     SERVICE,
 )
 from wherry.api.objects import Meta, Service
+from wherry.api.objects.storage import SELECTED_NODE
 from wherry.cli.why import leader
 from wherry.cli.why.answer import Answer, Table
 from wherry.cli.why.profile import Responsible, responsible
@@ -26,6 +26,7 @@ from wherry.scheduler.cache import Cache
 from wherry.scheduler.explain import Verdict, explain
 from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.obstacle import ELSEWHERE, Obstacle, obstacles
+from wherry.scheduler.plugins import volume_binding, volume_restrictions
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.proposal import Proposal, propose
 from wherry.scheduler.queue import LONGEST_PARKED_S, MOST_BACKOFF_S
@@ -64,14 +65,19 @@ def explain_waiting(pod: Pod, sight: Sight) -> Answer:
 
 def _read(pod: Pod, sight: Sight) -> tuple[PodInfo, Cache]:
     """Return the pod, and the cluster without it as the scheduler knows it."""
+    spec = replace(pod.spec, node_name="")
+    status = views.PodStatus(resource_claim_statuses=pod.status.resource_claim_statuses)
+    info = PodInfo.of(views.Pod(metadata=pod.metadata, spec=spec, status=status))
     cache = Cache()
     namespace = pod.metadata.namespace
     for node in sight.all(NODE, views.Node):
         cache.set_node(node)
     for each in sight.all(NAMESPACE, views.Object):
         cache.set_namespace(each.metadata.name, each.metadata.labels)
-    for claim in sight.all(PERSISTENT_VOLUME_CLAIM, views.Object, namespace):
-        cache.set_claim(claim.metadata.key, claim)
+    if info.claims or spec.resource_claims:
+        for kind, objects in cache.claimable.caches.items():
+            for obj in sight.all(kind, objects.view):
+                objects.set(obj.metadata.key, obj)
     for service in sight.all(SERVICE, Service, namespace):
         cache.set_service(service)
     priority = pod.spec.priority or 0
@@ -82,8 +88,7 @@ def _read(pod: Pod, sight: Sight) -> tuple[PodInfo, Cache]:
             kept = kept if (other.spec.priority or 0) >= priority else ""
             if other.spec.node_name or kept:
                 cache.set_pod(PodInfo.of(other), other.spec.node_name or kept)
-    spec = replace(pod.spec, node_name="")
-    return PodInfo.of(views.Pod(metadata=pod.metadata, spec=spec)), cache
+    return info, cache
 
 
 def _as_told(pod: Pod, error: ForbiddenError) -> Answer:
@@ -115,6 +120,10 @@ def _among_nodes(pod: Pod, info: PodInfo, cache: Cache, who: Responsible, sight:
         soon = f"the scheduler tries it again within {MOST_BACKOFF_S:g} s"
         said = _said(pod)
         cause = f"has no node yet, and would fit on {verdicts[0].node} now"
+        if asked := _provisioning(info, cache):
+            helps = f"ask why its provisioner makes no volume: wherry why pvc/{asked}"
+            cause = f"waits until its claim {asked} has a volume for node {verdicts[0].node}"
+            return Answer(subject, cause, helps, absent, details=details)
         if said:
             cause += f". What the scheduler said last: {said}"
         return Answer(subject, cause, "", absent or soon, details=details)
@@ -136,6 +145,14 @@ def _among_nodes(pod: Pod, info: PodInfo, cache: Cache, who: Responsible, sight:
     if changes:
         details = (*details, Table("CHANGES", ("CHANGE", "NODE", "COMMAND"), changes))
     return Answer(subject, cause, helps, absent or again, details=details)
+
+
+def _provisioning(info: PodInfo, cache: Cache) -> str:
+    """Return the name of a claim for which the scheduler has chosen a node, and now waits."""
+    unbound = (
+        c.metadata for c in map(cache.claimable.claims.get, info.claims) if c and not c.bound
+    )
+    return next((meta.name for meta in unbound if SELECTED_NODE in meta.annotations), "")
 
 
 def _obstacles(
@@ -199,8 +216,8 @@ def _help(
 ) -> str:
     """Tell the smallest change, and where or how to make it."""
     if not proposals:
-        plugins = {obstacle.plugin for each in found.values() for obstacle in each}
-        return _CLAIM if "VolumeBinding" in plugins else ""
+        reasons = [obstacle.what for each in found.values() for obstacle in each]
+        return next((text for word, text in _CLAIMS if any(word in r for r in reasons)), "")
     best = proposals[0]
     where = ""
     if any(change.of_pod for change in best.changes):
@@ -212,7 +229,20 @@ def _help(
     return f"{best.text}{where}{how}{then}"
 
 
-_CLAIM: Final = "create the PersistentVolumeClaim, or correct claimName in the pod's volumes"
+_CLAIMS: Final = (
+    (
+        'persistentvolumeclaim "',
+        "create the PersistentVolumeClaim, or correct claimName in the pod's volumes",
+    ),
+    (volume_binding.UNBOUND, "ask why the claim is not bound: wherry why pvc/NAME"),
+    (
+        volume_binding.NO_VOLUME,
+        "create a PersistentVolume of the claim's class, size and access modes",
+    ),
+    (volume_binding.ELSEWHERE, "bring back the node that has the volume (kubectl describe pv)"),
+    (volume_restrictions.IN_USE, "delete the pod that has the claim (kubectl describe pvc)"),
+)
+"""What helps against a reason that holds these words."""
 
 
 def maker(pod: Pod, sight: Sight) -> str:

@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 
 from wherry.api.objects import Condition, ObjectMeta, ObjectReference, View
+from wherry.api.objects.pod import PodResourceClaim
 from wherry.scheduler.views import PodSpec
 
 
@@ -62,6 +63,7 @@ class PodStatus(View, frozen=True):
     init_container_statuses: list[ContainerStatus] = []
     nominated_node_name: str = ""
     start_time: str | None = None
+    resource_claim_statuses: tuple[PodResourceClaim, ...] = ()
 
 
 class Pod(View, frozen=True):
@@ -121,35 +123,6 @@ class AnyObject(View, frozen=True):
             with suppress(msgspec.ValidationError):
                 conditions.append(msgspec.convert(each, Condition))
         return conditions
-
-
-class ClaimSpec(View, frozen=True):
-    """`.spec` of a PersistentVolumeClaim."""
-
-    storage_class_name: str | None = None
-    volume_name: str = ""
-
-
-class ClaimStatus(View, frozen=True):
-    """`.status` of a PersistentVolumeClaim."""
-
-    phase: str = ""
-
-
-class Claim(View, frozen=True):
-    """A PersistentVolumeClaim."""
-
-    metadata: ObjectMeta = ObjectMeta()
-    spec: ClaimSpec = ClaimSpec()
-    status: ClaimStatus = ClaimStatus()
-
-
-class StorageClass(View, frozen=True):
-    """A StorageClass."""
-
-    metadata: ObjectMeta = ObjectMeta()
-    provisioner: str = ""
-    volume_binding_mode: str | None = None
 
 
 class ManagedFields(View, frozen=True):

@@ -16,9 +16,12 @@ from wherry.scheduler.plugins.node_resources import (
     NodeResourcesBalancedAllocation,
     NodeResourcesFit,
 )
+from wherry.scheduler.plugins.node_volume_limits import NodeVolumeLimits
 from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
 from wherry.scheduler.plugins.taint_toleration import TaintToleration
 from wherry.scheduler.plugins.volume_binding import VolumeBinding
+from wherry.scheduler.plugins.volume_restrictions import VolumeRestrictions
+from wherry.scheduler.plugins.volume_zone import VolumeZone
 
 DEFAULT_PROFILE: Final = Profile(
     filters=(
@@ -28,7 +31,10 @@ DEFAULT_PROFILE: Final = Profile(
         NodeAffinity(),
         NodePorts(),
         NodeResourcesFit(),
+        VolumeRestrictions(),
+        NodeVolumeLimits(),
         VolumeBinding(),
+        VolumeZone(),
         PodTopologySpread(),
         InterPodAffinity(),
     ),
@@ -41,4 +47,5 @@ DEFAULT_PROFILE: Final = Profile(
         (NodeResourcesBalancedAllocation(), 1),
         (ImageLocality(), 1),
     ),
+    reserves=(VolumeBinding(),),
 )

@@ -10,6 +10,7 @@ from wherry.scheduler.framework import NOWHERE_ELSE, Cluster, ClusterEvent, Node
 from wherry.scheduler.node_info import NodeInfo, PodInfo
 from wherry.scheduler.plugins.normalize import scaled
 
+NodeTest = Callable[[Node], bool]
 REASON = "node(s) didn't match Pod's node affinity/selector"
 ENFORCED = "node(s) didn't match scheduler-enforced node affinity"
 
@@ -25,7 +26,7 @@ class NodeAffinity:
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:  # noqa: ARG002
         """Reject a node that misses a label of nodeSelector, or meets none of the required terms."""
-        enforced = _any_of(self.added.required) if self.added is not None else None
+        enforced = selected_by(self.added.required) if self.added and self.added.required else None
         matches = required_by(pod)
         if matches is None and enforced is None:
             return None
@@ -60,7 +61,7 @@ class NodeAffinity:
         )
 
 
-def required_by(pod: PodInfo) -> Callable[[Node], bool] | None:
+def required_by(pod: PodInfo) -> NodeTest | None:
     """Return whether a node has what the pod requires; None where every node has."""
     spec = pod.pod.spec
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None
@@ -68,25 +69,25 @@ def required_by(pod: PodInfo) -> Callable[[Node], bool] | None:
     if not spec.node_selector and required is None:
         return None
     labels = spec.node_selector.items()
-    allows = _any_of(required)
+    allows = selected_by(required)
 
     def matches(node: Node) -> bool:
         if not labels <= node.metadata.labels.items():
             return False
-        return allows is None or allows(node)
+        return allows(node)
 
     return matches
 
 
-def _any_of(required: NodeSelector | None) -> Callable[[Node], bool] | None:
+def selected_by(required: NodeSelector | None) -> NodeTest:
     """Compile alternatives, of which a node must meet one; None allows every node."""
     if required is None:
-        return None
+        return lambda _: True
     terms = [_term(term) for term in required.node_selector_terms]
     return lambda node: any(term(node) for term in terms)
 
 
-def _term(term: NodeSelectorTerm) -> Callable[[Node], bool]:
+def _term(term: NodeSelectorTerm) -> NodeTest:
     """Compile one term; a term without conditions matches no node."""
     labels = _selector(term.match_expressions)
     fields = _selector(term.match_fields)

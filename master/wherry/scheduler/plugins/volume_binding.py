@@ -1,30 +1,243 @@
-"""VolumeBinding, as far as it is decided here: a claim that a pod names must exist."""
+"""VolumeBinding: a pod goes where its volumes are, or where they can be found or made.
 
+A bound claim limits the pod to the nodes that reach its volume. For an unbound claim of a class
+with WaitForFirstConsumer the node is chosen first. The plugin then writes the claim into a free
+volume of that node, or the node into the claim for its provisioner, and waits for the binder.
+Source: kubernetes `pkg/scheduler/framework/plugins/volumebinding`.
+"""
+
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
+from typing import Final, NamedTuple
 
-from wherry.scheduler.framework import Cluster, ClusterEvent, Rejection
-from wherry.scheduler.node_info import PodInfo
+from msgspec.structs import replace
+
+from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from wherry.api.objects import Node, ObjectReference, Pod
+from wherry.api.objects.pod import Volume, not_made_for
+from wherry.api.objects.storage import (
+    NO_PROVISIONER,
+    SELECTED_NODE,
+    PersistentVolume,
+    PersistentVolumeClaim,
+    StorageClass,
+)
+from wherry.api.quantity import whole
+from wherry.api.selectors import LabelSelector
+from wherry.api.volume_match import candidates, claim_ref_patch
+from wherry.scheduler.assumed import Claimable
+from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
+from wherry.scheduler.node_info import NodeInfo, PodInfo
+from wherry.scheduler.plugins.node_affinity import NodeTest, selected_by
+from wherry.scheduler.reservation import BIND_TIMEOUT_S, PreBindError, Writer, Writes
+
+UNBOUND: Final = "pod has unbound immediate PersistentVolumeClaims"
+ELSEWHERE: Final = "node(s) didn't match PersistentVolume's node affinity"
+NO_VOLUME: Final = "node(s) didn't find available persistent volumes to bind"
+NO_SPACE: Final = "node(s) did not have enough free storage"
+VOLUME_GONE: Final = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)"
+
+
+class _Choice(NamedTuple):
+    """What an unbound claim gets on a node; without a volume, one is provisioned."""
+
+    claim: PersistentVolumeClaim
+    volume: PersistentVolume | None
 
 
 @dataclass(frozen=True, slots=True)
 class VolumeBinding:
-    """Filter on claims that are missing or being deleted."""
+    """See the module; `timeout_s` is how long a pod waits for its claims to be bound."""
 
     name: str = "VolumeBinding"
-    wakes: ClusterEvent = ClusterEvent.CLAIM
+    wakes: ClusterEvent = ClusterEvent.STORAGE
+    timeout_s: float = BIND_TIMEOUT_S
 
-    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> Rejection | None:
-        """Reject every node while a claim is missing."""
+    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | Rejection | None:
+        """Reject nodes on which a claim has no volume and gets none."""
+        if not pod.claims:
+            return None
+        known = cluster.claimable
         for volume in pod.pod.spec.volumes:
-            if volume.persistent_volume_claim is None:
-                continue
-            name = volume.persistent_volume_claim.claim_name
-            claim = cluster.claim(pod.group.namespace, name)
-            if claim is None:
-                return self._reject(f'persistentvolumeclaim "{name}" not found')
-            if claim.metadata.deleting:
-                return self._reject(f'persistentvolumeclaim "{name}" is being deleted')
-        return None
+            if why := _unusable(pod.pod, volume, known):
+                return self._reject(why)
+        bound = [_reaches(volume) for key in pod.claims if (volume := known.volume_of(key))]
+        unbound = _unbound(pod, known)
+
+        def fits(info: NodeInfo) -> Rejection | None:
+            if info.node is None or not all(reaches(info.node) for reaches in bound):
+                return self._reject(ELSEWHERE)
+            choices = _choose(unbound, info.node)
+            return self._reject(choices) if isinstance(choices, str) else None
+
+        return fits
+
+    def reserve(self, pod: PodInfo, node: Node, cluster: Cluster) -> Writes | None:
+        """Assume the choices for the pod's unbound claims."""
+        known = cluster.claimable
+        choices = _choose(_unbound(pod, known), node)
+        if isinstance(choices, str):
+            raise PreBindError(choices)
+        for choice in choices:
+            _assume(choice, pod.uid, node.metadata.name, known)
+        work = partial(_bind, choices, node, known)
+        return Writes(self.name, work, self.timeout_s) if choices else None
+
+    def unreserve(self, pod: PodInfo, cluster: Cluster) -> None:
+        """Leave what was written: a volume may hold data as soon as it is bound."""
 
     def _reject(self, reason: str) -> Rejection:
         return Rejection(self.name, (reason,), resolvable=False)
+
+
+def _unusable(pod: Pod, volume: Volume, known: Claimable) -> str:
+    """Return why a volume keeps the pod from every node, "" if it does not."""
+    if not (name := volume.claim_name(pod.metadata)):
+        return ""
+    claim = known.claims.get(f"{pod.metadata.namespace}/{name}")
+    what = f'persistentvolumeclaim "{name}"'
+    if claim is None:
+        awaited = f"waiting for ephemeral volume controller to create the {what}"
+        return awaited if volume.ephemeral else f"{what} not found"
+    bound_to = claim.spec.volume_name
+    storage_class = known.storage_classes.get(claim.class_name) or StorageClass()
+    checks = (
+        (
+            claim.status.phase == "Lost",
+            f'{what} bound to non-existent persistentvolume "{bound_to}"',
+        ),
+        (claim.metadata.deleting, f"{what} is being deleted"),
+        (volume.ephemeral, not_made_for(pod.metadata, "PVC", claim.metadata)),
+        (claim.bound and known.volumes.get(bound_to) is None, VOLUME_GONE),
+        (not claim.bound and (bound_to or not storage_class.waits_for_consumer), UNBOUND),
+    )
+    return next((why for wrong, why in checks if wrong and why), "")
+
+
+def _reaches(volume: PersistentVolume) -> NodeTest:
+    return selected_by(volume.spec.node_affinity.required)
+
+
+class _Unbound:
+    """A claim that waits for its first pod, and all that does not depend on the node."""
+
+    def __init__(self, claim: PersistentVolumeClaim, known: Claimable) -> None:
+        self.claim = claim
+        self._selected = claim.metadata.annotations.get(SELECTED_NODE, "")
+        self._class = known.storage_classes.get(claim.class_name) or StorageClass()
+        found = [] if self._selected else candidates(claim, known.volumes.values())
+        self.volumes = [(volume, _reaches(volume)) for volume in found]
+        self._reserved = any(volume.names(claim.metadata) for volume in found)
+        driver = known.csi_drivers.get(self._class.provisioner)
+        self._room = _room(claim, known) if driver and driver.spec.storage_capacity else None
+
+    def why_not_provisioned(self, node: Node) -> str:
+        labels = node.metadata.labels
+        if self._selected:
+            return "" if self._selected == node.metadata.name else NO_VOLUME
+        if self._reserved or self._class.provisioner == NO_PROVISIONER or not self._allows(labels):
+            return NO_VOLUME
+        full = self._room is not None and not any(where.matches(labels) for where in self._room)
+        return NO_SPACE if full else ""
+
+    def _allows(self, labels: Mapping[str, str]) -> bool:
+        terms = [term.match_label_expressions for term in self._class.allowed_topologies]
+        return not terms or any(
+            term and all(labels.get(each.key) in each.values for each in term) for term in terms
+        )
+
+
+def _room(claim: PersistentVolumeClaim, known: Claimable) -> list[LabelSelector]:
+    """Return the nodes for which the driver reports enough capacity."""
+    return [
+        each.node_topology.compiled()
+        for each in known.capacities.values()
+        if each.storage_class_name == claim.class_name
+        and each.node_topology is not None
+        and whole(str(each.maximum_volume_size or each.capacity or 0)) >= claim.requested_bytes
+    ]
+
+
+def _unbound(pod: PodInfo, known: Claimable) -> list[_Unbound]:
+    claims = (claim for key in pod.claims if (claim := known.claims.get(key)) and not claim.bound)
+    return [_Unbound(claim, known) for claim in sorted(claims, key=lambda c: c.requested_bytes)]
+
+
+def _choose(unbound: Sequence[_Unbound], node: Node) -> list[_Choice] | str:
+    """Return what each claim gets on the node, or why one gets nothing."""
+    choices: list[_Choice] = []
+    for each in unbound:
+        there = (volume for volume, reaches in each.volumes if reaches(node))
+        volume = next((v for v in there if all(v is not c.volume for c in choices)), None)
+        if volume is None and (why := each.why_not_provisioned(node)):
+            return why
+        choices.append(_Choice(each.claim, volume))
+    return choices
+
+
+def _assume(choice: _Choice, pod_uid: str, node: str, known: Claimable) -> None:
+    claim, volume = choice
+    meta = claim.metadata
+    if volume is None:
+        selected = replace(meta, annotations=meta.annotations | {SELECTED_NODE: node})
+        known.claims.assume(pod_uid, meta.key, replace(claim, metadata=selected))
+    else:
+        ref = ObjectReference(namespace=meta.namespace, name=meta.name, uid=meta.uid)
+        taken = replace(volume, spec=replace(volume.spec, claim_ref=ref))
+        known.volumes.assume(pod_uid, volume.metadata.name, taken)
+
+
+async def _bind(choices: Sequence[_Choice], node: Node, known: Claimable, writer: Writer) -> None:
+    for choice in choices:
+        while not await _write(choice, node.metadata.name, known, writer):
+            pass  # somebody else changed the object, and the watch has shown it by now
+    while waiting := [choice for choice in choices if not _is_bound(choice, node, known)]:
+        claims = [_watched(choice, known) for choice in waiting]
+        volumes = [c.volume.metadata.name for c in waiting if c.volume is not None]
+        volumes += [claim.spec.volume_name for claim in claims]
+        await writer.changed(
+            *((PERSISTENT_VOLUME_CLAIM, claim.metadata.key) for claim in claims),
+            *((PERSISTENT_VOLUME, name) for name in volumes),
+        )
+
+
+def _watched(choice: _Choice, known: Claimable) -> PersistentVolumeClaim:
+    meta = choice.claim.metadata
+    claim = known.claims.watched.get(meta.key)
+    if claim is None or claim.metadata.uid != meta.uid or claim.metadata.deleting:
+        raise PreBindError(f'binding volumes: persistentvolumeclaim "{meta.name}" was deleted')
+    return claim
+
+
+async def _write(choice: _Choice, node: str, known: Claimable, writer: Writer) -> bool:
+    """Write a choice unless the object holds one already; return False after a conflict."""
+    claim = _watched(choice, known).metadata
+    if choice.volume is None:
+        body = {"metadata": {"annotations": {SELECTED_NODE: node}}}
+        chosen = claim.annotations.get(SELECTED_NODE)
+        return bool(chosen) or await writer.patch(PERSISTENT_VOLUME_CLAIM, claim, body)
+    volume = known.volumes.watched.get(choice.volume.metadata.name)
+    if volume is None or volume.spec.claim_ref is not None:
+        return True
+    return await writer.patch(PERSISTENT_VOLUME, volume.metadata, claim_ref_patch(volume, claim))
+
+
+def _is_bound(choice: _Choice, node: Node, known: Claimable) -> bool:
+    """Tell whether the claim has a volume that the node reaches; raise if it never will."""
+    claim, here = _watched(choice, known), node.metadata.name
+    if claim.bound:
+        volume = known.volumes.watched.get(claim.spec.volume_name)
+        if volume is None or _reaches(volume)(node):
+            return volume is not None
+        why = f'pv "{volume.metadata.name}" node affinity doesn\'t match node "{here}"'
+    elif choice.volume is None:
+        if claim.metadata.annotations.get(SELECTED_NODE) == here:
+            return False
+        why = f'provisioning failed for PVC "{claim.metadata.name}"'
+    else:
+        volume = known.volumes.watched.get(choice.volume.metadata.name)
+        if volume is not None and volume.names(claim.metadata):
+            return False
+        why = f'ClaimRef got reset for pv "{choice.volume.metadata.name}"'
+    raise PreBindError(f"binding volumes: {why}")

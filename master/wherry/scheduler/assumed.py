@@ -1,0 +1,94 @@
+"""The objects that pods claim, as watched and as the scheduler is about to change them. Pure.
+
+A decision gives a volume or a device to a pod at once, but the watch shows that only some
+milliseconds later. Until the pod's binding ends, later decisions therefore see an *assumed* copy.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Any, Generic, TypeVar
+
+from wherry.api import kinds
+from wherry.api.kinds import Kind
+from wherry.api.objects import View, csi, storage
+
+T = TypeVar("T", bound=View)
+
+
+class AssumeCache(Generic[T]):
+    """The objects of one kind by key; `watched` holds them without assumptions."""
+
+    def __init__(self, kind: Kind, view: type[T]) -> None:
+        self.kind = kind
+        self.view = view
+        self.watched: dict[str, T] = {}
+        self._assumed: dict[str, dict[str, T]] = {}
+        """By key, then by the uid of the pod: pods may share a claim."""
+        self._keys: dict[str, list[str]] = {}
+
+    def get(self, key: str) -> T | None:
+        """Return an object, as it was last assumed."""
+        if key in self._assumed and key in self.watched:
+            return next(reversed(self._assumed[key].values()))
+        return self.watched.get(key)
+
+    def values(self) -> Iterable[T]:
+        """Return all objects, as `get` does."""
+        if not self._assumed:
+            return self.watched.values()
+        return (obj for key in self.watched if (obj := self.get(key)) is not None)
+
+    def set(self, key: str, obj: T | None) -> None:
+        """Take over an event of the watch; None is a deletion."""
+        if obj is None:
+            self.watched.pop(key, None)
+        else:
+            self.watched[key] = obj
+
+    def assume(self, pod_uid: str, key: str, obj: T) -> None:
+        """Show `obj` in place of the watched object, until `forget`."""
+        self._assumed.setdefault(key, {})[pod_uid] = obj
+        self._keys.setdefault(pod_uid, []).append(key)
+
+    def forget(self, pod_uid: str) -> None:
+        """Drop what was assumed for a pod."""
+        for key in dict.fromkeys(self._keys.pop(pod_uid, ())):
+            del self._assumed[key][pod_uid]
+            if not self._assumed[key]:
+                del self._assumed[key]
+
+
+class Claimable:
+    """The caches of all such kinds. `claim_users` counts the pods on nodes that name each claim."""
+
+    def __init__(self) -> None:
+        self.caches: dict[Kind, AssumeCache[Any]] = {}
+        self.claim_users: Counter[str] = Counter()
+        self.claims = self._add(kinds.PERSISTENT_VOLUME_CLAIM, storage.PersistentVolumeClaim)
+        self.volumes = self._add(kinds.PERSISTENT_VOLUME, storage.PersistentVolume)
+        self.storage_classes = self._add(kinds.STORAGE_CLASS, storage.StorageClass)
+        self.csi_drivers = self._add(kinds.CSI_DRIVER, csi.CSIDriver)
+        self.csi_nodes = self._add(kinds.CSI_NODE, csi.CSINode)
+        self.capacities = self._add(kinds.CSI_STORAGE_CAPACITY, csi.CSIStorageCapacity)
+        self.attachments = self._add(kinds.VOLUME_ATTACHMENT, csi.VolumeAttachment)
+
+    def _add(self, kind: Kind, view: type[T]) -> AssumeCache[T]:
+        cache = self.caches[kind] = AssumeCache(kind, view)
+        return cache
+
+    def volume_of(self, claim_key: str) -> storage.PersistentVolume | None:
+        """Return the volume that a claim names."""
+        claim = self.claims.get(claim_key)
+        return None if claim is None else self.volumes.get(claim.spec.volume_name)
+
+    def count_user(self, claim_keys: Iterable[str], sign: int) -> None:
+        """Count a pod in or out."""
+        for key in claim_keys:
+            self.claim_users[key] += sign
+            if not self.claim_users[key]:
+                del self.claim_users[key]
+
+    def forget(self, pod_uid: str) -> None:
+        """Drop all that was assumed for a pod."""
+        for cache in self.caches.values():
+            cache.forget(pod_uid)

@@ -1,0 +1,71 @@
+"""NodeVolumeLimits: a node gets no more volumes of a CSI driver than its CSINode allows."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from wherry.scheduler.assumed import Claimable
+from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
+from wherry.scheduler.node_info import NodeInfo, PodInfo
+
+TOO_MANY: Final = "node(s) exceed max volume count"
+
+
+class _Disk(NamedTuple):
+    """A volume; one that is still to be provisioned has the uid of its claim as its handle."""
+
+    driver: str
+    handle: str
+
+
+@dataclass(frozen=True, slots=True)
+class NodeVolumeLimits:
+    """See the module."""
+
+    name: str = "NodeVolumeLimits"
+    wakes: ClusterEvent = ClusterEvent.STORAGE
+
+    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
+        """Count the volumes of a node's pods, and those that are still attached to it."""
+        if not pod.claims:
+            return None
+        known = cluster.claimable
+        wanted = _disks(pod.claims, known)
+        if not wanted:
+            return None
+        attached = _attached(known)
+
+        def fits(info: NodeInfo) -> Rejection | None:
+            node = known.csi_nodes.get(info.name)
+            for name in {disk.driver for disk in wanted}:
+                driver = node.driver(name) if node is not None else None
+                if driver is None or driver.allocatable.count is None:
+                    continue
+                there = _disks((key for p in info.pods.values() for key in p.claims), known)
+                there |= attached.get(info.name, set())
+                after = {disk for disk in there | wanted if disk.driver == name}
+                if len(after) > driver.allocatable.count and not after <= there:
+                    return Rejection(self.name, (TOO_MANY,))
+            return None
+
+        return fits
+
+
+def _disks(claim_keys: Iterable[str], known: Claimable) -> set[_Disk]:
+    disks = set()
+    for claim in filter(None, map(known.claims.get, claim_keys)):
+        volume = known.volumes.get(claim.spec.volume_name)
+        if volume is not None and volume.spec.csi is not None:
+            disks.add(_Disk(volume.spec.csi.driver, volume.spec.csi.volume_handle))
+        elif volume is None and (storage_class := known.storage_classes.get(claim.class_name)):
+            disks.add(_Disk(storage_class.provisioner, claim.metadata.uid))
+    return disks
+
+
+def _attached(known: Claimable) -> dict[str, set[_Disk]]:
+    by_node: dict[str, set[_Disk]] = {}
+    for each in known.attachments.values():
+        volume = known.volumes.get(each.spec.source.persistent_volume_name)
+        if volume is not None and (csi := volume.spec.csi) is not None:
+            by_node.setdefault(each.spec.node_name, set()).add(_Disk(csi.driver, csi.volume_handle))
+    return by_node

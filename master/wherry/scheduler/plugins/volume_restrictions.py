@@ -1,0 +1,29 @@
+"""VolumeRestrictions: a ReadWriteOncePod claim is used by one pod at a time."""
+
+from dataclasses import dataclass
+from typing import Final
+
+from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
+from wherry.scheduler.node_info import PodInfo
+
+IN_USE: Final = (
+    "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already "
+    "in-use by another pod"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeRestrictions:
+    """See the module."""
+
+    name: str = "VolumeRestrictions"
+    wakes: ClusterEvent = ClusterEvent.POD_GONE | ClusterEvent.STORAGE
+
+    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
+        """Reject each node while another pod has the claim; preemption may remove that pod."""
+        for key in pod.claims:
+            claim = cluster.claimable.claims.get(key)
+            used = key in cluster.claimable.claim_users
+            if used and claim is not None and "ReadWriteOncePod" in claim.spec.access_modes:
+                return lambda _: Rejection(self.name, (IN_USE,))
+        return None

@@ -1,0 +1,130 @@
+"""Performs the writes that come before a binding, and lets them wait for the watches.
+
+A write whose answer is lost is repeated until its outcome is known. Otherwise the scheduler would
+drop its assumption, and give a device to a second pod while the first write may still arrive.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import orjson
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConflictError, NotFoundError, StatusError, UnavailableError
+from wherry.api.kinds import Kind
+from wherry.api.objects import ObjectMeta
+from wherry.client.api import Api
+from wherry.scheduler.assumed import Claimable
+from wherry.scheduler.reservation import PreBindError, Writes
+
+_MOST_CALLS: Final = 32
+_RETRY_S: Final = 1.0
+
+
+class PreBinder:
+    """See the module. `writers` are by the uid of the pods whose writes are under way."""
+
+    def __init__(self, api: Api, clock: Clock, claimable: Claimable) -> None:
+        self.clock = clock
+        self.writers: dict[str, _Writer] = {}
+        self._api = api
+        self._claimable = claimable
+        self._calls = asyncio.Semaphore(_MOST_CALLS)
+        self._waiting: dict[tuple[Kind, str], list[asyncio.Event]] = {}
+
+    def begin(self, uid: str, work: Sequence[Writes]) -> None:
+        """Note what `run` has to do for a pod."""
+        if work:
+            self.writers[uid] = _Writer(self, work)
+
+    async def run(self, uid: str) -> None:
+        """Do a pod's work, then drop what was assumed for it: the watches show it, or it failed.
+
+        Raises:
+            PreBindError: a plugin gave up, its time is over, or the API server refused.
+        """
+        writer = self.writers[uid]
+        try:
+            for writes in writer.work:
+                async with asyncio.timeout(writes.timeout_s):
+                    await writes.run(writer)
+        except (PreBindError, StatusError, TimeoutError) as error:
+            why = str(error) or "context deadline exceeded"
+            raise PreBindError(f'running PreBind plugin "{writes.plugin}": {why}') from error
+        finally:
+            del self.writers[uid]
+            self._claimable.forget(uid)
+
+    def abandon(self, uid: str, why: str) -> None:
+        """End a pod's work before its next write or wait."""
+        if (writer := self.writers.get(uid)) is not None:
+            writer.abandoned = why
+            writer.wake.set()
+
+    def changed(self, kind: Kind, key: str) -> None:
+        """Wake those who wait for an object."""
+        for wake in self._waiting.get((kind, key), ()):
+            wake.set()
+
+    async def wait(self, wake: asyncio.Event, *objects: tuple[Kind, str]) -> None:
+        """Wait for an event, which a change of one of the objects sets."""
+        wake.clear()
+        for each in objects:
+            self._waiting.setdefault(each, []).append(wake)
+        try:
+            await wake.wait()
+        finally:
+            for each in objects:
+                self._waiting[each].remove(wake)
+                if not self._waiting[each]:
+                    del self._waiting[each]
+
+    async def patch(self, kind: Kind, meta: ObjectMeta, body: bytes, subresource: str) -> bool:
+        """See `Writer.patch`; the body holds the resourceVersion."""
+        written = None
+        while written is None:
+            try:
+                async with self._calls:
+                    await self._api.patch(
+                        kind, meta.name, body, meta.namespace, subresource=subresource
+                    )
+                written = True
+            except (ConflictError, NotFoundError):
+                written = False
+            except UnavailableError:
+                await asyncio.sleep(_RETRY_S)
+        seen = self._claimable.caches[kind].watched.get(meta.key)
+        if seen is not None and seen.metadata.resource_version == meta.resource_version:
+            await self.wait(asyncio.Event(), (kind, meta.key))
+        return written
+
+
+@dataclass(slots=True)
+class _Writer:
+    binder: PreBinder
+    work: Sequence[Writes]
+    abandoned: str = ""
+    wake: asyncio.Event = field(default_factory=asyncio.Event)
+
+    @property
+    def now(self) -> float:
+        return self.binder.clock.now()
+
+    async def patch(
+        self, kind: Kind, meta: ObjectMeta, body: dict[str, Any], subresource: str = ""
+    ) -> bool:
+        self._check()
+        guard = {**body.get("metadata", {}), "resourceVersion": meta.resource_version}
+        guarded = orjson.dumps({**body, "metadata": guard})
+        return await self.binder.patch(kind, meta, guarded, subresource)
+
+    async def changed(self, *objects: tuple[Kind, str]) -> None:
+        self._check()
+        await self.binder.wait(self.wake, *objects)
+        self._check()
+
+    def _check(self) -> None:
+        if self.abandoned:
+            raise PreBindError(self.abandoned)

@@ -1,0 +1,94 @@
+"""Tells a pod what the scheduler has decided about it, and evicts the victims of a preemption."""
+
+import logging
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from prometheus_client import Counter
+
+from wherry.api.clock import Clock
+from wherry.api.errors import NotFoundError, StatusError, UnavailableError
+from wherry.api.kinds import POD
+from wherry.client.api import Api
+from wherry.client.events import EventRecorder
+from wherry.scheduler.binder import evict, set_unschedulable
+from wherry.scheduler.node_info import PodInfo
+from wherry.scheduler.nomination import Nominations
+from wherry.scheduler.preemption import Preemption
+
+log = logging.getLogger(__name__)
+_VICTIMS: Final = Counter("scheduler_preemption_victims", "Pods evicted for more important ones")
+
+
+@dataclass(frozen=True, slots=True)
+class Pending:
+    """A pod that fits nowhere, and what was done about it: a preemption, or why there is none."""
+
+    message: str
+    room: Preemption | str
+
+    @property
+    def text(self) -> str:
+        """Return the text of event and condition."""
+        reason = self.room if isinstance(self.room, str) else ""
+        return f"{self.message} preemption: {reason}" if reason else self.message
+
+
+class Reporter:
+    """See the module; `events` are by `spec.schedulerName`."""
+
+    def __init__(
+        self, api: Api, clock: Clock, events: Mapping[str, EventRecorder], nominations: Nominations
+    ) -> None:
+        self._api = api
+        self._clock = clock
+        self._events = events
+        self._nominations = nominations
+
+    def event(self, about: PodInfo, type_: str, reason: str, message: str, by: str = "") -> None:
+        """Record an event as the pod's scheduler, or as the scheduler `by`."""
+        events = self._events[by or about.pod.spec.scheduler_name]
+        events.event(_reference(about), type_, reason, message)
+
+    async def tell(self, info: PodInfo, pending: Pending) -> None:
+        """Write why a pod has no node, and make room for it."""
+        message = pending.text
+        self.event(info, "Warning", "FailedScheduling", message)
+        nominated = self._nominations.node_of(info.uid)
+        try:
+            await set_unschedulable(
+                self._api, info, message, self._clock.now(), nominated=nominated
+            )
+        except (StatusError, UnavailableError) as error:
+            log.debug("%s: condition not written: %s", info.key, error)
+        if isinstance(pending.room, Preemption):
+            await self._evict(info, pending.room)
+
+    async def _evict(self, info: PodInfo, room: Preemption) -> None:
+        """Evict the victims; where one could not be, the pod looks again."""
+        name = info.pod.spec.scheduler_name
+        for victim in room.victims:
+            try:
+                await evict(self._api, victim, name, self._clock.now())
+            except NotFoundError:
+                continue
+            except (StatusError, UnavailableError) as error:
+                log.info("%s: %s not evicted: %s", info.key, victim.key, error)
+                self._nominations.remove(info.uid)
+                return
+            _VICTIMS.inc()
+            message = f"Preempted by pod {info.uid} on node {room.node}"
+            self.event(victim, "Normal", "Preempted", message, by=name)
+
+
+def _reference(info: PodInfo) -> dict[str, str]:
+    meta = info.pod.metadata
+    return {
+        "apiVersion": POD.api_version,
+        "kind": POD.kind,
+        "namespace": meta.namespace,
+        "name": meta.name,
+        "uid": meta.uid,
+        "resourceVersion": meta.resource_version,
+    }

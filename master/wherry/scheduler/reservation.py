@@ -1,0 +1,46 @@
+"""What a plugin has to write between the decision and the binding (PreBind). Pure."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any, Final, Protocol
+
+from wherry.api.errors import WherryError
+from wherry.api.kinds import Kind
+from wherry.api.objects import ObjectMeta
+
+BIND_TIMEOUT_S: Final = 600
+
+
+class PreBindError(WherryError):
+    """The pod cannot go to the chosen node after all; the scheduler has to decide again."""
+
+
+class Writer(Protocol):
+    """The API server and the watches, for one pod (`wherry.scheduler.pre_binder`)."""
+
+    @property
+    def now(self) -> float:
+        """The date, epoch seconds."""
+        ...
+
+    async def patch(
+        self, kind: Kind, meta: ObjectMeta, body: dict[str, Any], subresource: str = ""
+    ) -> bool:
+        """Patch this version of an object and wait until the watch shows a newer one.
+
+        Returns False if the object had changed before.
+        """
+        ...
+
+    async def changed(self, *objects: tuple[Kind, str]) -> None:
+        """Wait until the watch shows a change of any of these objects, by kind and key."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Writes:
+    """The work of one plugin for one pod; `run` raises `PreBindError` to give up."""
+
+    plugin: str
+    run: Callable[[Writer], Awaitable[None]]
+    timeout_s: float = BIND_TIMEOUT_S
