@@ -105,6 +105,10 @@ _OWN_ROLES: Final = {
         [_user(HELPERS["dns"].user)],
         [_rule("list watch", "services"), _rule("list watch", "endpointslices.discovery.k8s.io")],
     ),
+    "kube-system/wherry:dns-settings": (
+        [_user(HELPERS["dns"].user)],
+        [_rule("list watch", "configmaps", "kube-dns"), _rule("create patch", "events")],
+    ),
     # The token controller runs as the manager itself, and patches where upstream's updates.
     "wherry:token-controller": ([_MANAGER], [_rule("patch", "secrets")]),
     "kube-system/wherry:impersonate-controllers": (
