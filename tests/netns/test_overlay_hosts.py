@@ -16,10 +16,12 @@ from wherry.client.fake import FakeApi
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
 from wherry.host.netlink import NetlinkEvents
+from wherry.overlay.devices import vtep_mac
 from wherry.overlay.kernel import NetlinkKernel
 from wherry.overlay.known import OverlayConfig
-from wherry.overlay.lease import vtep_mac
 from wherry.overlay.overlay import Overlay, OverlayFiles
+from wherry.overlay.packets import SocketPackets
+from wherry.overlay.plan import HostOptions
 from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.netns
@@ -38,11 +40,12 @@ class Node:
             DiskFile(self.directory / "state.json"),
             self.cni,
             DiskFile(self.directory / "subnet.env"),
+            DiskFile(self.directory / "wgkey"),
         )
         config = OverlayConfig(
             node=f"node-{number}",
             interface="eth0",
-            cni_data_dir=str(self.directory / "networks"),
+            options=HostOptions(str(self.directory / "networks")),
             resync_s=0.5,
             settle_s=0.05,
         )
@@ -50,7 +53,8 @@ class Node:
             config,
             api,
             self.kernel,
-            IptablesCommand(place.thread),
+            {4: IptablesCommand(place.thread)},
+            SocketPackets(place.thread),
             files,
             self.events,
             SystemClock(),

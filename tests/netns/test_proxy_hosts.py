@@ -6,74 +6,24 @@ import socket
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
-from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 from random import Random
 from typing import Any
 
 import pytest
-from netns_lab import Lab, Place, eventually, lab
+from netns_lab import Place, eventually, lab
+from overlay_hosts import pod_network
 
 from wherry.api import kinds
-from wherry.api.objects import ObjectMeta
 from wherry.client.fake import FakeApi
 from wherry.host.iptables import IptablesCommand
 from wherry.host.netlink import NetlinkEvents
-from wherry.host.ruleset import diff as rule_diff
-from wherry.overlay.diff import diff
-from wherry.overlay.kernel import NetlinkKernel
-from wherry.overlay.lease import (
-    BackendData,
-    NetworkConfig,
-    SubnetLease,
-    parse_network,
-    vtep_mac,
-)
-from wherry.overlay.plan import OWNED_CHAINS, plan
 from wherry.process.clock import SystemClock
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.node_host import NetlinkNodeHost
 from wherry.proxy.proxy import Proxy, ProxyConfig
 
 pytestmark = pytest.mark.netns
-
-
-def leases(count: int) -> list[SubnetLease]:
-    return [
-        SubnetLease(
-            metadata=ObjectMeta(name=f"10.244.{n}.0-24"),
-            public_ip=f"192.168.77.{n}",
-            backend_type="vxlan",
-            backend_data=BackendData(vni=1, vtep_mac=vtep_mac(IPv4Interface(f"192.168.77.{n}").ip)),
-            node=f"node-{n}",
-        )
-        for n in range(1, count + 1)
-    ]
-
-
-async def pod_network(made: Lab, number: int) -> bytes:
-    """Program host `number` once, without an overlay process; return its CNI configuration."""
-    host = made.hosts[number - 1]
-    kernel, iptables = NetlinkKernel(host.thread), IptablesCommand(host.thread)
-    network = parse_network(NetworkConfig())
-    underlay = await kernel.underlay("eth0", "")
-    wanted = plan(
-        network,
-        IPv4Network(f"10.244.{number}.0/24"),
-        leases(len(made.hosts)),
-        underlay,
-        cni_data_dir=str(made.directory / host.name),
-    )
-    await kernel.prepare()
-    assert wanted.vxlan is not None
-    await kernel.ensure_vxlan(wanted.vxlan)
-    actual = await kernel.read(underlay, wanted.vxlan)
-    await kernel.apply(diff(wanted.tables, actual), underlay, wanted.vxlan)
-    await kernel.ensure_bridge(wanted.bridge)
-    for text in rule_diff(wanted.rules, await iptables.save(), owned=OWNED_CHAINS):
-        await iptables.restore(text)
-    await kernel.close()
-    return wanted.cni
 
 
 @dataclass

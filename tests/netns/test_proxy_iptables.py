@@ -11,7 +11,7 @@ from wherry.host.iptables import FakeIptables, Iptables, IptablesCommand
 from wherry.host.ruleset import Chain, RuleSet, after, diff
 from wherry.host.thread import HostError
 from wherry.overlay.plan import OWNED_CHAINS as OVERLAY_CHAINS
-from wherry.overlay.plan import host_rules
+from wherry.overlay.plan import HostOptions, host_rules
 from wherry.proxy.portal import Backend, Portal
 from wherry.proxy.render import OWNED_CHAINS, Facts, render
 
@@ -55,7 +55,11 @@ def test_what_is_rendered_is_what_iptables_prints(tmp_path: Path, variant: str) 
 
             peers = [IPv4Address(f"192.168.77.{n}") for n in (2, 3, 9)]
             masquerade = host_rules(
-                IPv4Network("10.244.0.0/16"), IPv4Network("10.244.1.0/24"), 8472, peers
+                IPv4Network("10.244.0.0/16"),
+                IPv4Network("10.244.1.0/24"),
+                8472,
+                peers,
+                HostOptions(),
             )
             assert await apply(iptables, masquerade, OVERLAY_CHAINS)
             assert await apply(iptables, masquerade, OVERLAY_CHAINS) == []

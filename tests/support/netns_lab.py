@@ -38,9 +38,10 @@ def sh(*command: str, stdin: str = "", env: dict[str, str] | None = None) -> str
 class Place:
     """A namespace that things are done in: a host or a pod."""
 
-    def __init__(self, name: str, address: str = "") -> None:
+    def __init__(self, name: str, address: str = "", address6: str = "") -> None:
         self.name = name
         self.address = address
+        self.address6 = address6
         self.thread = HostThread(name)  # for the components under test
         self._own = HostThread(name)  # for the test: it must not wait for them
 
@@ -61,11 +62,11 @@ class Place:
 
         async def answer(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             peer = writer.get_extra_info("peername")
-            writer.write(f"{name} {peer[0]}".encode())
+            writer.write(f"{name} {peer[0].removeprefix('::ffff:')}".encode())
             writer.close()
 
         def listen() -> socket.socket:
-            return socket.create_server((ANY, port))
+            return socket.create_server((ANY, port), family=socket.AF_INET6, dualstack_ipv6=True)
 
         server = await asyncio.start_server(answer, sock=await self._own.call(listen))
         await stack.enter_async_context(server)
@@ -78,9 +79,9 @@ class Place:
                 self.transport = transport
 
             def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
-                self.transport.sendto(f"{name} {addr[0]}".encode(), addr)
+                self.transport.sendto(f"{name} {addr[0].removeprefix('::ffff:')}".encode(), addr)
 
-        bound = await self.udp_socket((ANY, port))
+        bound = await self.udp_socket(("::", port))
         transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(Echo, sock=bound)
         stack.callback(transport.close)
 
@@ -88,7 +89,8 @@ class Place:
         """Return a bound UDP socket of this namespace, not blocking."""
 
         def bind() -> socket.socket:
-            made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+            family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
+            made = socket.socket(family, socket.SOCK_DGRAM)
             made.setblocking(False)
             made.bind(address)
             return made
@@ -125,7 +127,7 @@ class Place:
 
 
 class Lab:
-    """Hosts on one underlay; `hosts[0]` has address 192.168.77.1."""
+    """Hosts on one underlay; `hosts[0]` has the addresses 192.168.77.1 and fd00:77::1."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -150,8 +152,9 @@ class Lab:
            "netns", name)  # fmt: skip
         sh("ip", "-n", net, "link", "set", f"h{number}", "master", "br0", "up")
         sh("ip", "-n", name, "addr", "add", f"{address}/24", "dev", "eth0")
+        sh("ip", "-n", name, "addr", "add", f"fd00:77::{number}/64", "dev", "eth0", "nodad")
         sh("ip", "-n", name, "link", "set", "eth0", "up")
-        self.hosts.append(Place(name, address))
+        self.hosts.append(Place(name, address, f"fd00:77::{number}"))
 
     async def add_pod(self, host: Place, conflist: bytes, name: str) -> Place:
         """Attach a new namespace to `host` by the CNI plugins and the list that we wrote."""
@@ -166,7 +169,7 @@ class Lab:
             if result is not None:
                 one["prevResult"] = result
             result = json.loads(await host.call(_cni, "ADD", netns, one))
-        pod = Place(netns, result["ips"][0]["address"].split("/")[0])
+        pod = Place(netns, *(ip["address"].split("/")[0] for ip in result["ips"]))
         self.pods.append(pod)
         return pod
 

@@ -1,24 +1,27 @@
 """`wherry overlay`: creates the component from flags."""
 
 from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import Annotated
 
 import click
 
 from wherry.api.errors import ConfigError
+from wherry.api.families import IpAddress
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
 from wherry.host.netlink import NetlinkEvents
 from wherry.host.thread import HostThread
 from wherry.overlay.kernel import NetlinkKernel
 from wherry.overlay.known import OverlayConfig
-from wherry.overlay.lease import HOST_GW, VXLAN
+from wherry.overlay.network import BACKENDS
 from wherry.overlay.overlay import Overlay, OverlayFiles
-from wherry.overlay.plan import CNI_FILE, CNI_PLUGINS
+from wherry.overlay.packets import SocketPackets
+from wherry.overlay.plan import CNI_FILE, CNI_PLUGINS, HostOptions
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
-from wherry.process.flags import DIRECTORY, with_flags
+from wherry.process.flags import DIRECTORY, Flag, with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
 
 
@@ -30,11 +33,27 @@ class Flags:
     node_name: Annotated[str, "Name of this node's Node object."]
     iface: Annotated[str, "Interface to the other hosts; default: by address."] = ""
     public_ip: Annotated[
-        str, "Our address for the other hosts; without it and --iface that of the default route."
+        str,
+        "Our address for the other hosts; without it and --iface that of the default route. "
+        "Behind NAT, give both.",
     ] = ""
+    public_ipv6: Annotated[str, "The same for dual stack; default: the interface's first."] = ""
+    ip_masq: Annotated[
+        bool, "Masquerade traffic that leaves the pod network.", Flag("--ip-masq/--no-ip-masq")
+    ] = True
+    iptables_forward_rules: Annotated[
+        bool,
+        "Accept the pods' traffic in the FORWARD chain.",
+        Flag("--iptables-forward-rules/--no-iptables-forward-rules"),
+    ] = True
+    subnet_file: Annotated[
+        Path | None,
+        click.Path(dir_okay=False, path_type=Path),
+        "Where to write flannel's subnet.env; default: in --state-dir.",
+    ] = None
     backend: Annotated[
         str | None,
-        click.Choice([VXLAN, HOST_GW]),
+        click.Choice(BACKENDS),
         "Override the network configuration's backend; must be the same on all nodes.",
     ] = None
     state_dir: Annotated[Path, DIRECTORY] = Path("/var/lib/wherry/overlay")
@@ -51,15 +70,18 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     config = OverlayConfig(
         node=flags.node_name,
         interface=flags.iface,
-        public_ip=flags.public_ip,
+        public_ip=_address("--public-ip", flags.public_ip, IPv4Address),
+        public_ipv6=_address("--public-ipv6", flags.public_ipv6, IPv6Address),
         backend=flags.backend or "",
-        cni_data_dir=str(flags.cni_data_dir),
+        options=HostOptions(str(flags.cni_data_dir), flags.ip_masq, flags.iptables_forward_rules),
         resync_s=flags.resync,
     )
     files = OverlayFiles(
         state=DiskFile(flags.state_dir / "state.json"),
         cni=DiskFile(flags.cni_conf_dir / CNI_FILE, mode=0o644),
-        subnet_env=DiskFile(flags.state_dir / "subnet.env", mode=0o644),
+        subnet_env=DiskFile(flags.subnet_file or flags.state_dir / "subnet.env", mode=0o644),
+        key=DiskFile(flags.state_dir / "wgkey"),
+        cni_names=lambda: [path.name for path in flags.cni_conf_dir.glob("*")],
     )
 
     async def main(runtime: Runtime) -> None:
@@ -72,7 +94,8 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             config,
             api,
             kernel,
-            IptablesCommand(host),
+            {4: IptablesCommand(host), 6: IptablesCommand(host, ipv6=True)},
+            SocketPackets(host),
             files,
             events,
             runtime.clock,
@@ -88,6 +111,13 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             await api.close()
 
     run(main, process)
+
+
+def _address(flag: str, text: str, parse: type[IpAddress]) -> str:
+    try:
+        return str(parse(text)) if text else ""
+    except ValueError as error:
+        raise ConfigError(f"{flag}: {error}") from error
 
 
 def _check_plugins(directory: Path) -> None:

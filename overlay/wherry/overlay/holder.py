@@ -6,7 +6,6 @@ back.
 
 import asyncio
 import logging
-from ipaddress import IPv4Network
 from random import Random
 from typing import Any
 
@@ -24,30 +23,42 @@ from wherry.api.errors import (
     StatusError,
     UnavailableError,
 )
-from wherry.api.objects import Meta, Node
+from wherry.api.families import IpNetwork
+from wherry.api.objects import Node
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
+from wherry.host.file import File
 from wherry.host.thread import HostError
 from wherry.overlay.kernel import Kernel
-from wherry.overlay.known import CONFIG_NAME, Memory, OverlayConfig, Views, network_of, wait
+from wherry.overlay.known import (
+    CONFIG_NAME,
+    Memory,
+    OverlayConfig,
+    Views,
+    network_of,
+    underlays_of,
+    wait,
+)
 from wherry.overlay.lease import (
     LIFETIME_S,
     RENEW_AFTER_S,
-    VXLAN,
     Exhausted,
     Keep,
-    Network,
     SubnetLease,
     Take,
     allocate,
     expires_at,
+    lease_attributes,
+    lease_name,
     lease_object,
+    parse_name,
     renewal_due,
-    subnet_of,
-    vtep_mac,
 )
-from wherry.overlay.plan import Underlay
+from wherry.overlay.network import WIREGUARD, Network
+from wherry.overlay.wireguard_key import key_pair
 
+_NO_DATA = dict.fromkeys(("VNI", "VtepMAC", "PublicKey", "Port"))
+"""In a merge patch, this removes what an earlier backend has left in `BackendData`."""
 log = logging.getLogger(__name__)
 
 
@@ -58,6 +69,7 @@ class LeaseHolder:
         config: Name and address of this node.
         api: Where leases are taken.
         kernel: Knows our address on the underlay.
+        key: Has our WireGuard key.
         views: What the API server says.
         memory: Where that is kept.
         clock: When a lease is to be renewed.
@@ -69,6 +81,7 @@ class LeaseHolder:
         config: OverlayConfig,
         api: Api,
         kernel: Kernel,
+        key: File,
         views: Views,
         memory: Memory,
         clock: Clock,
@@ -77,11 +90,14 @@ class LeaseHolder:
         self._config = config
         self._api = api
         self._kernel = kernel
+        self._key = key
         self._views = views
         self._memory = memory
         self._clock = clock
         self._rng = rng
         self._wake = asyncio.Event()
+        self.problem = ""
+        """Why the last attempt failed, "" if it did not."""
 
     def wake(self) -> None:
         """Check the lease again soon."""
@@ -95,6 +111,7 @@ class LeaseHolder:
             self._wake.clear()
             try:
                 wait_s = await self._once()
+                self.problem = ""
                 backoff.reset()
                 await asyncio.sleep(self._config.settle_s)
             except (AlreadyExistsError, ConflictError, NotFoundError) as error:
@@ -102,6 +119,7 @@ class LeaseHolder:
                 wait_s = backoff.next_s()
             except (StatusError, UnavailableError, HostError, ConfigError) as error:
                 wait_s = backoff.next_s()
+                self.problem = str(error)
                 log.warning("subnet lease: %s; again in %.1f s", error, wait_s)
             await wait(self._wake, wait_s)
 
@@ -112,118 +130,104 @@ class LeaseHolder:
             log.warning("no NetworkConfig %r yet", CONFIG_NAME)
             return 30.0
         node = self._views.nodes.get(self._config.node)
-        underlay = await self._kernel.underlay(self._config.interface, self._config.public_ip)
+        underlays = await underlays_of(network, self._config, self._kernel)
+        public_key = key_pair(self._key)[1] if network.backend.type == WIREGUARD else ""
+        attributes = lease_attributes(network.backend, [u.public_ip for u in underlays], public_key)
         own = self._own_lease(network)
         if own is None:
             if node is None and self._memory.known.node_uid:
                 log.warning("node %s was removed; waiting for its return", self._config.node)
                 return 30.0
-            own = await self._acquire(network, node, underlay)
+            own = await self._acquire(network, node, attributes)
         else:
-            own = await self._refresh(own, network, node, underlay)
+            own = await self._refresh(own, node, attributes)
         self._memory.remember(self._views, own, node)
         await self._publish(own, node)
         return max(1.0, expires_at(own) - LIFETIME_S + RENEW_AFTER_S - self._clock.now())
 
     def _own_lease(self, network: Network) -> SubnetLease | None:
-        mine = sorted(
-            (subnet, lease.metadata.name)
+        mine = {
+            int(subnet.network_address): lease
             for lease in self._views.leases.values()
             if lease.node == self._config.node
-            and (subnet := subnet_of(lease)) is not None
-            and network.leases(subnet)
-        )
-        return self._views.leases.get(mine[0][1]) if mine else None
+            for subnet in filter(network.leases, parse_name(lease.metadata.name))
+        }
+        return mine[min(mine)] if mine else None
 
     async def _acquire(
-        self, network: Network, node: Node | None, underlay: Underlay
+        self, network: Network, node: Node | None, attributes: dict[str, Any]
     ) -> SubnetLease:
         """Take a lease, choosing by the API server's current list and not by a cache."""
-        leases = await self._all_leases()
-        public_ip = str(underlay.address.ip)
+        page = await self._api.list(kinds.SUBNET_LEASE)
+        leases = [msgspec.json.decode(raw, type=SubnetLease) for raw in page.items]
         choice = allocate(
             network,
             leases,
             node=self._config.node,
-            public_ip=public_ip,
+            public_ip=attributes["PublicIP"],
             preferred=self._preferred(node),
-            nodes=await self._node_names(),
+            # A node may not list Nodes; but a lease that a Node owns is deleted with it.
+            nodes={lease.node for lease in leases if lease.metadata.owner_references},
             now=self._clock.now(),
         )
         match choice:
             case Keep(lease):
-                return await self._refresh(lease, network, node, underlay)
+                return await self._refresh(lease, node, attributes)
             case Exhausted(subnets):
-                raise ConfigError(f"all {subnets} subnets of {network.cidr} are leased")
+                ranges = " and ".join(str(each.cidr) for each in network.ranges)
+                raise ConfigError(f"all {subnets} subnets of {ranges} are leased")
             case Take(subnet, reclaim):
+                name = lease_name(network.paired(subnet))
                 if reclaim is not None:
-                    meta = reclaim.metadata
-                    await self._api.delete(kinds.SUBNET_LEASE, meta.name, uid=meta.uid)
-                wanted = self._lease_object(subnet, network, node, public_ip)
+                    name = reclaim.metadata.name
+                    await self._api.delete(kinds.SUBNET_LEASE, name, uid=reclaim.metadata.uid)
+                wanted = self._lease_object(name, node, attributes)
                 raw = await self._api.create(kinds.SUBNET_LEASE, msgspec.json.encode(wanted))
-                log.info("leased %s", subnet, extra={"node": self._config.node})
+                log.info("leased %s", name, extra={"node": self._config.node})
                 return msgspec.json.decode(raw, type=SubnetLease)
 
-    def _preferred(self, node: Node | None) -> list[IPv4Network]:
+    def _preferred(self, node: Node | None) -> list[IpNetwork]:
         """Return the subnets from which pods of this node may already have addresses."""
-        names = [self._memory.known.own.replace("-", "/"), node.spec.pod_cidr if node else ""]
-        return [IPv4Network(name) for name in names if name]
-
-    async def _all_leases(self) -> list[SubnetLease]:
-        page = await self._api.list(kinds.SUBNET_LEASE)
-        return [msgspec.json.decode(raw, type=SubnetLease) for raw in page.items]
-
-    async def _node_names(self) -> set[str]:
-        page = await self._api.list(kinds.NODE)
-        return {msgspec.json.decode(raw, type=Meta).metadata.name for raw in page.items}
+        names = [self._memory.known.own, node.spec.pod_cidr if node else ""]
+        return [subnet for name in names for subnet in parse_name(name)[:1]]
 
     def _lease_object(
-        self, subnet: IPv4Network, network: Network, node: Node | None, public_ip: str
+        self, name: str, node: Node | None, attributes: dict[str, Any]
     ) -> dict[str, Any]:
-        return lease_object(
-            subnet,
-            network,
-            node=self._config.node,
-            owner=node,
-            public_ip=public_ip,
-            now=self._clock.now(),
-        )
+        now = self._clock.now()
+        return lease_object(name, attributes, node=self._config.node, owner=node, now=now)
 
     async def _refresh(
-        self, own: SubnetLease, network: Network, node: Node | None, underlay: Underlay
+        self, own: SubnetLease, node: Node | None, attributes: dict[str, Any]
     ) -> SubnetLease:
         """Renew the lease after an hour, or at once if its content is wrong."""
-        if not self._outdated(own, network, node, underlay):
+        if not self._outdated(own, node, msgspec.convert(attributes, SubnetLease)):
             return own
-        subnet = IPv4Network(own.metadata.name.replace("-", "/"))
-        patch = self._lease_object(subnet, network, node, str(underlay.address.ip))
+        name = own.metadata.name
+        patch = self._lease_object(name, node, attributes)
         patch["metadata"]["resourceVersion"] = own.metadata.resource_version
-        raw = await self._api.patch(
-            kinds.SUBNET_LEASE, own.metadata.name, msgspec.json.encode(patch)
-        )
-        log.debug("renewed %s", subnet)
+        for field in patch.keys() & {"BackendData", "BackendV6Data"}:
+            patch[field] = _NO_DATA | patch[field]
+        raw = await self._api.patch(kinds.SUBNET_LEASE, name, msgspec.json.encode(patch))
+        log.debug("renewed %s", name)
         return msgspec.json.decode(raw, type=SubnetLease)
 
-    def _outdated(
-        self, own: SubnetLease, network: Network, node: Node | None, underlay: Underlay
-    ) -> bool:
-        address, backend = underlay.address.ip, network.backend
+    def _outdated(self, own: SubnetLease, node: Node | None, wanted: SubnetLease) -> bool:
         owners = {ref.uid for ref in own.metadata.owner_references}
+        versions = (4, 6) if wanted.public_ipv6 else (4,)
         return (
             renewal_due(own, self._clock.now())
-            or own.public_ip != str(address)
-            or own.backend_type != backend.type
-            or (backend.type == VXLAN and own.backend_data.vtep_mac != vtep_mac(address))
-            or (backend.type == VXLAN and own.backend_data.vni != backend.vni)
+            or own.backend_type != wanted.backend_type
+            or any(own.of_version(version) != wanted.of_version(version) for version in versions)
             or (node is not None and node.metadata.uid not in owners)
         )
 
     async def _publish(self, own: SubnetLease, node: Node | None) -> None:
-        """Write the subnet into the Node, where people and controllers look for it."""
-        cidr = own.metadata.name.replace("-", "/")
-        if node is None or node.spec.pod_cidr == cidr:
+        """Write the subnets into the Node, where people and controllers look for them."""
+        cidrs = [str(subnet) for subnet in parse_name(own.metadata.name)]
+        if node is None or node.spec.pod_cidr == cidrs[0]:
             return
-        patch = {"spec": {"podCIDR": cidr, "podCIDRs": [cidr]}}
+        patch = {"spec": {"podCIDR": cidrs[0], "podCIDRs": cidrs}}
         try:
             await self._api.patch(kinds.NODE, node.metadata.name, msgspec.json.encode(patch))
         except (NotFoundError, InvalidError, ForbiddenError) as error:

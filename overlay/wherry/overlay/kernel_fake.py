@@ -1,90 +1,81 @@
-"""`FakeKernel`, which behaves as the real one, for tests and the simulated world."""
+"""`FakeKernel`, which behaves as the real one, for tests."""
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Any
 
 from wherry.host.thread import HostError
+from wherry.overlay.devices import Bridge, Tunnel, Underlay
 from wherry.overlay.diff import Fdb, Neigh, Op, Put, Route, Tables
-from wherry.overlay.plan import Bridge, Underlay, Vxlan
 
 
 class FakeKernel:
-    """A kernel in memory; `ops` is what was applied, for tests to look at."""
+    """A kernel in memory; underlays, tunnels and tables are keyed by IP version."""
 
-    def __init__(self, underlay: Underlay) -> None:
-        self.facts = underlay
+    def __init__(self, *underlays: Underlay) -> None:
+        self.underlays: dict[int, Underlay] = {each.address.version: each for each in underlays}
         self.bridge: Bridge | None = None
-        self.vxlan: Vxlan | None = None
-        self.tables = Tables({}, {}, {})
-        self.forwarding = False
-        self.ops: list[Op] = []
+        self.tunnels: dict[int, Tunnel] = {}
+        self.tables = {version: Tables({}, {}, {}) for version in (4, 6)}
+        self.forwarding: set[int] = set()
         self.broken = False
 
-    async def underlay(self, interface: str, public_ip: str) -> Underlay:
+    async def underlay(self, interface: str, public_ip: str, version: int = 4) -> Underlay:
         """Return the facts that the test gave."""
         self._check()
-        if public_ip not in ("", str(self.facts.address.ip)):
-            raise HostError(f"no underlay: {public_ip}")
-        if interface not in ("", self.facts.interface):
+        found = self.underlays.get(version)
+        if found is None or public_ip not in ("", str(found.public_ip)):
+            raise HostError(f"no underlay: no IPv{version} address {public_ip}")
+        if interface not in ("", found.interface):
             raise HostError(f"no interface {interface}")
-        return self.facts
+        return found
 
-    async def prepare(self) -> None:
+    async def prepare(self, underlay: Underlay) -> None:
         """Record the call."""
-        self.forwarding = True
+        self.forwarding.add(underlay.address.version)
 
     async def ensure_bridge(self, bridge: Bridge) -> None:
         """Remember the bridge."""
         self._check()
         self.bridge = bridge
 
-    async def ensure_vxlan(self, vxlan: Vxlan) -> None:
-        """Remember the device; one that must be made anew loses its entries."""
+    async def ensure_tunnels(self, tunnels: Sequence[Tunnel]) -> None:
+        """Remember the devices; one that is removed loses its entries."""
         self._check()
-        old = self.vxlan
-        if old is None or (old.vni, old.port, old.local) != (vxlan.vni, vxlan.port, vxlan.local):
-            self._drop_tunnel()
-        self.vxlan = vxlan
+        for version, old in self.tunnels.items():
+            if all(old.name != tunnel.name for tunnel in tunnels):
+                direct = {dst: r for dst, r in self.tables[version].routes.items() if r.direct}
+                self.tables[version] = Tables({}, {}, direct)
+        self.tunnels = {tunnel.address.version: tunnel for tunnel in tunnels}
 
-    async def remove_vxlan(self, name: str) -> None:
-        """Forget the device and its entries."""
-        if self.vxlan is not None and self.vxlan.name == name:
-            self.vxlan = None
-            self._drop_tunnel()
-
-    async def read(self, underlay: Underlay, vxlan: Vxlan | None) -> Tables:
+    async def read(self, underlay: Underlay, tunnel: Tunnel | None) -> Tables:
         """Return a copy of the tables."""
-        self._check(underlay, vxlan)
-        now = self.tables
+        self._check(underlay, tunnel)
+        now = self.tables[underlay.address.version]
         return Tables(dict(now.fdb), dict(now.neigh), dict(now.routes))
 
-    async def apply(self, ops: Iterable[Op], underlay: Underlay, vxlan: Vxlan | None) -> None:
+    async def apply(self, ops: Sequence[Op], underlay: Underlay, tunnel: Tunnel | None) -> None:
         """Put and delete as the kernel would."""
-        self._check(underlay, vxlan)
+        self._check(underlay, tunnel)
         for op in ops:
-            self.ops.append(op)
-            table, key = self._place(op)
+            table, key = _place(self.tables[underlay.address.version], op)
             if isinstance(op, Put):
                 table[key] = op.entry
             else:
                 table.pop(key, None)
 
-    def _place(self, op: Op) -> tuple[dict[Any, Any], Any]:
-        match op.entry:
-            case Fdb(mac=mac):
-                return self.tables.fdb, mac
-            case Neigh(ip=ip):
-                return self.tables.neigh, ip
-            case Route(dst=dst):
-                return self.tables.routes, dst
-
-    def _drop_tunnel(self) -> None:
-        direct = {dst: r for dst, r in self.tables.routes.items() if r.direct}
-        self.tables = Tables({}, {}, direct)
-
-    def _check(self, underlay: Underlay | None = None, vxlan: Vxlan | None = None) -> None:
+    def _check(self, *devices: Underlay | Tunnel | None) -> None:
         if self.broken:
             raise HostError("netlink: broken")
-        for device, mine in ((underlay, self.facts), (vxlan, self.vxlan)):
-            if device is not None and device != mine:
+        for device in devices:
+            if device not in (None, *self.underlays.values(), *self.tunnels.values()):
                 raise HostError(f"no such device: {device}")
+
+
+def _place(tables: Tables, op: Op) -> tuple[dict[Any, Any], Any]:
+    match op.entry:
+        case Fdb(mac=mac):
+            return tables.fdb, mac
+        case Neigh(ip=ip):
+            return tables.neigh, ip
+        case Route(dst=dst):
+            return tables.routes, dst

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from random import Random
 
 import msgspec
@@ -14,7 +14,11 @@ from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.host.file import File
 from wherry.host.thread import HostError
-from wherry.overlay.lease import Network, NetworkConfig, SubnetLease, parse_network
+from wherry.overlay.devices import Underlay
+from wherry.overlay.kernel import Kernel
+from wherry.overlay.lease import SubnetLease
+from wherry.overlay.network import Network, NetworkConfig, parse_network
+from wherry.overlay.plan import HostOptions
 
 log = logging.getLogger(__name__)
 CONFIG_NAME = "config"
@@ -28,8 +32,9 @@ class OverlayConfig:
         node: Our node's name.
         interface: The underlay; "" for the one with `public_ip`, or of the default route.
         public_ip: Our address on the underlay; "" for the interface's first.
+        public_ipv6: The same for IPv6.
         backend: Overrides the network configuration's Backend.Type; must be the same everywhere.
-        cni_data_dir: Where the CNI plugin host-local keeps the addresses that are in use.
+        options: For the plan.
         resync_s: How often the host is read back and repaired.
         settle_s: Least time between two passes over the host.
     """
@@ -37,8 +42,9 @@ class OverlayConfig:
     node: str
     interface: str = ""
     public_ip: str = ""
+    public_ipv6: str = ""
     backend: str = ""
-    cni_data_dir: str = "/var/lib/cni/networks"
+    options: HostOptions = field(default_factory=HostOptions)
     resync_s: float = 30.0
     settle_s: float = 0.5
 
@@ -152,6 +158,15 @@ def network_of(config: NetworkConfig | None, backend: str) -> Network | None:
         chosen = msgspec.structs.replace(config.backend, type=backend)
         config = msgspec.structs.replace(config, backend=chosen)
     return parse_network(config)
+
+
+async def underlays_of(network: Network, config: OverlayConfig, kernel: Kernel) -> list[Underlay]:
+    """Return the underlay of each family; IPv6 uses IPv4's interface unless its address is given."""
+    found = [await kernel.underlay(config.interface, config.public_ip)]
+    if len(network.ranges) > 1:
+        interface = config.interface if config.public_ipv6 else found[0].interface
+        found.append(await kernel.underlay(interface, config.public_ipv6, 6))
+    return found
 
 
 async def wait(event: asyncio.Event, timeout_s: float) -> None:

@@ -3,148 +3,66 @@
 The API server keeps one `NetworkConfig` named `config` (flannel's net-conf.json) and one
 `SubnetLease` for each node, named after its subnet: `10.244.1.0-24`. The name is the lock: when two
 nodes choose the same subnet, both try to create the same object, and the one that is refused
-chooses again.
+chooses again. With dual stack the name is `10.244.1.0-24&fd00:10:244:1::-64`. The IPv6 subnet
+follows from the IPv4 one, so the name still locks both.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
-from ipaddress import AddressValueError, IPv4Address, IPv4Network, NetmaskValueError
-from typing import Any, NewType
+from ipaddress import ip_network
+from typing import Any
 
 import msgspec
 
-from wherry.api.errors import ConfigError
+from wherry.api.families import IpAddress, IpNetwork
 from wherry.api.objects import Node, ObjectMeta, View
 from wherry.api.times import format_time, parse_time
+from wherry.overlay.devices import vtep_mac
+from wherry.overlay.network import VXLAN, WIREGUARD, Backend, Network, overlap
 
-MacAddress = NewType("MacAddress", str)
 LIFETIME_S = 24 * 3600.0
 RENEW_AFTER_S = 3600.0
-VXLAN = "vxlan"
-HOST_GW = "host-gw"
-
-
-class Backend(View, frozen=True):
-    """How packets travel between hosts: Type is vxlan or host-gw."""
-
-    type: str = msgspec.field(name="Type", default=VXLAN)
-    vni: int = msgspec.field(name="VNI", default=1)
-    port: int = msgspec.field(name="Port", default=8472)
-    direct_routing: bool = msgspec.field(name="DirectRouting", default=False)
-
-
-class NetworkConfig(View, frozen=True):
-    """flannel's net-conf.json; every default is flannel's."""
-
-    metadata: ObjectMeta = ObjectMeta()
-    network: str = msgspec.field(name="Network", default="10.244.0.0/16")
-    subnet_len: int = msgspec.field(name="SubnetLen", default=24)
-    subnet_min: str = msgspec.field(name="SubnetMin", default="")
-    subnet_max: str = msgspec.field(name="SubnetMax", default="")
-    backend: Backend = msgspec.field(name="Backend", default_factory=Backend)
 
 
 class BackendData(View, frozen=True):
-    """What the peers of a VXLAN node need."""
+    """What the peers of a node need: two fields for VXLAN, two for WireGuard."""
 
     vni: int = msgspec.field(name="VNI", default=0)
     vtep_mac: str = msgspec.field(name="VtepMAC", default="")
+    public_key: str = msgspec.field(name="PublicKey", default="")
+    port: int = msgspec.field(name="Port", default=0)
 
 
 class SubnetLease(View, frozen=True):
-    """One node's claim to a subnet, as stored."""
+    """One node's claim to a subnet, as stored. flanneld writes neither `expiration` nor `node`."""
 
     metadata: ObjectMeta = ObjectMeta()
     public_ip: str = msgspec.field(name="PublicIP", default="")
+    public_ipv6: str | None = msgspec.field(name="PublicIPv6", default=None)
     backend_type: str = msgspec.field(name="BackendType", default="")
     backend_data: BackendData = msgspec.field(name="BackendData", default_factory=BackendData)
+    backend_v6_data: BackendData = msgspec.field(name="BackendV6Data", default_factory=BackendData)
     expiration: str = msgspec.field(name="Expiration", default="")
     node: str = ""
 
-
-@dataclass(frozen=True, slots=True)
-class Network:
-    """The validated pod network, and how it is divided into subnets."""
-
-    cidr: IPv4Network
-    subnet_len: int
-    first: IPv4Address
-    last: IPv4Address
-    backend: Backend
-
-    def subnets(self) -> Iterator[IPv4Network]:
-        """Yield every subnet that may be leased, from the lowest."""
-        step = 1 << (32 - self.subnet_len)
-        for address in range(int(self.first), int(self.last) + 1, step):
-            yield IPv4Network((address, self.subnet_len))
-
-    def leases(self, subnet: IPv4Network) -> bool:
-        """Tell whether `subnet` is one of `subnets`."""
-        return (
-            subnet.prefixlen == self.subnet_len
-            and self.first <= subnet.network_address <= self.last
-        )
+    def of_version(self, version: int) -> tuple[str, BackendData]:
+        """Return the public address and the backend's data for one IP version."""
+        if version == 4:
+            return self.public_ip, self.backend_data
+        return self.public_ipv6 or "", self.backend_v6_data
 
 
-def parse_network(config: NetworkConfig) -> Network:
-    """Check a network configuration.
+def lease_name(subnets: Iterable[IpNetwork]) -> str:
+    """Return flannel's key of a node's subnets."""
+    return "&".join(f"{subnet.network_address}-{subnet.prefixlen}" for subnet in subnets)
 
-    Raises:
-        ConfigError: it cannot work; says which field.
-    """
+
+def parse_name(name: str) -> tuple[IpNetwork, ...]:
+    """Undo `lease_name`; any other name has no subnets."""
     try:
-        cidr = IPv4Network(config.network)
-    except ValueError as error:
-        raise ConfigError(f"network configuration: Network: {error}") from error
-    if not cidr.prefixlen < config.subnet_len <= 30:
-        raise ConfigError(
-            f"network configuration: SubnetLen must be {cidr.prefixlen + 1} to 30 in {cidr}, "
-            f"not {config.subnet_len}"
-        )
-    if config.backend.type not in (VXLAN, HOST_GW):
-        raise ConfigError(
-            f"network configuration: Backend.Type must be vxlan or host-gw, "
-            f"not {config.backend.type!r}"
-        )
-    size = 1 << (32 - config.subnet_len)
-    first = _bound(config.subnet_min, "SubnetMin", cidr.network_address + size, cidr, size)
-    last = _bound(config.subnet_max, "SubnetMax", cidr.broadcast_address + 1 - size, cidr, size)
-    return Network(cidr, config.subnet_len, first, last, config.backend)
-
-
-def _bound(
-    text: str, field: str, default: IPv4Address, cidr: IPv4Network, size: int
-) -> IPv4Address:
-    if not text:
-        return default
-    try:
-        address = IPv4Address(text)
-    except AddressValueError as error:
-        raise ConfigError(f"network configuration: {field}: {error}") from error
-    if address not in cidr or int(address) % size:
-        raise ConfigError(f"network configuration: {field} {text} is no subnet of {cidr}")
-    return address
-
-
-def lease_name(subnet: IPv4Network) -> str:
-    """Return flannel's key of a subnet: `10.244.1.0-24`."""
-    return f"{subnet.network_address}-{subnet.prefixlen}"
-
-
-def subnet_of(lease: SubnetLease) -> IPv4Network | None:
-    """Return the subnet that a lease is named after, None for any other name."""
-    try:
-        return IPv4Network(lease.metadata.name.replace("-", "/"))
-    except (AddressValueError, NetmaskValueError, ValueError):
-        return None
-
-
-def vtep_mac(public_ip: IPv4Address) -> MacAddress:
-    """Return the hardware address of a host's tunnel endpoint.
-
-    It follows from the host's address, so that a device made anew is the same to every peer.
-    """
-    return MacAddress(":".join(f"{byte:02x}" for byte in (0x0A, 0x77, *public_ip.packed)))
+        return tuple(map(ip_network, name.replace("-", "/").split("&")))
+    except ValueError:
+        return ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,7 +76,7 @@ class Keep:
 class Take:
     """Create the lease of `subnet`, after deleting `reclaim` where that stands in the way."""
 
-    subnet: IPv4Network
+    subnet: IpNetwork
     reclaim: SubnetLease | None = None
 
 
@@ -178,7 +96,7 @@ def allocate(
     *,
     node: str,
     public_ip: str,
-    preferred: Sequence[IPv4Network],
+    preferred: Sequence[IpNetwork],
     nodes: Collection[str],
     now: float,
 ) -> Choice:
@@ -198,40 +116,33 @@ def allocate(
         nodes: Names of the nodes that exist.
         now: Epoch seconds.
     """
-    held = {s: lease for lease in leases if (s := subnet_of(lease)) is not None}
-    mine = sorted(s for s, lease in held.items() if lease.node == node)
-    if kept := next((s for s in mine if network.leases(s)), None):
-        return Keep(held[kept])
-    same_host = sorted(
-        s
-        for s, lease in held.items()
-        if lease.public_ip == public_ip and lease.node not in nodes and network.leases(s)
-    )
+    held = {s: lease for lease in leases for s in parse_name(lease.metadata.name)}
+    usable = [
+        (s, held[s]) for s in sorted(filter(network.leases, held), key=network.ranges[0].number)
+    ]
+    if kept := next((lease for _, lease in usable if lease.node == node), None):
+        return Keep(kept)
+    orphans = [(s, lease) for s, lease in usable if lease.node not in nodes]
+    same_host = [s for s, lease in orphans if lease.public_ip == public_ip]
     for subnet in (*preferred, *same_host):
         if subnet in same_host:
             return Take(subnet, held[subnet])
-        if network.leases(subnet) and not _taken(subnet, held):
+        if network.leases(subnet) and not _taken(network.paired(subnet), held):
             return Take(subnet)
-    free = (s for s in network.subnets() if not _taken(s, held))
+    free = (s for s in network.subnets() if not _taken(network.paired(s), held))
     if found := next(free, None):
         return Take(found)
-    gone = [
-        (expires_at(lease), s)
-        for s, lease in held.items()
-        if lease.node not in nodes and expires_at(lease) <= now and network.leases(s)
-    ]
-    if gone:
-        _, subnet = min(gone)
-        return Take(subnet, held[subnet])
-    return Exhausted(sum(1 for _ in network.subnets()))
+    expired = [(s, lease) for s, lease in orphans if lease.node and expires_at(lease) <= now]
+    if expired:
+        return Take(*min(expired, key=lambda found: expires_at(found[1])))
+    return Exhausted(network.count)
 
 
-def _taken(subnet: IPv4Network, held: dict[IPv4Network, SubnetLease]) -> bool:
-    if subnet in held:
+def _taken(subnets: Sequence[IpNetwork], held: Collection[IpNetwork]) -> bool:
+    if any(subnet in held for subnet in subnets):
         return True
     # Leases of another length remain from before a change of the configuration.
-    others = (s for s in held if s.prefixlen != subnet.prefixlen)
-    return any(subnet.overlaps(other) for other in others)
+    return any(overlap(subnet, other) for subnet in subnets for other in held)
 
 
 def expires_at(lease: SubnetLease) -> float:
@@ -247,17 +158,29 @@ def renewal_due(lease: SubnetLease, now: float) -> bool:
     return expires_at(lease) - now <= LIFETIME_S - RENEW_AFTER_S
 
 
+def lease_attributes(
+    backend: Backend, public_ips: Sequence[IpAddress], public_key: str = ""
+) -> dict[str, Any]:
+    """Return flannel's `LeaseAttrs` of a host that has one address for each family."""
+    found: dict[str, Any] = {"BackendType": backend.type}
+    for address in public_ips:
+        data: dict[str, Any] = {}
+        if backend.type == VXLAN:
+            data = {"VNI": backend.vni, "VtepMAC": vtep_mac(public_ips[0])}
+        elif backend.type == WIREGUARD:
+            data = {"PublicKey": public_key, "Port": backend.udp_port(address.version)}
+        if address.version == 4:
+            found |= {"PublicIP": str(address), "BackendData": data}
+        else:
+            found |= {"PublicIPv6": str(address), "BackendV6Data": data}
+    return found
+
+
 def lease_object(
-    subnet: IPv4Network,
-    network: Network,
-    *,
-    node: str,
-    owner: Node | None,
-    public_ip: str,
-    now: float,
+    name: str, attributes: dict[str, Any], *, node: str, owner: Node | None, now: float
 ) -> dict[str, Any]:
     """Build the lease as it should be stored; it is deleted with the Node that owns it."""
-    metadata: dict[str, Any] = {"name": lease_name(subnet)}
+    metadata: dict[str, Any] = {"name": name}
     if owner is not None:
         metadata["ownerReferences"] = [
             {
@@ -267,16 +190,11 @@ def lease_object(
                 "uid": owner.metadata.uid,
             }
         ]
-    data: dict[str, Any] = {}
-    if network.backend.type == VXLAN:
-        data = {"VNI": network.backend.vni, "VtepMAC": vtep_mac(IPv4Address(public_ip))}
     return {
         "apiVersion": "wherry.io/v1",
         "kind": "SubnetLease",
         "metadata": metadata,
-        "PublicIP": public_ip,
-        "BackendType": network.backend.type,
-        "BackendData": data,
+        **attributes,
         "Expiration": format_time(now + LIFETIME_S),
         "node": node,
     }

@@ -7,19 +7,21 @@ Two loops share one view of the world (`known.py`). `LeaseHolder` makes sure tha
 has our lease; `_program` makes sure that the host has what the leases say: after every change,
 when the kernel reports one, and every `resync_s`, reading the actual tables back each time. What
 was known last is kept in a file: a host that boots while every master is dead programs itself
-from it, and nothing is taken away until an API server has answered.
+from it, and nothing is taken away until an API server has answered. `Prober` then tries whether
+packets really arrive. Problems go to the log, and to Events about the Node.
 """
 
 import asyncio
 import logging
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from ipaddress import IPv4Network
 from random import Random
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
+from wherry.client.events import EventRecorder
 from wherry.host.file import File
 from wherry.host.iptables import Iptables
 from wherry.host.netlink import HostEvents
@@ -28,19 +30,51 @@ from wherry.host.thread import HostError
 from wherry.overlay.diff import diff
 from wherry.overlay.holder import LeaseHolder
 from wherry.overlay.kernel import Kernel
-from wherry.overlay.known import Memory, OverlayConfig, Views, network_of, wait
-from wherry.overlay.plan import OWNED_CHAINS, Plan, plan
+from wherry.overlay.known import Memory, OverlayConfig, Views, network_of, underlays_of, wait
+from wherry.overlay.lease import parse_name
+from wherry.overlay.network import WIREGUARD
+from wherry.overlay.plan import CNI_FILE, OWNED_CHAINS, Plan, plan, preferred_cni_file
+from wherry.overlay.probe import Finding, Packets, Prober
+from wherry.overlay.wireguard_key import key_pair
 
 log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class OverlayFiles:
-    """`state`: the checkpoint; `cni`: for containerd; `subnet_env`: as flannel writes it."""
+    """The overlay's files.
+
+    Attributes:
+        state: The checkpoint.
+        cni: For containerd.
+        subnet_env: As flannel writes it.
+        key: The private key for WireGuard.
+        cni_names: Lists the directory of `cni`.
+    """
 
     state: File
     cni: File
     subnet_env: File
+    key: File
+    cni_names: Callable[[], Iterable[str]] = tuple
+
+
+async def program(wanted: Plan, kernel: Kernel, iptables: Mapping[int, Iptables]) -> None:
+    """Give the host the plan's devices, tables and rules; `iptables` is keyed by IP version.
+
+    Raises:
+        HostError: the host refused a step.
+    """
+    await kernel.ensure_tunnels([f.tunnel for f in wanted.families if f.tunnel is not None])
+    await kernel.ensure_bridge(wanted.bridge)
+    for family in wanted.families:
+        await kernel.prepare(family.underlay)
+        firewall = iptables[family.subnet.version]
+        for text in rule_diff(family.rules, await firewall.save(), owned=OWNED_CHAINS):
+            await firewall.restore(text)
+        if ops := diff(family.tables, await kernel.read(family.underlay, family.tunnel)):
+            log.info("kernel entries: %d changes", len(ops))
+            await kernel.apply(ops, family.underlay, family.tunnel)
 
 
 class Overlay:
@@ -51,7 +85,8 @@ class Overlay:
         config: OverlayConfig,
         api: Api,
         kernel: Kernel,
-        iptables: Iptables,
+        iptables: Mapping[int, Iptables],
+        packets: Packets,
         files: OverlayFiles,
         events: HostEvents,
         clock: Clock,
@@ -63,16 +98,24 @@ class Overlay:
         self._files = files
         self._events = events
         self._rng = rng
-        self._applied: Plan | None = None
-        self._refused: tuple[str, ...] = ()
+        self._programmed = False
+        self._problem = ""
+        self._refused: set[str] = set()
+        self._cni_used = CNI_FILE
+        self._recorder = EventRecorder(api, clock, "overlay", config.node, rng=rng)
+        self._prober = Prober(packets, self._report)
         self._program_wake = asyncio.Event()
         self._views = Views(api, config.node, rng, self._changed)
         self._memory = Memory(files.state, self._program_wake.set)
-        self._holder = LeaseHolder(config, api, kernel, self._views, self._memory, clock, rng)
+        self._holder = LeaseHolder(
+            config, api, kernel, files.key, self._views, self._memory, clock, rng
+        )
 
     def not_ready(self) -> str | None:
         """Return why pods cannot be given addresses yet, None when they can."""
-        return None if self._applied is not None else "no subnet lease programmed yet"
+        if self._programmed:
+            return None
+        return self._problem or self._holder.problem or "no subnet lease programmed yet"
 
     async def run(self) -> None:
         """Hold the lease and keep the host programmed, until cancelled."""
@@ -82,6 +125,8 @@ class Overlay:
             tasks.create_task(self._holder.run(), name="overlay-hold")
             tasks.create_task(self._program(), name="overlay-program")
             tasks.create_task(self._watch_host(), name="overlay-host")
+            tasks.create_task(self._prober.run(), name="overlay-probe")
+            tasks.create_task(self._recorder.run(), name="overlay-events")
 
     def _changed(self) -> None:
         self._holder.wake()
@@ -105,7 +150,8 @@ class Overlay:
                 backoff.reset()
             except (HostError, ConfigError) as error:
                 wait_s = backoff.next_s()
-                log.warning("host not programmed: %s; again in %.1f s", error, wait_s)
+                self._problem = str(error)
+                self._report(Finding("PodNetworkFailed", f"host not programmed: {error}"))
             await wait(self._program_wake, wait_s)
 
     async def _program_once(self) -> bool:
@@ -114,39 +160,41 @@ class Overlay:
         own = self._memory.known.own
         if network is None or not own:
             return False
-        underlay = await self._kernel.underlay(self._config.interface, self._config.public_ip)
+        underlays = await underlays_of(network, self._config, self._kernel)
+        leases = self._memory.leases(self._views)
+        private_key = key_pair(self._files.key)[0] if network.backend.type == WIREGUARD else ""
         wanted = plan(
-            network,
-            IPv4Network(own.replace("-", "/")),
-            self._memory.leases(self._views),
-            underlay,
-            cni_data_dir=self._config.cni_data_dir,
+            network, parse_name(own), leases, underlays, self._config.options, private_key
         )
-        self._complain(wanted.refused)
-        await self._kernel.prepare()
-        if wanted.vxlan is not None:
-            await self._kernel.ensure_vxlan(wanted.vxlan)
-        else:
-            await self._kernel.remove_vxlan(f"flannel.{network.backend.vni}")
-        actual = await self._kernel.read(underlay, wanted.vxlan)
-        ops = diff(wanted.tables, actual)
-        if ops:
-            log.info("kernel entries: %d changes", len(ops))
-            await self._kernel.apply(ops, underlay, wanted.vxlan)
-        await self._kernel.ensure_bridge(wanted.bridge)
-        saved = await self._iptables.save()
-        for text in rule_diff(wanted.rules, saved, owned=OWNED_CHAINS):
-            await self._iptables.restore(text)
+        self._complain(wanted)
+        await program(wanted, self._kernel, self._iptables)
         _replace(self._files.subnet_env, wanted.subnet_env)
         _replace(self._files.cni, wanted.cni)
-        self._applied = wanted
+        self._programmed = True
+        self._prober.follow(wanted)
         return True
 
-    def _complain(self, refused: tuple[str, ...]) -> None:
-        if refused != self._refused:
-            for sentence in refused:
-                log.error("%s", sentence)
-            self._refused = refused
+    def _complain(self, wanted: Plan) -> None:
+        """Report each problem once. A refused lease is only logged: every node sees it."""
+        for message in wanted.refused:
+            if message not in self._refused:
+                log.error("%s", message)
+        self._refused = set(wanted.refused)
+        used = preferred_cni_file(self._files.cni_names())
+        if used not in (CNI_FILE, self._cni_used):
+            message = (
+                f"containerd takes the CNI configuration {used!r} instead of {CNI_FILE}: "
+                "remove that file, or pods get addresses that other nodes cannot reach"
+            )
+            self._report(Finding("ForeignCNIConfig", message))
+        self._cni_used = used
+
+    def _report(self, finding: Finding) -> None:
+        level = logging.INFO if finding.type == "Normal" else logging.WARNING
+        log.log(level, "%s", finding.message)
+        # `kubectl describe node` looks for events whose uid is the node's name, as the kubelet's.
+        node = {"kind": "Node", "name": self._config.node, "uid": self._config.node}
+        self._recorder.event(node, finding.type, finding.reason, finding.message)
 
 
 def _replace(file: File, data: bytes) -> None:

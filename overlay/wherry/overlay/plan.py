@@ -7,23 +7,38 @@
          iptables   masquerade only what leaves the pod network; accept pods' packets and the tunnel's
          10-wherry.conflist, subnet.env
 
+With dual stack, each family has its own tunnel, tables and rules, over the underlay of that family.
+
 The bridge is made here with a fixed hardware address because a bridge that loses its last
 port, or whose first ADD failed, has the address 00:00:00:00:00:00, after which every ADD of
 the plugin fails. Its MTU is the tunnel's, because larger packets are dropped without an error.
 """
 
-from collections.abc import Collection, Iterable
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
-from ipaddress import IPv4Address, IPv4Interface, IPv4Network, collapse_addresses
+from ipaddress import ip_interface, summarize_address_range
+from itertools import groupby
 
 import msgspec
 
+from wherry.api.errors import ConfigError
+from wherry.api.families import IpAddress, IpNetwork
 from wherry.host.ruleset import Chain, Jump, RuleSet
-from wherry.overlay.diff import Tables, desired_tables
-from wherry.overlay.lease import VXLAN, MacAddress, Network, SubnetLease, vtep_mac
+from wherry.overlay.devices import Bridge, MacAddress, Tunnel, Underlay, Vxlan, Wireguard, vtep_mac
+from wherry.overlay.diff import Tables, desired_tables, wireguard_tables
+from wherry.overlay.lease import SubnetLease
+from wherry.overlay.network import HOST_GW, VXLAN, WIREGUARD, Backend, Network
+from wherry.overlay.peers import Peer, find_peers
 
-VXLAN_OVERHEAD = 50
-"""Outer Ethernet 14, IPv4 20, UDP 8, VXLAN 8 bytes."""
+_OVERHEAD = {VXLAN: {4: 50, 6: 70}, WIREGUARD: {4: 80, 6: 80}, HOST_GW: {4: 0, 6: 0}}
+"""Bytes of headers by IP version. VXLAN: IP 20 or 40, UDP 8, VXLAN 8, inner Ethernet 14."""
+_LEAST_MTU = {4: 68, 6: 1280}
+_LARGEST_PACKET = 65535
+_MULTICAST = {4: "224.0.0.0/4", 6: "ff00::/8"}
+_EVERYWHERE = {4: "0.0.0.0/0", 6: "::/0"}
+PROBE_PORT = 9
+"""Discard (RFC 863), where the probe's datagrams go."""
 BRIDGE = "cni0"
 CNI_FILE = "10-wherry.conflist"
 CNI_PLUGINS = ("bridge", "host-local", "loopback", "portmap")
@@ -33,111 +48,154 @@ OWNED_CHAINS = ("FLANNEL-", TUNNEL_CHAIN)
 
 
 @dataclass(frozen=True, slots=True)
-class Underlay:
-    """The interface that carries traffic between hosts."""
+class HostOptions:
+    """Flags that shape the plan.
 
-    interface: str
-    address: IPv4Interface
-    mtu: int
+    Attributes:
+        cni_data_dir: Where the CNI plugin host-local keeps the addresses that are in use.
+        masquerade: Whether traffic that leaves the pod network gets the host's address.
+        forward_rules: Whether the FORWARD chain gets rules that accept the pods' traffic.
+    """
 
-
-@dataclass(frozen=True, slots=True)
-class Vxlan:
-    """The tunnel device."""
-
-    name: str
-    vni: int
-    port: int
-    mac: MacAddress
-    mtu: int
-    underlay: str
-    local: IPv4Address
-    address: IPv4Address
+    cni_data_dir: str = "/var/lib/cni/networks"
+    masquerade: bool = True
+    forward_rules: bool = True
 
 
 @dataclass(frozen=True, slots=True)
-class Bridge:
-    """The bridge that pods are attached to."""
+class Family:
+    """What this host should have for one IP family."""
 
-    name: str
-    mac: MacAddress
-    address: IPv4Interface
-    mtu: int
+    network: IpNetwork
+    subnet: IpNetwork
+    underlay: Underlay
+    tunnel: Tunnel | None
+    overhead: int
+    peers: Sequence[Peer]
+    tables: Tables
+    rules: RuleSet
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What this host should have."""
+    """What this host should have; `refused` has a message for each lease that is left out."""
 
-    underlay: Underlay
-    vxlan: Vxlan | None
+    families: Sequence[Family]
     bridge: Bridge
-    tables: Tables
-    rules: RuleSet
     cni: bytes
     subnet_env: bytes
-    refused: tuple[str, ...]
+    refused: Sequence[str]
 
 
 def plan(
     network: Network,
-    own_subnet: IPv4Network,
-    leases: Iterable[SubnetLease],
-    underlay: Underlay,
-    *,
-    cni_data_dir: str,
+    subnets: Sequence[IpNetwork],
+    leases: Collection[SubnetLease],
+    underlays: Sequence[Underlay],
+    options: HostOptions,
+    private_key: str = "",
 ) -> Plan:
     """Compute everything that the host needs to take part in the pod network.
 
     Args:
         network: The pod network.
-        own_subnet: The subnet leased to this node.
+        subnets: Those leased to this node, one for each family.
         leases: All leases.
-        underlay: Facts of the host.
-        cni_data_dir: Where the CNI plugin host-local keeps the addresses that are in use.
+        underlays: Facts of the host, for each family.
+        options: From flags.
+        private_key: For the wireguard backend.
+
+    Raises:
+        ConfigError: the lease or the underlay's MTU does not fit the network.
     """
-    backend = network.backend
-    tunnel = backend.type == VXLAN
-    mtu = underlay.mtu - (VXLAN_OVERHEAD if tunnel else 0)
-    gateway = own_subnet.network_address + 1
-    vxlan = Vxlan(
-        name=f"flannel.{backend.vni}",
-        vni=backend.vni,
-        port=backend.port,
-        mac=vtep_mac(underlay.address.ip),
+    if len(subnets) != len(network.ranges):
+        raise ConfigError("this node's SubnetLease has other families than the network: delete it")
+    backend, mac = network.backend, vtep_mac(underlays[0].public_ip)
+    mtu = _pod_mtu(backend, underlays)
+    families, refused = list[Family](), list[str]()
+    for pods, subnet, underlay in zip(network.ranges, subnets, underlays, strict=True):
+        peers, why = find_peers(leases, pods, subnet, underlay, backend)
+        refused += why
+        tunnel: Tunnel | None
+        if backend.type == WIREGUARD:
+            tunnel = _wireguard(backend, subnet, mtu, peers, private_key)
+            tables = wireguard_tables(pods.cidr)
+        else:
+            tunnel = _vxlan(backend, subnet, mtu, underlay, mac) if backend.type == VXLAN else None
+            tables = desired_tables(peers)
+        senders = [peer.public_ip for peer in peers if peer.port]
+        rules = host_rules(pods.cidr, subnet, backend.udp_port(subnet.version), senders, options)
+        overhead = _OVERHEAD[backend.type][subnet.version]
+        families.append(Family(pods.cidr, subnet, underlay, tunnel, overhead, peers, tables, rules))
+    gateways = tuple(ip_interface(f"{subnet[1]}/{subnet.prefixlen}") for subnet in subnets)
+    return Plan(
+        families=families,
+        # The scheme of the CNI plugins for a hardware address: 0a:58 and the IPv4 address.
+        bridge=Bridge(BRIDGE, MacAddress(f"0a:58:{gateways[0].packed.hex(':')}"), gateways, mtu),
+        cni=cni_config(subnets, mtu, options.cni_data_dir),
+        subnet_env=subnet_env(families, mtu, masquerade=options.masquerade),
+        refused=refused,
+    )
+
+
+def _pod_mtu(backend: Backend, underlays: Sequence[Underlay]) -> int:
+    """Return what fits the tunnel of every family: a pod has one interface for both."""
+    most = backend.mtu if backend.mtu > 0 else _LARGEST_PACKET
+    mtu = min(min(u.mtu, most) - _OVERHEAD[backend.type][u.address.version] for u in underlays)
+    version = underlays[-1].address.version
+    if mtu < _LEAST_MTU[version]:
+        raise ConfigError(
+            f"pods would have an MTU of {mtu}; IPv{version} needs {_LEAST_MTU[version]}"
+        )
+    return mtu
+
+
+def _vxlan(
+    backend: Backend, subnet: IpNetwork, mtu: int, underlay: Underlay, mac: MacAddress
+) -> Vxlan:
+    return Vxlan(
+        name=f"flannel.{backend.vni}" if subnet.version == 4 else f"flannel-v6.{backend.vni}",
+        address=subnet.network_address,
         mtu=mtu,
+        port=backend.udp_port(subnet.version),
+        vni=backend.vni,
+        mac=mac,
         underlay=underlay.interface,
         local=underlay.address.ip,
-        address=own_subnet.network_address,
+        gbp=backend.gbp,
+        learning=backend.learning,
     )
-    wanted = desired_tables(
-        leases, own_subnet=own_subnet, underlay=underlay.address, backend=backend
-    )
-    return Plan(
-        underlay=underlay,
-        vxlan=vxlan if tunnel else None,
-        bridge=Bridge(
-            name=BRIDGE,
-            # The scheme of the CNI plugins for an address: 0a:58 and its four bytes.
-            mac=MacAddress(":".join(f"{b:02x}" for b in (0x0A, 0x58, *gateway.packed))),
-            address=IPv4Interface((gateway, own_subnet.prefixlen)),
-            mtu=mtu,
-        ),
-        tables=wanted.tables,
-        rules=host_rules(
-            network.cidr,
-            own_subnet,
-            backend.port,
-            {peer.dst for peer in wanted.tables.fdb.values()},
-        ),
-        cni=cni_config(own_subnet, mtu, cni_data_dir),
-        subnet_env=subnet_env(network.cidr, own_subnet, mtu),
-        refused=wanted.refused,
-    )
+
+
+def _wireguard(
+    backend: Backend, subnet: IpNetwork, mtu: int, peers: Iterable[Peer], private_key: str
+) -> Wireguard:
+    ipv4, port = subnet.version == 4, backend.udp_port(subnet.version)
+    by_key = defaultdict[str, list[Peer]](list)  # a renamed node has two leases for a while
+    for peer in peers:
+        by_key[peer.identity].append(peer)
+    lines = ["[Interface]", f"PrivateKey = {private_key}", f"ListenPort = {port}"]
+    for key, same in by_key.items():
+        host = str(same[0].public_ip) if ipv4 else f"[{same[0].public_ip}]"
+        lines += [
+            "[Peer]",
+            f"PublicKey = {key}",
+            # wg leaves an option that is not named as it was; a key of zeros removes it.
+            f"PresharedKey = {backend.psk or 'A' * 43 + '='}",
+            f"Endpoint = {host}:{same[0].port}",
+            f"AllowedIPs = {', '.join(str(peer.subnet) for peer in same)}",
+            f"PersistentKeepalive = {backend.keepalive_s}",
+        ]
+    name = "flannel-wg" if ipv4 else "flannel-wg-v6"
+    return Wireguard(name, subnet.network_address, mtu, port, "\n".join(lines) + "\n")
 
 
 def host_rules(
-    network: IPv4Network, own_subnet: IPv4Network, port: int, peers: Collection[IPv4Address]
+    network: IpNetwork,
+    own_subnet: IpNetwork,
+    port: int,
+    peers: Iterable[IpAddress],
+    options: HostOptions,
 ) -> RuleSet:
     """Return iptables rules that accept pods' packets, and masquerade those to other networks.
 
@@ -152,27 +210,27 @@ def host_rules(
         own_subnet: The subnet of this host.
         port: The tunnel's UDP port.
         peers: The other ends of the tunnel.
+        options: Which rules are wanted.
     """
     note = '-m comment --comment "flanneld masq"'
     forward = '-m comment --comment "flanneld forward"'
     tunnel = '-m comment --comment "flanneld vxlan"'
-    senders = collapse_addresses(IPv4Network(peer) for peer in peers)
+    masquerade = (
+        f"-m mark --mark 0x4000/0x4000 {note} -j RETURN",
+        f"-s {network} -d {network} {note} -j RETURN",
+        f"-s {network} ! -d {_MULTICAST[network.version]} {note} -j MASQUERADE --random-fully",
+        f"! -s {network} -d {own_subnet} {note} -j RETURN",
+        f"! -s {network} -d {network} {note} -j MASQUERADE --random-fully",
+    )
+    accept = (f"-s {network} {forward} -j ACCEPT", f"-d {network} {forward} -j ACCEPT")
     return RuleSet(
         chains={
-            Chain("nat", "FLANNEL-POSTRTG"): (
-                f"-m mark --mark 0x4000/0x4000 {note} -j RETURN",
-                f"-s {network} -d {network} {note} -j RETURN",
-                f"-s {network} ! -d 224.0.0.0/4 {note} -j MASQUERADE --random-fully",
-                f"! -s {network} -d {own_subnet} {note} -j RETURN",
-                f"! -s {network} -d {network} {note} -j MASQUERADE --random-fully",
-            ),
-            Chain("filter", "FLANNEL-FWD"): (
-                f"-s {network} {forward} -j ACCEPT",
-                f"-d {network} {forward} -j ACCEPT",
-            ),
+            Chain("nat", "FLANNEL-POSTRTG"): masquerade if options.masquerade else (),
+            Chain("filter", "FLANNEL-FWD"): accept if options.forward_rules else (),
             Chain("filter", TUNNEL_CHAIN): (
+                f"-s {network} -p udp -m udp --dport {PROBE_PORT} -j ACCEPT",
                 f"-p udp -m udp ! --dport {port} -j RETURN",
-                *(f"-s {sender} {tunnel} -j ACCEPT" for sender in senders),
+                *(f"-s {sender} {tunnel} -j ACCEPT" for sender in _collapse(peers)),
             ),
         },
         jumps=(
@@ -183,7 +241,17 @@ def host_rules(
     )
 
 
-def cni_config(subnet: IPv4Network, mtu: int, data_dir: str) -> bytes:
+def _collapse(addresses: Iterable[IpAddress]) -> list[IpNetwork]:
+    """Return the fewest ranges that hold exactly these addresses."""
+    found: list[IpNetwork] = []
+    ordered = enumerate(sorted(set(addresses), key=int))
+    for _, consecutive in groupby(ordered, key=lambda each: int(each[1]) - each[0]):
+        run = [address for _, address in consecutive]
+        found += summarize_address_range(run[0], run[-1])
+    return found
+
+
+def cni_config(subnets: Sequence[IpNetwork], mtu: int, data_dir: str) -> bytes:
     """Write the CNI network list that containerd runs for each pod.
 
     A default route by `routes` and not by `isDefaultGateway`: both together fail with
@@ -203,8 +271,8 @@ def cni_config(subnet: IPv4Network, mtu: int, data_dir: str) -> bytes:
                 "ipam": {
                     "type": "host-local",
                     "dataDir": data_dir,
-                    "ranges": [[{"subnet": str(subnet)}]],
-                    "routes": [{"dst": "0.0.0.0/0"}],
+                    "ranges": [[{"subnet": str(subnet)}] for subnet in subnets],
+                    "routes": [{"dst": _EVERYWHERE[subnet.version]} for subnet in subnets],
                 },
             },
             {"type": "portmap", "capabilities": {"portMappings": True}, "snat": True},
@@ -213,11 +281,16 @@ def cni_config(subnet: IPv4Network, mtu: int, data_dir: str) -> bytes:
     return msgspec.json.format(msgspec.json.encode(conflist), indent=2) + b"\n"
 
 
-def subnet_env(network: IPv4Network, subnet: IPv4Network, mtu: int) -> bytes:
+def preferred_cni_file(names: Iterable[str]) -> str:
+    """Return the file of the CNI directory that containerd takes: the first by name."""
+    return min([CNI_FILE, *(n for n in names if n.endswith((".conf", ".conflist", ".json")))])
+
+
+def subnet_env(families: Iterable[Family], mtu: int, *, masquerade: bool) -> bytes:
     """Write flannel's subnet.env; the gateway's address stands for the subnet, as there."""
-    return (
-        f"FLANNEL_NETWORK={network}\n"
-        f"FLANNEL_SUBNET={subnet.network_address + 1}/{subnet.prefixlen}\n"
-        f"FLANNEL_MTU={mtu}\n"
-        "FLANNEL_IPMASQ=true\n"
-    ).encode()
+    text = ""
+    for family in families:
+        name = "FLANNEL" if family.subnet.version == 4 else "FLANNEL_IPV6"
+        text += f"{name}_NETWORK={family.network}\n"
+        text += f"{name}_SUBNET={family.subnet[1]}/{family.subnet.prefixlen}\n"
+    return f"{text}FLANNEL_MTU={mtu}\nFLANNEL_IPMASQ={str(masquerade).lower()}\n".encode()

@@ -5,7 +5,7 @@ import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from ipaddress import IPv4Interface, IPv4Network
+from ipaddress import IPv4Interface, IPv4Network, IPv6Interface
 from random import Random
 from typing import Any
 
@@ -21,11 +21,12 @@ from wherry.host.iptables import FakeIptables
 from wherry.host.netlink import NoHostEvents
 from wherry.host.ruleset import Chain
 from wherry.host.thread import HostError
+from wherry.overlay.devices import Underlay
 from wherry.overlay.diff import Tables
 from wherry.overlay.kernel_fake import FakeKernel
 from wherry.overlay.known import OverlayConfig
 from wherry.overlay.overlay import Overlay, OverlayFiles
-from wherry.overlay.plan import Underlay
+from wherry.overlay.plan import HostOptions
 
 CONFIG = {"metadata": {"name": "config"}, "Network": "10.244.0.0/16", "SubnetLen": 24,
           "Backend": {"Type": "vxlan", "VNI": 1, "Port": 8472}}  # fmt: skip
@@ -51,22 +52,40 @@ class FlakyApi(FakeApi):
             raise UnavailableError("no API server answers")
 
 
+class Wire:
+    """A network that carries packets up to `mtu` bytes."""
+
+    def __init__(self) -> None:
+        self.mtu = 1500
+        self.pinged: set[str] = set()
+
+    async def ping(self, address, size):
+        self.pinged.add(str(address))
+        return size <= self.mtu
+
+    async def datagram(self, address, *, offload):
+        return True
+
+
 class Host:
     """A node's machine: it outlives the overlay process."""
 
     def __init__(self, number: int) -> None:
         self.number = number
         address = IPv4Interface(f"192.0.2.{number}/24")
-        self.kernel = FakeKernel(Underlay("eth0", address, 1500))
+        address6 = IPv6Interface(f"2001:db8::{number}/64")
+        self.kernel = FakeKernel(Underlay("eth0", address, 1500), Underlay("eth0", address6, 1500))
+        self.packets = Wire()
         self.iptables = FakeIptables()
-        self.files = OverlayFiles(MemoryFile(), MemoryFile(), MemoryFile())
+        self.files = OverlayFiles(MemoryFile(), MemoryFile(), MemoryFile(), MemoryFile())
 
-    def overlay(self, api: FakeApi, clock: VirtualClock) -> Overlay:
+    def overlay(self, api: FakeApi, clock: VirtualClock, **flags: Any) -> Overlay:
         return Overlay(
-            OverlayConfig(node=f"node-{self.number}"),
+            OverlayConfig(node=f"node-{self.number}", **flags),
             api,
             self.kernel,
-            self.iptables,
+            {4: self.iptables, 6: FakeIptables()},
+            self.packets,
             self.files,
             NoHostEvents(),
             clock,
@@ -75,7 +94,7 @@ class Host:
 
     @property
     def routes(self) -> set[str]:
-        return {str(dst) for dst in self.kernel.tables.routes}
+        return {str(dst) for dst in self.kernel.tables[4].routes}
 
 
 @asynccontextmanager
@@ -89,10 +108,10 @@ async def running(*overlays: Overlay) -> AsyncIterator[None]:
                 task.cancel()
 
 
-async def configured() -> tuple[FlakyApi, VirtualClock]:
+async def configured(**config: Any) -> tuple[FlakyApi, VirtualClock]:
     clock = VirtualClock()
     api = FlakyApi(clock)
-    await api.create(kinds.NETWORK_CONFIG, json.dumps(CONFIG).encode())
+    await api.create(kinds.NETWORK_CONFIG, json.dumps(CONFIG | config).encode())
     return api, clock
 
 
@@ -127,10 +146,9 @@ def test_the_host_is_complete_before_containerd_is_told() -> None:
         async with running(overlay):
             await until(lambda: overlay.not_ready() is None)
             assert host.kernel.forwarding
-            assert host.kernel.vxlan is not None
-            assert host.kernel.vxlan.mtu == 1450
+            assert host.kernel.tunnels[4].mtu == 1450
             assert host.kernel.bridge is not None
-            assert str(host.kernel.bridge.address) == "10.244.1.1/24"
+            assert host.kernel.bridge.addresses == (IPv4Interface("10.244.1.1/24"),)
             assert host.iptables.chains[Chain("filter", "FLANNEL-FWD")]
             cni = json.loads(host.files.cni.load() or b"")
             bridge = cni["plugins"][0]
@@ -218,18 +236,18 @@ def test_a_host_that_boots_while_every_master_is_dead_programs_what_it_knew() ->
         one, two = Host(1), Host(2)
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
             await until(lambda: len(one.routes) == 1 and len(two.routes) == 1)
-            before = (one.kernel.tables, one.files.cni.load())
+            before = (one.kernel.tables[4], one.files.cni.load())
         api.dead = True
-        one.kernel = FakeKernel(one.kernel.facts)  # the host was switched off and on
+        one.kernel = FakeKernel(one.kernel.underlays[4])  # the host was switched off and on
         one.iptables = FakeIptables()
         overlay = one.overlay(api, clock)
         async with running(overlay):
             await until(lambda: overlay.not_ready() is None)
-            assert (one.kernel.tables, one.files.cni.load()) == before
+            assert (one.kernel.tables[4], one.files.cni.load()) == before
             await asyncio.sleep(600)
             api.dead = False
             await asyncio.sleep(60)
-            assert one.kernel.tables == before[0]
+            assert one.kernel.tables[4] == before[0]
             assert len(api.objects(kinds.SUBNET_LEASE)) == 2, "no second lease"
 
     run(main())
@@ -241,14 +259,14 @@ def test_drift_is_repaired_and_failures_are_retried() -> None:
         one, two = Host(1), Host(2)
         async with running(one.overlay(api, clock), two.overlay(api, clock)):
             await until(lambda: len(one.routes) == 1)
-            wanted = one.kernel.tables
-            one.kernel.tables = Tables({}, {}, {})
+            wanted = one.kernel.tables[4]
+            one.kernel.tables[4] = Tables({}, {}, {})
             one.iptables.chains[Chain("nat", "FLANNEL-POSTRTG")].clear()
             one.kernel.broken = True
             await asyncio.sleep(300)
             one.kernel.broken = False
             await asyncio.sleep(61)
-            assert one.kernel.tables == wanted
+            assert one.kernel.tables[4] == wanted
             assert len(one.iptables.chains[Chain("nat", "FLANNEL-POSTRTG")]) == 5
 
     run(main())
@@ -262,9 +280,9 @@ def test_a_change_of_backend_moves_every_route() -> None:
             await until(lambda: len(one.routes) == 1 and len(two.routes) == 1)
             patch = {"Backend": {"Type": "host-gw"}}
             await api.patch(kinds.NETWORK_CONFIG, "config", json.dumps(patch).encode())
-            await until(lambda: one.kernel.vxlan is None and two.kernel.vxlan is None)
+            await until(lambda: not one.kernel.tunnels and not two.kernel.tunnels)
             await until(lambda: len(one.routes) == 1 and len(two.routes) == 1)
-            (route,) = one.kernel.tables.routes.values()
+            (route,) = one.kernel.tables[4].routes.values()
             assert (str(route.gateway), route.direct) == ("192.0.2.2", True)
             assert one.kernel.bridge is not None
             assert one.kernel.bridge.mtu == 1500
@@ -335,6 +353,107 @@ def test_own_subnet_is_never_routed() -> None:
         overlay = host.overlay(api, clock)
         async with running(overlay):
             await until(lambda: overlay.not_ready() is None)
-            assert IPv4Network("10.244.1.0/24") not in host.kernel.tables.routes
+            assert IPv4Network("10.244.1.0/24") not in host.kernel.tables[4].routes
+
+    run(main())
+
+
+def events(api: FakeApi) -> list[tuple[str, int]]:
+    return sorted((event["reason"], event["count"]) for event in api.objects(kinds.EVENT))
+
+
+def test_a_lasting_fault_of_a_path_is_reported_once_and_so_is_its_end() -> None:
+    async def main() -> None:
+        api, clock = await configured()
+        one, two = Host(1), Host(2)
+        one.packets.mtu, two.packets.mtu = 1400, 0
+        async with running(one.overlay(api, clock), two.overlay(api, clock)):
+            await until(lambda: bool(two.packets.pinged))
+            two.packets.mtu = 1500  # its peer was only starting
+            await asyncio.sleep(300)
+            assert events(api) == [("PodNetworkMTU", 1)]
+            one.packets.mtu = 1500
+            await asyncio.sleep(60)
+            assert events(api) == [("PodNetworkMTU", 1), ("PodNetworkReachable", 1)]
+
+    run(main())
+
+
+def test_each_node_probes_four_others_and_is_probed_by_four() -> None:
+    async def main() -> None:
+        api, clock = await configured()
+        hosts = [Host(number) for number in range(1, 8)]
+        async with running(*(host.overlay(api, clock) for host in hosts)):
+            await asyncio.sleep(20)
+        assert {len(host.packets.pinged) for host in hosts} == {4}
+        assert sum("10.244.1.1" in host.packets.pinged for host in hosts) == 4
+
+    run(main())
+
+
+@pytest.mark.parametrize(
+    ("name", "wins"),
+    [("10-flannel.conflist", True), ("10-flannel.bak", False), ("99-loopback.conf", False)],
+)
+def test_a_cni_file_that_containerd_prefers_is_reported(name: str, wins: bool) -> None:
+    async def main() -> None:
+        api, clock = await configured()
+        host = Host(1)
+        host.files = replace(host.files, cni_names=lambda: [name])
+        async with running(host.overlay(api, clock)):
+            await asyncio.sleep(100)
+        assert events(api) == [("ForeignCNIConfig", 1)] * wins
+
+    run(main())
+
+
+def test_masquerading_and_forward_rules_can_be_left_to_the_host() -> None:
+    async def main() -> None:
+        api, clock = await configured()
+        host, options = Host(1), HostOptions(masquerade=False, forward_rules=False)
+        async with running(host.overlay(api, clock, options=options)):
+            await until(lambda: b"IPMASQ=false" in (host.files.subnet_env.load() or b""))
+        assert [r for c, r in host.iptables.chains.items() if "FLANNEL" in c.name] == [[], []]
+
+    run(main())
+
+
+def test_wireguard_peers_follow_the_leases_and_the_key_outlives_the_process() -> None:
+    async def main() -> None:
+        api, clock = await configured(EnableIPv6=True, IPv6Network="fd00::/56")
+        await add_node(api, "node-2")
+        one, two = Host(1), Host(2)
+        async with running(one.overlay(api, clock)):
+            await asyncio.sleep(5)
+            async with running(two.overlay(api, clock)):
+                await asyncio.sleep(5)
+                patch = {"Backend": {"Type": "wireguard"}}
+                await api.patch(kinds.NETWORK_CONFIG, "config", json.dumps(patch).encode())
+                await asyncio.sleep(5)
+            key = lease_of(api, "node-2")["BackendData"]["PublicKey"]
+            async with running(two.overlay(api, clock)):
+                await asyncio.sleep(5)
+        assert lease_of(api, "node-2")["BackendV6Data"] == {"PublicKey": key, "Port": 51821}
+        assert api.objects(kinds.NODE)[0]["spec"]["podCIDRs"] == [
+            "10.244.2.0/24",
+            "fd00:0:0:2::/64",
+        ]
+        device = one.kernel.tunnels[6]
+        assert (device.name, device.mtu, one.routes) == ("flannel-wg-v6", 1420, {"10.244.0.0/16"})
+        assert f"[Peer]\nPublicKey = {key}\n" in device.config
+        assert "Endpoint = [2001:db8::2]:51821\nAllowedIPs = fd00:0:0:2::/64\n" in device.config
+
+    run(main())
+
+
+def test_a_host_without_ipv6_in_a_dual_stack_network_says_why_it_is_not_ready() -> None:
+    async def main() -> None:
+        api, clock = await configured(EnableIPv6=True, IPv6Network="fd00::/56")
+        host = Host(1)
+        del host.kernel.underlays[6]
+        overlay = host.overlay(api, clock)
+        async with running(overlay):
+            await until(lambda: "no IPv6 address" in overlay.not_ready())
+        assert api.objects(kinds.SUBNET_LEASE) == []
 
     run(main())

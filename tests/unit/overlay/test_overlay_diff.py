@@ -7,8 +7,10 @@ from ipaddress import IPv4Interface, IPv4Network
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from wherry.api.objects import ObjectMeta
+from wherry.overlay.devices import Underlay
 from wherry.overlay.diff import (
     Delete,
     Entry,
@@ -21,10 +23,13 @@ from wherry.overlay.diff import (
     desired_tables,
     diff,
 )
-from wherry.overlay.lease import Backend, BackendData, SubnetLease
+from wherry.overlay.lease import BackendData, SubnetLease
+from wherry.overlay.network import Backend, NetworkConfig, parse_network
+from wherry.overlay.peers import find_peers
 
 OWN = IPv4Network("10.244.0.0/24")
-UNDERLAY = IPv4Interface("192.0.2.100/25")
+UNDERLAY = Underlay("eth0", IPv4Interface("192.0.2.100/25"), 1500)
+(PODS,) = parse_network(NetworkConfig()).ranges
 
 
 def lease(
@@ -36,16 +41,20 @@ def lease(
         public_ip=ip or f"192.0.2.{node}",
         backend_type=backend,
         backend_data=BackendData(
-            vni=vni, vtep_mac=f"02:00:00:00:00:{node if mac is None else mac:02x}"
+            public_key=f"{node:042}A=",
+            vni=vni,
+            vtep_mac=f"02:00:00:00:00:{node if mac is None else mac:02x}",
         ),
         node=f"node-{node}",
     )
 
 
 def tables(*leases: SubnetLease, backend: Backend | None = None) -> Tables:
-    return desired_tables(
-        leases, own_subnet=OWN, underlay=UNDERLAY, backend=backend or Backend()
-    ).tables
+    return desired_tables(find_peers(leases, PODS, OWN, UNDERLAY, backend or Backend())[0])
+
+
+def named(name: str) -> SubnetLease:
+    return replace(lease(4), metadata=ObjectMeta(name=name))
 
 
 def entries(node: int, mac: int | None = None) -> tuple[Fdb, Neigh, Route]:
@@ -115,6 +124,18 @@ def test_which_way_packets_take(backend: Backend, peer: SubnetLease, direct: boo
         ("vxlan", lease(2, vni=7), "VNI is 7, ours 1"),
         ("vxlan", lease(2, ip="nonsense"), "'nonsense' is no IPv4 address"),
         ("vxlan", lease(2, ip="192.0.2.100"), "is our own"),
+        ("vxlan", lease(4, mac=3), "belongs to the host 192.0.2.3"),
+        ("vxlan", named("192.0.2.0-24"), "not a part of the pod network"),
+        ("vxlan", named("10.244.3.128-25"), "overlaps"),
+        ("vxlan", named("10.244.0.0-25"), "overlaps"),
+        ("vxlan", named("10.244.3.0-24&fd00::-64"), "overlaps"),
+        (
+            "wireguard",
+            replace(
+                lease(4, backend="wireguard"), backend_data=BackendData(public_key="A=\n[Peer]")
+            ),
+            "no WireGuard peer",
+        ),
         (
             "vxlan",
             SubnetLease(metadata=ObjectMeta(name="x"), public_ip="192.0.2.9", backend_type="vxlan"),
@@ -135,11 +156,9 @@ def test_a_peer_that_cannot_be_reached_is_named_and_harms_no_other(
     backend: str, peer: SubnetLease, why: str
 ) -> None:
     good = lease(3, backend=backend)
-    wanted = desired_tables(
-        [peer, good], own_subnet=OWN, underlay=UNDERLAY, backend=Backend(type=backend)
-    )
-    assert list(wanted.tables.routes) == [IPv4Network("10.244.3.0/24")]
-    (sentence,) = wanted.refused
+    peers, refused = find_peers([peer, good], PODS, OWN, UNDERLAY, Backend(type=backend))
+    assert [found.subnet for found in peers] == [IPv4Network("10.244.3.0/24")]
+    (sentence,) = refused
     assert why in sentence
 
 

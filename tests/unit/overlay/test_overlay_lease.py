@@ -11,22 +11,22 @@ from hypothesis import strategies as st
 from wherry.api.errors import ConfigError
 from wherry.api.objects import Node, ObjectMeta
 from wherry.api.times import format_time
+from wherry.overlay.devices import vtep_mac
 from wherry.overlay.lease import (
     LIFETIME_S,
-    Backend,
     Choice,
     Exhausted,
     Keep,
-    NetworkConfig,
     SubnetLease,
     Take,
     allocate,
+    lease_attributes,
+    lease_name,
     lease_object,
-    parse_network,
+    parse_name,
     renewal_due,
-    subnet_of,
-    vtep_mac,
 )
+from wherry.overlay.network import Backend, NetworkConfig, parse_network
 
 NOW = 1_790_000_000.0
 SMALL = parse_network(NetworkConfig(network="10.244.0.0/22"))  # subnets 1, 2 and 3
@@ -75,6 +75,11 @@ CASES = [
         "not what has my address under a name that exists",
         (held(1, "other", ip="192.0.2.1"),),
         Take(subnet(2)),
+    ),
+    Case(
+        "never one of flanneld, which states no end",
+        (*OTHERS[:2], held(3, "", expires_s=-NOW)),
+        Exhausted(3),
     ),
     Case("none: all nodes may return", OTHERS, Exhausted(3), nodes=("me",)),
     Case(
@@ -133,7 +138,7 @@ def test_a_choice_never_takes_what_is_in_use(
     )
     match choice:
         case Take(chosen, None):
-            assert chosen not in {subnet_of(lease) for lease in leases}
+            assert chosen not in {parse_name(lease.metadata.name)[0] for lease in leases}
             assert SMALL.leases(chosen)
         case Keep(lease):
             assert lease.node == "me"
@@ -145,8 +150,9 @@ def test_a_choice_never_takes_what_is_in_use(
 
 def test_default_network_is_flannels() -> None:
     network = parse_network(NetworkConfig())
-    assert network.first == IPv4Address("10.244.1.0"), "the first subnet is left out, as there"
-    assert network.last == IPv4Address("10.244.255.0")
+    first, *_, last = network.subnets()
+    assert first == subnet(1), "the first subnet is left out, as there"
+    assert last == subnet(255)
     assert sum(1 for _ in network.subnets()) == 255
 
 
@@ -157,7 +163,7 @@ def test_default_network_is_flannels() -> None:
         (NetworkConfig(network="10.244.0.0/24"), "SubnetLen must be 25 to 30"),
         (NetworkConfig(subnet_min="10.245.0.0"), "SubnetMin 10.245.0.0 is no subnet"),
         (NetworkConfig(subnet_max="x"), "SubnetMax"),
-        (NetworkConfig(backend=Backend(type="udp")), "vxlan or host-gw, not 'udp'"),
+        (NetworkConfig(backend=Backend(type="udp")), "vxlan or host-gw or wireguard, not 'udp'"),
     ],
 )
 def test_a_configuration_that_cannot_work_is_refused(config: NetworkConfig, why: str) -> None:
@@ -174,7 +180,8 @@ def test_the_stored_form_is_flannels() -> None:
         )
     )
     node = Node(metadata=ObjectMeta(name="n1", uid="u1"))
-    stored = lease_object(subnet(1), network, node="n1", owner=node, public_ip="192.0.2.1", now=NOW)
+    attributes = lease_attributes(network.backend, [IPv4Address("192.0.2.1")])
+    stored = lease_object(lease_name([subnet(1)]), attributes, node="n1", owner=node, now=NOW)
     assert stored == {
         "apiVersion": "wherry.io/v1",
         "kind": "SubnetLease",
@@ -198,3 +205,18 @@ def test_hardware_addresses_are_local_unicast() -> None:
     first = int(vtep_mac(IPv4Address("255.1.2.3")).split(":", maxsplit=1)[0], 16)
     assert first & 0b10, "locally administered"
     assert not first & 0b01, "not multicast"
+
+
+def test_dual_stack_needs_both_subnets_free_and_ends_with_the_smaller_range() -> None:
+    network = parse_network(NetworkConfig(enable_ipv6=True, ipv6_network="fd00::/62"))
+    assert lease_name(network.paired(subnet(2))) == "10.244.2.0-24&fd00:0:0:2::-64"
+
+    def choice(*names: str) -> Choice:
+        leases = [SubnetLease(metadata=ObjectMeta(name=name)) for name in names]
+        return allocate(
+            network, leases, node="me", public_ip="192.0.2.1", preferred=(), nodes=(), now=NOW
+        )
+
+    by_flanneld = "10.244.1.0-24&fd00:0:0:2::-64"  # it pairs them at random
+    assert choice(by_flanneld) == Take(subnet(3))
+    assert choice(by_flanneld, "10.244.3.0-24&fd00:0:0:3::-64") == Exhausted(3)

@@ -1,0 +1,75 @@
+"""The network devices that the overlay uses and makes, as values. Pure."""
+
+from dataclasses import dataclass, field
+from ipaddress import IPv4Interface, IPv6Interface
+from typing import NewType
+
+from wherry.api.families import IpAddress
+
+MacAddress = NewType("MacAddress", str)
+IpInterface = IPv4Interface | IPv6Interface
+VTEP_PREFIX = "0a:77:"
+
+
+def vtep_mac(public_ip: IpAddress) -> MacAddress:
+    """Return the hardware address of a host's VXLAN devices.
+
+    It follows from the host's IPv4 address, so that a device made anew is the same to every peer.
+    """
+    return MacAddress(VTEP_PREFIX + public_ip.packed.hex(":"))
+
+
+@dataclass(frozen=True, slots=True)
+class Underlay:
+    """The interface that carries one family's traffic between hosts."""
+
+    interface: str
+    address: IpInterface
+    mtu: int
+    nat: IpAddress | None = None
+    """The address that a router translates to `address`."""
+
+    @property
+    def public_ip(self) -> IpAddress:
+        """Return the address to which other hosts send."""
+        return self.nat or self.address.ip
+
+
+@dataclass(frozen=True, slots=True)
+class Vxlan:
+    """The tunnel device of the vxlan backend."""
+
+    name: str
+    address: IpAddress
+    mtu: int
+    port: int
+    vni: int
+    mac: MacAddress
+    underlay: str
+    local: IpAddress
+    gbp: bool
+    learning: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Wireguard:
+    """The tunnel device of the wireguard backend; `config` has keys and peers in wg(8)'s format."""
+
+    name: str
+    address: IpAddress
+    mtu: int
+    port: int
+    config: str = field(repr=False)
+
+
+Tunnel = Vxlan | Wireguard
+
+
+@dataclass(frozen=True, slots=True)
+class Bridge:
+    """The bridge that pods are attached to, with their gateway of each family."""
+
+    name: str
+    mac: MacAddress
+    addresses: tuple[IpInterface, ...]
+    mtu: int

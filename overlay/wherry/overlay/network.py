@@ -1,0 +1,150 @@
+"""The pod network: flannel's net-conf.json, and the subnets into which it is divided. Pure."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from ipaddress import ip_address, ip_network
+
+import msgspec
+
+from wherry.api.errors import ConfigError
+from wherry.api.families import IpNetwork
+from wherry.api.objects import ObjectMeta, View
+
+VXLAN = "vxlan"
+HOST_GW = "host-gw"
+WIREGUARD = "wireguard"
+BACKENDS = (VXLAN, HOST_GW, WIREGUARD)
+_VXLAN_PORT = 8472
+
+
+class Backend(View, frozen=True):
+    """How packets travel between hosts. `mtu` is the underlay's; 0 takes the interface's."""
+
+    type: str = msgspec.field(name="Type", default=VXLAN)
+    mtu: int = msgspec.field(name="MTU", default=0)
+    vni: int = msgspec.field(name="VNI", default=1)
+    port: int = msgspec.field(name="Port", default=_VXLAN_PORT)
+    direct_routing: bool = msgspec.field(name="DirectRouting", default=False)
+    gbp: bool = msgspec.field(name="GBP", default=False)
+    learning: bool = msgspec.field(name="Learning", default=False)
+    listen_port: int = msgspec.field(name="ListenPort", default=51820)
+    listen_port_v6: int = msgspec.field(name="ListenPortV6", default=51821)
+    psk: str = msgspec.field(name="PSK", default="")
+    keepalive_s: int = msgspec.field(name="PersistentKeepaliveInterval", default=0)
+
+    def udp_port(self, version: int) -> int:
+        """Return the port of the tunnel for one IP version."""
+        if self.type == WIREGUARD:
+            return self.listen_port if version == 4 else self.listen_port_v6
+        return self.port or _VXLAN_PORT
+
+
+class NetworkConfig(View, frozen=True):
+    """flannel's net-conf.json, after the API server has filled in the subnets' lengths."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    network: str = msgspec.field(name="Network", default="10.244.0.0/16")
+    subnet_len: int = msgspec.field(name="SubnetLen", default=24)
+    subnet_min: str = msgspec.field(name="SubnetMin", default="")
+    subnet_max: str = msgspec.field(name="SubnetMax", default="")
+    enable_ipv6: bool = msgspec.field(name="EnableIPv6", default=False)
+    ipv6_network: str = msgspec.field(name="IPv6Network", default="")
+    ipv6_subnet_len: int = msgspec.field(name="IPv6SubnetLen", default=64)
+    ipv6_subnet_min: str = msgspec.field(name="IPv6SubnetMin", default="")
+    ipv6_subnet_max: str = msgspec.field(name="IPv6SubnetMax", default="")
+    backend: Backend = msgspec.field(name="Backend", default_factory=Backend)
+
+
+@dataclass(frozen=True, slots=True)
+class Range:
+    """The pod addresses of one family: `count` subnets may be leased, beginning with `first`."""
+
+    cidr: IpNetwork
+    first: IpNetwork
+    count: int
+
+    def subnet(self, number: int) -> IpNetwork:
+        """Return a subnet by its number; `first` has 0."""
+        address = int(self.first.network_address) + number * self.first.num_addresses
+        return type(self.first)((address, self.first.prefixlen))
+
+    def number(self, subnet: IpNetwork) -> int:
+        """Undo `subnet`."""
+        distance = int(subnet.network_address) - int(self.first.network_address)
+        return distance // self.first.num_addresses
+
+
+@dataclass(frozen=True, slots=True)
+class Network:
+    """The validated pod network; `ranges` has IPv4 and then, with dual stack, IPv6."""
+
+    ranges: tuple[Range, ...]
+    backend: Backend
+
+    @property
+    def count(self) -> int:
+        """Return for how many nodes there are subnets."""
+        return min(each.count for each in self.ranges)
+
+    def subnets(self) -> Iterator[IpNetwork]:
+        """Yield every IPv4 subnet that may be leased, from the lowest."""
+        return map(self.ranges[0].subnet, range(self.count))
+
+    def leases(self, subnet: IpNetwork) -> bool:
+        """Tell whether `subnet` is one of `subnets`."""
+        ipv4 = self.ranges[0]
+        return subnet.prefixlen == ipv4.first.prefixlen and 0 <= ipv4.number(subnet) < self.count
+
+    def paired(self, subnet: IpNetwork) -> tuple[IpNetwork, ...]:
+        """Return a subnet for each family: the n-th of IPv4 is leased with the n-th of IPv6."""
+        number = self.ranges[0].number(subnet)
+        return tuple(each.subnet(number) for each in self.ranges)
+
+
+def parse_network(config: NetworkConfig) -> Network:
+    """Check a network configuration.
+
+    Raises:
+        ConfigError: it cannot work; says which field.
+    """
+    if config.backend.type not in BACKENDS:
+        raise _refused(f"Backend.Type must be {' or '.join(BACKENDS)}, not {config.backend.type!r}")
+    ranges = [_range("", config.network, config.subnet_len, config.subnet_min, config.subnet_max)]
+    if config.enable_ipv6:
+        bounds = (config.ipv6_subnet_min, config.ipv6_subnet_max)
+        ranges.append(_range("IPv6", config.ipv6_network, config.ipv6_subnet_len, *bounds))
+    return Network(tuple(ranges), config.backend)
+
+
+def _range(prefix: str, network: str, length: int, lowest: str, highest: str) -> Range:
+    try:
+        cidr = ip_network(network)
+    except ValueError as error:
+        raise _refused(f"{prefix}Network: {error}") from error
+    longest = cidr.max_prefixlen - 2
+    if not cidr.prefixlen < length <= longest:
+        allowed = f"{cidr.prefixlen + 1} to {longest}"
+        raise _refused(f"{prefix}SubnetLen must be {allowed} in {cidr}, not {length}")
+    size = 1 << (cidr.max_prefixlen - length)
+    first = _bound(lowest or str(cidr[size]), f"{prefix}SubnetMin", cidr, size)
+    last = _bound(highest or str(cidr[-size]), f"{prefix}SubnetMax", cidr, size)
+    return Range(cidr, type(cidr)((first, length)), max(0, (last - first) // size + 1))
+
+
+def _bound(text: str, field: str, cidr: IpNetwork, size: int) -> int:
+    try:
+        address = ip_address(text)
+    except ValueError as error:
+        raise _refused(f"{field}: {error}") from error
+    if address not in cidr or int(address) % size:
+        raise _refused(f"{field} {text} is no subnet of {cidr}")
+    return int(address)
+
+
+def _refused(why: str) -> ConfigError:
+    return ConfigError(f"network configuration: {why}")
+
+
+def overlap(one: IpNetwork, other: IpNetwork) -> bool:
+    """Tell whether two ranges, of any family, have an address in common."""
+    return one.network_address in other or other.network_address in one

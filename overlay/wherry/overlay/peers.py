@@ -1,0 +1,132 @@
+"""The other nodes as their leases describe them, and why a lease cannot be used. Pure.
+
+Every node writes its own lease, so one wrong lease must not harm the others. A lease is refused if
+it claims addresses outside of the pod network, or a subnet, hardware address or key of an older one.
+"""
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from wherry.api.families import IpAddress, IpNetwork
+from wherry.overlay.devices import Underlay
+from wherry.overlay.lease import BackendData, SubnetLease, parse_name
+from wherry.overlay.network import HOST_GW, VXLAN, WIREGUARD, Backend, Range, overlap
+
+_MAC = re.compile(r"[0-9a-f][02468ace](?::[0-9a-f]{2}){5}")
+_NO_MAC = "00:00:00:00:00:00"
+_KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
+
+
+@dataclass(frozen=True, slots=True)
+class Peer:
+    """Another node, in one family.
+
+    Attributes:
+        node: Its name; "" for a host that runs flanneld.
+        subnet: Its pods' addresses.
+        public_ip: Its address on the underlay.
+        identity: Its VTEP's hardware address or its WireGuard key; "" without a tunnel to it.
+        port: The UDP port of its end of the tunnel; 0 without a tunnel to it.
+    """
+
+    node: str
+    subnet: IpNetwork
+    public_ip: IpAddress
+    identity: str = ""
+    port: int = 0
+
+
+def find_peers(
+    leases: Iterable[SubnetLease],
+    pods: Range,
+    own_subnet: IpNetwork,
+    underlay: Underlay,
+    backend: Backend,
+) -> tuple[list[Peer], list[str]]:
+    """Return the peers in the family of `pods`, and a message for each lease that is refused."""
+    found = _Peers(pods, own_subnet, underlay, backend)
+    oldest_first = sorted(
+        leases, key=lambda lease: (lease.metadata.creation_timestamp or "", lease.metadata.name)
+    )
+    refused = [
+        f"subnet lease {lease.metadata.name} of node {lease.node}: {why}"
+        for lease in oldest_first
+        if (why := found.add(lease))
+    ]
+    return found.peers, refused
+
+
+class _Peers:
+    def __init__(self, pods: Range, own: IpNetwork, underlay: Underlay, backend: Backend) -> None:
+        self.peers: list[Peer] = []
+        self._cidr = pods.cidr
+        self._own = own
+        self._own_ip = underlay.public_ip
+        self._segment = underlay.address.network
+        self._backend = backend
+        self._subnets = {own}
+        self._hosts: dict[str, IpAddress] = {}
+
+    def add(self, lease: SubnetLease) -> str:
+        """Take the lease's node as a peer, or return why not."""
+        version = self._own.version
+        subnet = next((s for s in parse_name(lease.metadata.name) if s.version == version), None)
+        if subnet is None:
+            return f"its name is no subnet of IPv{version}"
+        if subnet == self._own:
+            return ""
+        text, data = lease.of_version(version)
+        try:
+            public_ip = type(self._own_ip)(text.partition("%")[0])
+        except ValueError:
+            return f"PublicIP {text!r} is no IPv{version} address"
+        if lease.backend_type != self._backend.type:
+            return f"its backend is {lease.backend_type!r}, ours {self._backend.type!r}"
+        peer = Peer(lease.node, subnet, public_ip, *self._tunnel_end(public_ip, data))
+        why = self._unreachable(peer, data) or self._conflict(peer)
+        if not why:
+            self.peers.append(peer)
+            self._subnets.add(subnet)
+            self._hosts[peer.identity] = public_ip
+        return why
+
+    def _tunnel_end(self, public_ip: IpAddress, data: BackendData) -> tuple[str, int]:
+        backend = self._backend
+        port = backend.udp_port(public_ip.version)
+        if backend.type == WIREGUARD:
+            return data.public_key, data.port or port
+        if backend.type == HOST_GW or (backend.direct_routing and public_ip in self._segment):
+            return "", 0
+        return data.vtep_mac.lower(), port
+
+    def _unreachable(self, peer: Peer, data: BackendData) -> str:
+        backend = self._backend
+        if backend.type == HOST_GW and peer.public_ip not in self._segment:
+            return (
+                f"host-gw needs both hosts on one layer 2 network, and {peer.public_ip} is not in "
+                f"{self._segment}: use the vxlan backend"
+            )
+        if backend.type == WIREGUARD and not (
+            _KEY.fullmatch(peer.identity) and 0 < peer.port < 65536
+        ):
+            return f"PublicKey {data.public_key!r} with Port {data.port} is no WireGuard peer"
+        if backend.type == VXLAN and peer.port:
+            if not _MAC.fullmatch(peer.identity) or peer.identity == _NO_MAC:
+                return f"VtepMAC {data.vtep_mac!r} is no hardware address"
+            if data.vni not in (0, backend.vni):
+                return f"its VNI is {data.vni}, ours {backend.vni}"
+        return ""
+
+    def _conflict(self, peer: Peer) -> str:
+        subnet = peer.subnet
+        if peer.public_ip == self._own_ip:
+            return f"PublicIP {peer.public_ip} is our own"
+        if subnet.network_address not in self._cidr or subnet.prefixlen <= self._cidr.prefixlen:
+            return f"{subnet} is not a part of the pod network {self._cidr}"
+        unusual = subnet.prefixlen != self._own.prefixlen
+        if subnet in self._subnets or (unusual and any(overlap(subnet, s) for s in self._subnets)):
+            return f"{subnet} overlaps the subnet of another node"
+        if peer.identity and self._hosts.get(peer.identity, peer.public_ip) != peer.public_ip:
+            return f"{peer.identity} belongs to the host {self._hosts[peer.identity]}"
+        return ""

@@ -1,0 +1,179 @@
+"""Tries the path to other nodes, names what is wrong with it, and repairs checksum offload.
+
+Routes can be right while packets are lost. Three faults are common, and a comparison finds each:
+
+    a small ping is lost, one to the host itself is not     a firewall drops the tunnel's port
+    a full-size ping is lost, a small one is not            the underlay has a smaller MTU than eth0
+    a datagram is lost unless we compute its checksum       the device's checksum offload is broken
+
+The peer's kernel answers all of them, so nothing needs to listen there. Each node probes only the
+few nodes whose subnets follow its own: the cost does not grow with the cluster, and every node is
+probed by some others.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+from wherry.api.families import IpAddress
+from wherry.host.thread import HostError
+from wherry.overlay.known import wait
+from wherry.overlay.peers import Peer
+from wherry.overlay.plan import Plan
+
+log = logging.getLogger(__name__)
+_PEERS: Final = 4
+_SMALL: Final = 84
+_SETTLE_S: Final = 5.0
+_RETRY_S: Final = 30.0
+_ROUTINE_S: Final = 600.0
+OFFLOAD_DISABLED: Final = "ChecksumOffloadDisabled"
+
+
+class Packets(Protocol):
+    """Sends test packets, repeating lost ones a few times. Every method raises `HostError`."""
+
+    async def ping(self, address: IpAddress, size: int) -> bool:
+        """Tell whether an ICMP echo request in one IP packet of `size` bytes is answered."""
+        ...
+
+    async def datagram(self, address: IpAddress, *, offload: bool) -> bool:
+        """Tell whether a UDP datagram arrives intact; `offload` leaves its checksum to the device."""
+        ...
+
+    async def set_offload(self, device: str, *, on: bool) -> None:
+        """Do what `ethtool -K DEVICE tx-checksum-ip-generic on|off` does."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Path:
+    """The way to a peer's pods: the tunnel `device` ("" for none), the pods' MTU and its headers."""
+
+    peer: Peer
+    device: str
+    mtu: int
+    overhead: int
+
+    def __str__(self) -> str:
+        return f"{self.peer.node or self.peer.public_ip} ({self.peer.subnet})"
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """Something to tell the administrator, as an Event about the Node."""
+
+    reason: str
+    message: str
+    type: str = "Warning"
+
+
+def paths(plan: Plan) -> list[Path]:
+    """Return the paths that this node probes."""
+    found = []
+    for family in plan.families:
+        own = int(family.subnet.network_address)
+        ring = {(int(p.subnet.network_address) - own) % (1 << 128): p for p in family.peers}
+        for distance in sorted(ring)[:_PEERS]:
+            peer = ring[distance]
+            device = family.tunnel.name if family.tunnel and peer.port else ""
+            found.append(Path(peer, device, plan.bridge.mtu, family.overhead if device else 0))
+    return found
+
+
+async def probe(path: Path, packets: Packets) -> Finding | None:
+    """Try one path; None if it works."""
+    gateway = path.peer.subnet[1]
+    if not await packets.ping(gateway, _SMALL):
+        return Finding("PodNetworkUnreachable", await _unreachable(path, packets))
+    if not await packets.ping(gateway, path.mtu):
+        passes, lost = _SMALL, path.mtu
+        while lost - passes > 1:
+            size = (passes + lost) // 2
+            passes, lost = (size, lost) if await packets.ping(gateway, size) else (passes, size)
+        return Finding(
+            "PodNetworkMTU",
+            f"packets to {path} are lost above {passes} bytes, but pods have an MTU of {path.mtu}: "
+            f"set Backend.MTU to {passes + path.overhead} in NetworkConfig config, "
+            "then recreate the pods",
+        )
+    if path.device and await _repair_offload(gateway, path.device, packets):
+        return Finding(
+            OFFLOAD_DISABLED,
+            f"packets to {path} had wrong checksums: switched off tx-checksum-ip-generic on "
+            f"{path.device}, which costs throughput",
+        )
+    return None
+
+
+async def _unreachable(path: Path, packets: Packets) -> str:
+    host = path.peer.public_ip
+    if not await packets.ping(host, _SMALL):
+        return f"neither {path} nor its host {host} answers a ping: it is down, or filters ICMP"
+    advice = (
+        f"let UDP port {path.peer.port} pass between the hosts"
+        if path.device
+        else "let the hosts' network carry packets with the pods' addresses, or use a tunnel"
+    )
+    return f"{path} answers no ping, but its host {host} does: {advice}"
+
+
+async def _repair_offload(gateway: IpAddress, device: str, packets: Packets) -> bool:
+    """Switch offload off if that is what lets datagrams arrive."""
+    for _ in range(2):  # twice, because a wrong conclusion costs most of the throughput
+        if await packets.datagram(gateway, offload=True):
+            return False
+        if not await packets.datagram(gateway, offload=False):
+            return False  # the peer's firewall drops both
+    await packets.set_offload(device, on=False)
+    helped = await packets.datagram(gateway, offload=True)
+    if not helped:
+        await packets.set_offload(device, on=True)
+    return helped
+
+
+class Prober:
+    """Probes when the paths change, soon again while one fails, and otherwise every ten minutes."""
+
+    def __init__(self, packets: Packets, report: Callable[[Finding], None]) -> None:
+        self._packets = packets
+        self._report = report
+        self._paths: list[Path] = []
+        self._failing: dict[Path, Finding] = {}
+        self._reported: dict[Path, Finding] = {}
+        self._wake = asyncio.Event()
+
+    def follow(self, plan: Plan) -> None:
+        """Take the paths of the plan that the host now has."""
+        if (now := paths(plan)) != self._paths:
+            self._paths = now
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Probe until cancelled."""
+        while True:
+            await wait(self._wake, _RETRY_S if self._failing else _ROUTINE_S)
+            await asyncio.sleep(_SETTLE_S)  # the peers program their side at the same time
+            self._wake.clear()
+            before, self._failing = self._failing, {}
+            self._reported = {p: f for p, f in self._reported.items() if p in self._paths}
+            try:
+                for path in self._paths:
+                    self._judge(path, await probe(path, self._packets), before.get(path))
+            except HostError as error:
+                log.warning("paths not probed: %s", error)
+
+    def _judge(self, path: Path, found: Finding | None, before: Finding | None) -> None:
+        """Report a fault when it is found twice in a row: a peer that is starting has none."""
+        if found is None:
+            if self._reported.pop(path, None):
+                self._report(Finding("PodNetworkReachable", f"{path} is reached again", "Normal"))
+        elif found.reason == OFFLOAD_DISABLED:
+            self._report(found)
+        else:
+            self._failing[path] = found
+            if found == before and found != self._reported.get(path):
+                self._reported[path] = found
+                self._report(found)

@@ -1,0 +1,187 @@
+"""Routes, neighbours and FDB entries as rtnetlink(7) messages, many in one system call.
+
+pyroute2 needs half a millisecond to encode or decode one message, and there are three for each node
+(ADR 98). Routes of ours carry a protocol number of their own, so that reading back and removing
+never touches what the administrator or another program has put on the underlay.
+"""
+
+import errno
+import os
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from ipaddress import ip_address, ip_network
+from struct import Struct
+from typing import Final
+
+from wherry.host.thread import HostError
+from wherry.overlay.devices import MacAddress
+from wherry.overlay.diff import Delete, Fdb, Neigh, Op, Put, Route, Tables
+
+ROUTE_PROTOCOL: Final = 119
+FAMILY: Final = {4: socket.AF_INET, 6: socket.AF_INET6}
+
+_NLMSGHDR: Final = Struct("=IHHII")  # length, type, flags, sequence number, port
+_RTMSG: Final = Struct("=BBxxBBBBI")  # family, prefix length, table, protocol, scope, type, flags
+_NDMSG: Final = Struct("=BxxxiHBx")  # family, interface, state, flags
+_RTATTR: Final = Struct("=HH")  # length, type
+_INT: Final = Struct("=i")
+
+_NLMSG_ERROR, _NLMSG_DONE = 2, 3
+_RTM_NEWROUTE, _RTM_DELROUTE, _RTM_GETROUTE = 24, 25, 26
+_RTM_NEWNEIGH, _RTM_DELNEIGH, _RTM_GETNEIGH = 28, 29, 30
+_NLM_F_REQUEST, _NLM_F_REPLACE, _NLM_F_DUMP, _NLM_F_CREATE = 0x1, 0x100, 0x300, 0x400
+_RTA_DST, _RTA_OIF, _RTA_GATEWAY = 1, 4, 5
+_NDA_DST, _NDA_LLADDR = 1, 2
+_RT_SCOPE_UNIVERSE, _RT_SCOPE_LINK, _RT_SCOPE_NOWHERE = 0, 253, 255
+_RT_TABLE_MAIN, _RTN_UNICAST, _RTPROT_KERNEL, _RTNH_F_ONLINK = 254, 1, 2, 0x4
+_NUD_PERMANENT, _NTF_SELF = 0x80, 0x2
+
+_BATCH: Final = 64
+"""Operations in one system call: if all of them fail, the errors still fit the socket's buffer."""
+_GONE: Final = (errno.ENOENT, errno.ESRCH, errno.EADDRNOTAVAIL)
+"""The three tables' errors for deleting a missing entry."""
+
+
+def read_tables(version: int, underlay: int, tunnel: int) -> Tables:
+    """Return the overlay's entries of one IP version; devices are given by index, 0 for none."""
+    tables = Tables({}, {}, {route.dst: route for route in _routes(version, underlay, tunnel)})
+    if tunnel:
+        for mac, address in _neighbours(FAMILY[version], tunnel):
+            ip = ip_address(address)
+            tables.neigh[ip] = Neigh(ip, mac)
+        for mac, address in _neighbours(socket.AF_BRIDGE, tunnel):
+            tables.fdb[mac] = Fdb(mac, ip_address(address))
+    return tables
+
+
+def _routes(version: int, underlay: int, tunnel: int) -> Iterator[Route]:
+    for body in _dump(_RTM_GETROUTE, _RTMSG.pack(FAMILY[version], 0, 0, 0, 0, 0, 0)):
+        _, length, table, protocol, _, kind, _ = _RTMSG.unpack_from(body)
+        if (table, kind) != (_RT_TABLE_MAIN, _RTN_UNICAST) or protocol == _RTPROT_KERNEL:
+            continue
+        found = _attributes(body, _RTMSG.size)
+        direct = protocol == ROUTE_PROTOCOL and found.get(_RTA_OIF) == _INT.pack(underlay)
+        if length and (direct or found.get(_RTA_OIF) == _INT.pack(tunnel)):
+            gateway = ip_address(found[_RTA_GATEWAY]) if _RTA_GATEWAY in found else None
+            yield Route(ip_network((found[_RTA_DST], length)), gateway, direct)
+
+
+def _neighbours(family: int, tunnel: int) -> Iterator[tuple[MacAddress, bytes]]:
+    for body in _dump(_RTM_GETNEIGH, _NDMSG.pack(family, 0, 0, 0)):
+        _, interface, state, _ = _NDMSG.unpack_from(body)
+        if interface == tunnel and state & _NUD_PERMANENT:
+            found = _attributes(body, _NDMSG.size)
+            if _NDA_DST in found and _NDA_LLADDR in found:
+                yield MacAddress(found[_NDA_LLADDR].hex(":")), found[_NDA_DST]
+
+
+def apply_ops(ops: Sequence[Op], underlay: int, tunnel: int) -> None:
+    """Perform the operations in their order; one that fails does not keep the others back.
+
+    Raises:
+        HostError: names the first that failed.
+    """
+    failed: list[str] = []
+    with _connect() as link:
+        for start in range(0, len(ops), _BATCH):
+            batch = ops[start : start + _BATCH]
+            link.send(b"".join(_encode(op, n, underlay, tunnel) for n, op in enumerate(batch)))
+            failed += [
+                f"{batch[number]}: {os.strerror(code)}"
+                for number, code in _errors(link)
+                if number < _BATCH and (isinstance(batch[number], Put) or code not in _GONE)
+            ]
+    if failed:
+        raise HostError(f"netlink: {failed[0]}")
+
+
+def _errors(link: socket.socket) -> Iterator[tuple[int, int]]:
+    """Yield (sequence number, errno). The kernel works inside `send`, so all of them are there."""
+    with suppress(BlockingIOError):
+        while True:
+            for _, number, body in _messages(link.recv(65536, socket.MSG_DONTWAIT)):
+                yield number, -_INT.unpack_from(body)[0]
+
+
+def _encode(op: Op, number: int, underlay: int, tunnel: int) -> bytes:
+    put, entry = isinstance(op, Put), op.entry
+    flags = _NLM_F_CREATE | _NLM_F_REPLACE if put else 0
+    if not isinstance(entry, Route):
+        kind = _RTM_NEWNEIGH if put else _RTM_DELNEIGH
+        return _message(kind, flags, number, _neighbour(entry, tunnel))
+    body = _route(entry, underlay if entry.direct else tunnel, put=put)
+    message = _message(_RTM_NEWROUTE if put else _RTM_DELROUTE, flags, number, body)
+    if put and entry.dst.version == 6 and entry.gateway and not entry.direct:
+        # IPv6 refuses an onlink gateway while a route leads to it through another device, as after
+        # host-gw. The number beyond the batch says that this deletion may fail.
+        direct = Delete(Route(entry.dst, None, direct=True))
+        return _encode(direct, _BATCH, underlay, tunnel) + message
+    return message
+
+
+def _neighbour(entry: Fdb | Neigh, tunnel: int) -> bytes:
+    if isinstance(entry, Fdb):
+        head, ip = _NDMSG.pack(socket.AF_BRIDGE, tunnel, _NUD_PERMANENT, _NTF_SELF), entry.dst
+    else:
+        head, ip = _NDMSG.pack(FAMILY[entry.ip.version], tunnel, _NUD_PERMANENT, 0), entry.ip
+    mac = bytes.fromhex(entry.mac.replace(":", ""))
+    return head + _attribute(_NDA_DST, ip.packed) + _attribute(_NDA_LLADDR, mac)
+
+
+def _route(route: Route, device: int, *, put: bool) -> bytes:
+    dst = route.dst
+    head = (FAMILY[dst.version], dst.prefixlen, _RT_TABLE_MAIN)
+    key = _attribute(_RTA_DST, dst.network_address.packed) + _attribute(_RTA_OIF, _INT.pack(device))
+    if not put:  # without the gateway: a drifted one would make the kernel miss the route
+        return _RTMSG.pack(*head, 0, _RT_SCOPE_NOWHERE, 0, 0) + key
+    if route.gateway is None:
+        return _RTMSG.pack(*head, ROUTE_PROTOCOL, _RT_SCOPE_LINK, _RTN_UNICAST, 0) + key
+    flags = 0 if route.direct else _RTNH_F_ONLINK
+    via = _attribute(_RTA_GATEWAY, route.gateway.packed)
+    return _RTMSG.pack(*head, ROUTE_PROTOCOL, _RT_SCOPE_UNIVERSE, _RTN_UNICAST, flags) + key + via
+
+
+def _connect() -> socket.socket:
+    return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+
+
+def _dump(kind: int, request: bytes) -> Iterator[bytes]:
+    with _connect() as link:
+        link.send(_message(kind, _NLM_F_DUMP, 0, request))
+        while True:
+            for found, _, body in _messages(link.recv(65536)):
+                if found not in (_NLMSG_DONE, _NLMSG_ERROR):
+                    yield body
+                elif code := -_INT.unpack_from(body)[0]:
+                    raise OSError(code, os.strerror(code))
+                else:
+                    return
+
+
+def _message(kind: int, flags: int, number: int, body: bytes) -> bytes:
+    return (
+        _NLMSGHDR.pack(_NLMSGHDR.size + len(body), kind, _NLM_F_REQUEST | flags, number, 0) + body
+    )
+
+
+def _attribute(kind: int, value: bytes) -> bytes:
+    return _RTATTR.pack(_RTATTR.size + len(value), kind) + value + bytes(-len(value) % 4)
+
+
+def _messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
+    """Yield type, sequence number and body of each message in a datagram."""
+    at = 0
+    while at < len(data):
+        length, kind, _, number, _ = _NLMSGHDR.unpack_from(data, at)
+        yield kind, number, data[at + _NLMSGHDR.size : at + length]
+        at += length + -length % 4
+
+
+def _attributes(body: bytes, at: int) -> dict[int, bytes]:
+    found = {}
+    while at < len(body):
+        length, kind = _RTATTR.unpack_from(body, at)
+        found[kind] = body[at + _RTATTR.size : at + length]
+        at += length + -length % 4
+    return found

@@ -1,0 +1,28 @@
+"""This node's WireGuard key. It is made at first use and never leaves the host."""
+
+from base64 import b64decode, b64encode
+
+from wherry.api.errors import ConfigError
+from wherry.host.file import File
+
+
+def key_pair(file: File) -> tuple[str, str]:
+    """Return the private and the public key in base64; the file has the format of `wg genkey`.
+
+    Raises:
+        ConfigError: the file holds something else.
+        HostError: a new key cannot be saved.
+    """
+    # Here: the other backends need not load the library.
+    from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+
+    text = file.load()
+    if not text:
+        text = b64encode(X25519PrivateKey.generate().private_bytes_raw()) + b"\n"
+        file.save(text)
+    try:
+        private = b64decode(text)
+        public = X25519PrivateKey.from_private_bytes(private).public_key().public_bytes_raw()
+    except ValueError as error:
+        raise ConfigError("wgkey in --state-dir is no WireGuard key: remove the file") from error
+    return b64encode(private).decode(), b64encode(public).decode()
