@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from wherry.host.thread import HostThread
+from wherry.host.thread import HostError, HostThread
 
 
 class Nft(Protocol):
@@ -15,7 +15,7 @@ class Nft(Protocol):
         """Run a script of `nft -f` as one transaction: all of it takes effect, or nothing."""
         ...
 
-    async def read(self, table: str, *, elements: bool = True) -> str:
+    async def read(self, table: str, *, elements: bool = True, numeric: bool = False) -> str:
         """Return the table as `nft list table` prints it without counters, "" if it is missing."""
         ...
 
@@ -30,12 +30,17 @@ class NftCommand:
         """Run the script."""
         await self._host.run(["nft", "-f", "-"], stdin=script, timeout_s=120)
 
-    async def read(self, table: str, *, elements: bool = True) -> str:
-        """List the table; leaving out the elements of its sets is much faster."""
-        if f"table {table}" not in (await self._host.run(["nft", "list", "tables"])).splitlines():
-            return ""
+    async def read(self, table: str, *, elements: bool = True, numeric: bool = False) -> str:
+        """List the table; `numeric` prints protocols and priorities as numbers."""
         options = ["--stateless"] if elements else ["--stateless", "--terse"]
-        return await self._host.run(["nft", *options, "list", "table", *table.split()])
+        options += ["--numeric-protocol", "--numeric-priority"] if numeric else []
+        try:
+            return await self._host.run(["nft", *options, "list", "table", *table.split()])
+        except HostError as error:
+            # Asking `nft list tables` first would fetch the elements of every table.
+            if "Error: No such file or directory" in str(error):
+                return ""
+            raise
 
 
 def removal(table: str) -> str:

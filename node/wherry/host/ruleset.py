@@ -17,14 +17,12 @@ the new rules. Inputs are small because iptables-nft needs time that grows with 
 square of their size (5,000 services: 60 s in one input, 2 s in inputs of 300).
 """
 
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
 Rule = str
-_TARGET = re.compile(r"(?:^|\s)-j (\S+)")
 CHAINS_PER_INPUT = 1500
 
 
@@ -73,8 +71,8 @@ def parse_save(text: str) -> dict[Chain, list[Rule]]:
 
 def target(rule: Rule) -> str:
     """Return what the rule jumps to, "" for none."""
-    found = _TARGET.findall(rule)
-    return found[-1] if found else ""
+    _, found, rest = f" {rule}".rpartition(" -j ")
+    return rest.partition(" ")[0] if found else ""
 
 
 def diff(
@@ -100,9 +98,9 @@ def diff(
         for chain, rules in desired.chains.items()
         if chain not in actual or tuple(actual[chain]) != rules
     ]
-    depth = _depths(desired.chains)
+    depth = _depths({chain: desired.chains[chain] for chain in changed})
     changed.sort(key=lambda chain: (depth[chain], chain))
-    depth = _depths(actual)
+    depth = _depths({chain: actual[chain] for chain in stale})
     stale.sort(key=lambda chain: (-depth[chain], chain))
     inputs = [_format(part, desired.chains, ()) for part in _parts(changed, chains_per_input)]
     if jumps := list(_jump_lines(desired.jumps, actual)):

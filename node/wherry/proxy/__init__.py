@@ -1,1 +1,1 @@
-"""The proxy: Services as iptables rules."""
+"""The proxy: Services as rules of iptables or nftables."""

@@ -1,22 +1,46 @@
 """`wherry proxy`: creates the component from flags."""
 
+import asyncio
+import shutil
+from contextlib import closing
 from dataclasses import dataclass
-from ipaddress import AddressValueError, IPv4Address, IPv4Network
+from ipaddress import ip_address, ip_network
 from typing import Annotated, Literal
 
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.host.iptables import IptablesCommand
+from wherry.api.families import family_of, parse_ranges
 from wherry.host.netlink import NetlinkEvents
-from wherry.host.thread import HostThread
+from wherry.host.thread import HostError, HostThread
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import Flag, with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.proxy.config import PRIMARY, ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
+from wherry.proxy.limits import ConntrackLimits
+from wherry.proxy.modes import PROGRAMS, proxiers, remove_other_modes, remove_rules
 from wherry.proxy.node_host import NetlinkNodeHost
-from wherry.proxy.proxy import Proxy, ProxyConfig
+from wherry.proxy.proxy import Proxy
+
+
+def _cleanup(
+    _context: click.Context, _parameter: click.Parameter, asked: bool
+) -> None:  # click's signature
+    """Runs before the other flags are read, like `--help`, so it needs no certificates."""
+
+    async def main(_runtime: Runtime) -> None:
+        with closing(HostThread()) as host:
+            try:
+                for mode in PROGRAMS:
+                    await remove_rules(host, mode)
+                await NetlinkNodeHost(host).cleanup()
+            except HostError as error:
+                raise ConfigError(f"--cleanup: {error}") from error
+
+    if asked:
+        run(main, ProcessOptions("proxy"))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,8 +49,14 @@ class Flags:
 
     client: ClientFlags
     node_name: Annotated[str, "Name of this node's Node object."]
-    cluster_cidr: Annotated[str, "The pod network."] = "10.244.0.0/16"
-    service_cidr: Annotated[str, "Where cluster IPs come from."] = "10.96.0.0/12"
+    proxy_mode: Annotated[
+        Literal["iptables", "nftables"],
+        "How Services are programmed; the other's rules are removed.",
+    ] = "iptables"
+    cluster_cidr: Annotated[str, "The pod network; for dual stack IPV4,IPV6."] = "10.244.0.0/16"
+    service_cidr: Annotated[str, "Where cluster IPs come from; for dual stack IPV4,IPV6."] = (
+        "10.96.0.0/12"
+    )
     cluster_dns: Annotated[
         tuple[str, ...],
         ("Address that `wherry dns` answers on this node itself: no rules are made for it."),
@@ -36,44 +66,59 @@ class Flags:
         Literal["auto", "nft", "legacy"],
         ("Which iptables programs; auto takes what the host calls `iptables`."),
     ] = "auto"
+    nodeport_addresses: Annotated[
+        tuple[str, ...],
+        (
+            "Ranges of the addresses on which node ports answer, or `primary` for those of the "
+            "Node. Default: all with iptables, primary with nftables."
+        ),
+    ] = ()
     route_localnet: Annotated[
         bool,
-        "Let node ports answer on 127.0.0.1 too.",
-        Flag("--route-localnet/--no-route-localnet"),
+        "Let node ports answer on 127.0.0.1 too; only with iptables.",
+        Flag(
+            "--route-localnet/--no-route-localnet",
+            "--iptables-localhost-nodeports/--no-iptables-localhost-nodeports",
+        ),
+    ] = True
+    limits: ConntrackLimits
+    resync: Annotated[float, click.FloatRange(min=1), "Seconds between repairs."] = 30.0
+    cleanup: Annotated[
+        bool,
+        "Remove the proxy's rules and routes from this host, and exit.",
+        Flag(is_eager=True, callback=_cleanup),
     ] = False
-    resync: Annotated[float, click.FloatRange(min=1), "Seconds."] = 30.0
 
 
 @process_command("proxy", health_port=10256)
 @with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
-    """Make Services reachable from this node, by iptables rules."""
+    """Make Services reachable from this node, by rules of iptables or nftables."""
 
     async def main(runtime: Runtime) -> None:
-        config = ProxyConfig(
-            node=flags.node_name,
-            cluster_cidr=str(_network("--cluster-cidr", flags.cluster_cidr)),
-            service_cidr=_network("--service-cidr", flags.service_cidr),
-            cluster_dns=frozenset(_address("--cluster-dns", a) for a in flags.cluster_dns),
-            localnet=flags.route_localnet,
-            resync_s=flags.resync,
-        )
+        config, mode = _config(flags), flags.proxy_mode
+        if mode == "nftables" and shutil.which(PROGRAMS[mode]) is None:
+            raise ConfigError("--proxy-mode nftables needs the program nft: install nftables")
+        variant = "" if flags.iptables == "auto" else flags.iptables
         api = flags.client.connect(runtime.rng)
         host = HostThread()
         events = NetlinkEvents(host)
         proxy = Proxy(
             config,
             api,
-            IptablesCommand(host, "" if flags.iptables == "auto" else flags.iptables),
+            proxiers(host, mode, map(family_of, config.service_cidrs), variant),
             NetlinkConntrack(host),
-            NetlinkNodeHost(host, flags.iface),
+            NetlinkNodeHost(host, flags.iface, flags.limits),
             events,
             runtime.clock,
             runtime.rng,
         )
         runtime.health.add_check("rules", proxy.not_ready)
         try:
-            await proxy.run()
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(proxy.run(), name="proxy")
+                await proxy.synced.wait()  # until then the rules of another mode serve
+                await remove_other_modes(host, mode)
         finally:
             events.close()
             host.close()
@@ -82,15 +127,29 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     run(main, process)
 
 
-def _network(flag: str, text: str) -> IPv4Network:
+def _config(flags: Flags) -> ProxyConfig:
+    iptables = flags.proxy_mode == "iptables"
+    return ProxyConfig(
+        node=flags.node_name,
+        cluster_cidrs=tuple(map(str, parse_ranges(flags.cluster_cidr, "--cluster-cidr"))),
+        service_cidrs=tuple(map(str, parse_ranges(flags.service_cidr, "--service-cidr"))),
+        cluster_dns=frozenset(map(_dns_address, flags.cluster_dns)),
+        node_port_addresses=_node_port_addresses(flags) or (() if iptables else (PRIMARY,)),
+        localnet=flags.route_localnet and iptables,
+        resync_s=flags.resync,
+    )
+
+
+def _node_port_addresses(flags: Flags) -> tuple[str, ...]:
+    given = tuple(" ".join(flags.nodeport_addresses).replace(",", " ").split())
     try:
-        return IPv4Network(text)
+        return given if given == (PRIMARY,) else tuple(str(ip_network(text)) for text in given)
     except ValueError as error:
-        raise ConfigError(f"{flag}: {error}") from error
+        raise ConfigError(f"--nodeport-addresses: {error}; give ranges, or {PRIMARY}") from error
 
 
-def _address(flag: str, text: str) -> str:
+def _dns_address(text: str) -> str:
     try:
-        return str(IPv4Address(text))
-    except AddressValueError as error:
-        raise ConfigError(f"{flag}: {error}") from error
+        return str(ip_address(text))
+    except ValueError as error:
+        raise ConfigError(f"--cluster-dns: {error}") from error

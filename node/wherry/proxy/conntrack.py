@@ -5,24 +5,27 @@ through a deletion on the same socket.
 """
 
 from collections.abc import Iterable
+from itertools import groupby
 from typing import Any, Final, Protocol
 
 from pyroute2 import NFCTSocket
 from pyroute2.netlink.exceptions import NetlinkError
 from pyroute2.netlink.nfnetlink.nfctsocket import IPS_SEEN_REPLY, NFCTAttrTuple
 
+from wherry.api.families import IPV4, family_of
 from wherry.host.thread import HostError, HostThread
+from wherry.proxy.node_host import ADDRESS_FAMILIES
+from wherry.proxy.portal import PROTOCOL_NUMBERS
 from wherry.proxy.stale import Flow
 
-_NUMBERS: Final = {"udp": 17, "tcp": 6}
-PROTOCOLS: Final = tuple(_NUMBERS)
+PROTOCOLS: Final = ("udp", "tcp")
 _ENOENT: Final = 2
 
 
 class Conntrack(Protocol):
     """The host's connection tracking entries. Every method raises `HostError`."""
 
-    async def read(self, protocol: str) -> list[Flow]:
+    async def read(self, protocol: str, family: str = IPV4) -> list[Flow]:
         """Return the entries of `udp`, or the unanswered ones of `tcp`."""
         ...
 
@@ -37,13 +40,14 @@ class NetlinkConntrack:
     def __init__(self, host: HostThread) -> None:
         self._host = host
 
-    async def read(self, protocol: str) -> list[Flow]:
-        """Dump that part of the table, IPv4's."""
-        return await self._host.call(_guarded, _dump, protocol)
+    async def read(self, protocol: str, family: str = IPV4) -> list[Flow]:
+        """Dump that part of the table."""
+        return await self._host.call(_guarded, _dump, family, protocol)
 
     async def delete(self, flows: Iterable[Flow]) -> None:
         """Delete one by one."""
-        await self._host.call(_guarded, _delete, tuple(flows))
+        for family, group in groupby(flows, lambda flow: family_of(flow.source)):
+            await self._host.call(_guarded, _delete, family, tuple(group))
 
 
 class FakeConntrack:
@@ -52,9 +56,9 @@ class FakeConntrack:
     def __init__(self) -> None:
         self.flows: list[Flow] = []
 
-    async def read(self, protocol: str) -> list[Flow]:
+    async def read(self, protocol: str, family: str = IPV4) -> list[Flow]:
         """Return a copy."""
-        return [flow for flow in self.flows if flow.protocol == protocol]
+        return [f for f in self.flows if (f.protocol, family_of(f.source)) == (protocol, family)]
 
     async def delete(self, flows: Iterable[Flow]) -> None:
         """Remove the entries."""
@@ -62,19 +66,19 @@ class FakeConntrack:
         self.flows = [flow for flow in self.flows if flow not in gone]
 
 
-def _guarded(function: Any, *args: Any) -> Any:
+def _guarded(function: Any, family: str, *args: Any) -> Any:
     try:
-        with NFCTSocket() as table:
-            return function(table, *args)
+        with NFCTSocket(ADDRESS_FAMILIES[family]) as table:
+            return function(table, ADDRESS_FAMILIES[family], *args)
     except (NetlinkError, OSError) as error:
         raise HostError(f"conntrack: {error}") from error
 
 
-def _dump(table: Any, protocol: str) -> list[Flow]:
+def _dump(table: Any, family: int, protocol: str) -> list[Flow]:
     # The kernel filters, because a busy host has many established connections. Linux before 5.15
     # does not, so the answers are filtered again.
     if protocol == "udp":
-        entries = list(table.dump(tuple_orig=NFCTAttrTuple(proto=_NUMBERS["udp"])))
+        entries = list(table.dump(tuple_orig=NFCTAttrTuple(family, proto=PROTOCOL_NUMBERS["udp"])))
     else:
         half_open = table.dump(status=0, status_mask=IPS_SEEN_REPLY)
         entries = [e for e in list(half_open) if not e.get_attr("CTA_STATUS") & IPS_SEEN_REPLY]
@@ -83,7 +87,7 @@ def _dump(table: Any, protocol: str) -> list[Flow]:
 
 
 def _flow(entry: Any, protocol: str) -> Flow | None:
-    """Return an entry of that protocol over IPv4, None for any other."""
+    """Return an entry of that protocol, None for any other."""
     asked, answer = (
         _tuple(entry, name, protocol) for name in ("CTA_TUPLE_ORIG", "CTA_TUPLE_REPLY")
     )
@@ -98,22 +102,24 @@ def _tuple(entry: Any, name: str, protocol: str) -> tuple[str, int, str, int] | 
     ports = part.get_attr("CTA_TUPLE_PROTO")
     addresses = part.get_attr("CTA_TUPLE_IP")
     number = ports.get_attr("CTA_PROTO_NUM")
-    if number != _NUMBERS[protocol] or not addresses.get_attr("CTA_IP_V4_SRC"):
+    if number != PROTOCOL_NUMBERS[protocol]:
         return None
+    version = "V4" if addresses.get_attr("CTA_IP_V4_SRC") else "V6"
     return (
-        addresses.get_attr("CTA_IP_V4_SRC"),
+        addresses.get_attr(f"CTA_IP_{version}_SRC"),
         ports.get_attr("CTA_PROTO_SRC_PORT"),
-        addresses.get_attr("CTA_IP_V4_DST"),
+        addresses.get_attr(f"CTA_IP_{version}_DST"),
         ports.get_attr("CTA_PROTO_DST_PORT"),
     )
 
 
-def _delete(table: Any, flows: tuple[Flow, ...]) -> None:
+def _delete(table: Any, family: int, flows: tuple[Flow, ...]) -> None:
     for flow in flows:
         which = NFCTAttrTuple(
+            family,
             saddr=flow.source,
             daddr=flow.destination,
-            proto=_NUMBERS[flow.protocol],
+            proto=PROTOCOL_NUMBERS[flow.protocol],
             sport=flow.source_port,
             dport=flow.destination_port,
         )

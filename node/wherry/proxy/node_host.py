@@ -7,17 +7,24 @@ the pods' bridge: a refusal for a packet that leaves where it came in gets lost.
 """
 
 import logging
-from ipaddress import IPv4Network
+import os
+import socket
+from ipaddress import ip_network
+from pathlib import Path
 from typing import Any, Final, Protocol
 
 from pyroute2 import IPRoute
 from pyroute2.netlink.exceptions import NetlinkError
 
+from wherry.api.families import IPV4, IPV6, family_of
 from wherry.host.thread import HostError, HostThread
+from wherry.proxy.limits import ConntrackLimits
 
 log = logging.getLogger(__name__)
 ROUTE_PROTOCOL: Final = 120
-_AF_INET: Final = 2
+ROUTE_LOCALNET: Final = "net/ipv4/conf/all/route_localnet"
+ADDRESS_FAMILIES: Final = {IPV4: socket.AF_INET, IPV6: socket.AF_INET6}
+_CONNTRACK: Final = "net/netfilter/nf_conntrack_"
 _RT_TABLE_MAIN: Final = 254
 _RT_SCOPE_LINK: Final = 253
 _SCOPE_UNIVERSE: Final = 0
@@ -28,47 +35,68 @@ _VIRTUAL: Final = ("bridge", "vxlan", "tun", "dummy")
 class NodeHost(Protocol):
     """The host of one proxy. Every method raises `HostError`."""
 
-    async def local_addresses(self) -> frozenset[str]:
-        """Return all IPv4 addresses of the host, on which node ports answer."""
+    async def local_addresses(self, family: str) -> frozenset[str]:
+        """Return all addresses that the host has of a family."""
         ...
 
-    async def prepare(self, service_cidr: IPv4Network, *, localnet: bool) -> None:
+    async def prepare(self, service_cidr: str) -> None:
         """Make packets to cluster IPs pass through the rules; idempotent."""
+        ...
+
+    async def tune(self, *, localnet: bool) -> None:
+        """Set the sysctls that need the rules: those load conntrack, and guard 127.0.0.1."""
         ...
 
 
 class NetlinkNodeHost:
     """The host that `host` runs on; `interface` is the underlay, "" for the first that fits."""
 
-    def __init__(self, host: HostThread, interface: str = "") -> None:
+    def __init__(
+        self, host: HostThread, interface: str = "", limits: ConntrackLimits | None = None
+    ) -> None:
         self._host = host
         self._interface = interface
-        self._warned = False
+        self._limits = limits
+        self._warned: set[str] = set()
 
-    async def local_addresses(self) -> frozenset[str]:
+    async def local_addresses(self, family: str) -> frozenset[str]:
         """Read the addresses of all interfaces."""
-        return await self._host.call(_with_route, _local_addresses)
+        return await self._host.call(_with_route, _local_addresses, family)
 
-    async def prepare(self, service_cidr: IPv4Network, *, localnet: bool) -> None:
+    async def prepare(self, service_cidr: str) -> None:
         """Set the sysctls and, without a default route, the service route."""
         await self._host.write_sysctl("net/ipv4/ip_forward", "1")
-        if localnet:
-            await self._host.write_sysctl("net/ipv4/conf/all/route_localnet", "1")
-        await self._filter_bridged()
+        # Without it the answer of an endpoint on the same bridge goes to its client directly, from
+        # an address that the client did not connect to. nftables obeys the same sysctl.
+        tables = "iptables" if family_of(service_cidr) == IPV4 else "ip6tables"
+        loss = "services between pods of one node will not work"
+        await self._try_sysctl(f"net/bridge/bridge-nf-call-{tables}", 1, loss)
         await self._host.call(_with_route, _ensure_service_route, service_cidr, self._interface)
 
-    async def _filter_bridged(self) -> None:
-        """Let the rules see packets between pods of one bridge.
+    async def tune(self, *, localnet: bool) -> None:
+        """Only the machine's first network namespace may set the size of conntrack's table."""
+        if localnet:
+            await self._host.write_sysctl(ROUTE_LOCALNET, "1")
+        if self._limits is not None:
+            sysctls = self._limits.sysctls(
+                cores=os.cpu_count() or 1,
+                actual_max=await self._host.call(_conntrack_setting, "max"),
+                actual_buckets=await self._host.call(_conntrack_setting, "buckets"),
+            )
+            for name, value in sysctls.items():
+                await self._try_sysctl(_CONNTRACK + name, value, "conntrack keeps its setting")
 
-        Without it the answer of a service's endpoint on the same node goes to its client
-        directly, from an address that the client did not connect to.
-        """
+    async def cleanup(self) -> None:
+        """Remove the service routes."""
+        await self._host.call(_with_route, _remove_service_routes)
+
+    async def _try_sysctl(self, name: str, value: int, loss: str) -> None:
         try:
-            await self._host.write_sysctl("net/bridge/bridge-nf-call-iptables", "1")
+            await self._host.write_sysctl(name, str(value))
         except HostError as error:
-            if not self._warned:
-                log.warning("services between pods of one node will not work: %s", error)
-            self._warned = True
+            if name not in self._warned:
+                log.warning("%s: %s", loss, error)
+            self._warned.add(name)
 
 
 class FakeNodeHost:
@@ -76,15 +104,25 @@ class FakeNodeHost:
 
     def __init__(self, addresses: frozenset[str] = frozenset()) -> None:
         self.addresses = addresses
-        self.prepared: list[tuple[IPv4Network, bool]] = []
+        self.localnet = False
 
-    async def local_addresses(self) -> frozenset[str]:
+    async def local_addresses(self, family: str) -> frozenset[str]:
         """Return the addresses that the test gave."""
-        return self.addresses
+        return frozenset(address for address in self.addresses if family_of(address) == family)
 
-    async def prepare(self, service_cidr: IPv4Network, *, localnet: bool) -> None:
-        """Remember the call."""
-        self.prepared.append((service_cidr, localnet))
+    async def prepare(self, service_cidr: str) -> None:
+        """Do nothing."""
+
+    async def tune(self, *, localnet: bool) -> None:
+        """Remember whether `route_localnet` was ever set."""
+        self.localnet |= localnet
+
+
+def _conntrack_setting(name: str) -> int:
+    try:
+        return int(Path("/proc/sys", _CONNTRACK + name).read_text())
+    except OSError:
+        return 0
 
 
 def _with_route(function: Any, *args: Any) -> Any:
@@ -95,36 +133,50 @@ def _with_route(function: Any, *args: Any) -> Any:
         raise HostError(f"netlink: {function.__name__.lstrip('_')}: {error}") from error
 
 
-def _local_addresses(route: Any) -> frozenset[str]:
-    return frozenset(a.get_attr("IFA_LOCAL") for a in route.get_addr(family=_AF_INET))
+def _local_addresses(route: Any, family: str) -> frozenset[str]:
+    found = route.get_addr(family=ADDRESS_FAMILIES[family])
+    return frozenset(a.get_attr("IFA_LOCAL") or a.get_attr("IFA_ADDRESS") for a in found)
 
 
-def _ensure_service_route(route: Any, service_cidr: IPv4Network, interface: str) -> None:
-    ours, covered = [], False
-    for found in route.get_routes(family=_AF_INET, table=_RT_TABLE_MAIN):
-        length, dst = found["dst_len"], found.get_attr("RTA_DST")
+def _routes(route: Any, family: str) -> tuple[list[tuple[str, int]], list[str]]:
+    """Return our routes with their links, and the destinations of all others."""
+    ours, others = [], []
+    everywhere = "0.0.0.0" if family == IPV4 else "::"  # noqa: S104  a route, not a listener
+    for found in route.get_routes(family=ADDRESS_FAMILIES[family], table=_RT_TABLE_MAIN):
+        dst = f"{found.get_attr('RTA_DST') or everywhere}/{found['dst_len']}"
         if found["proto"] == ROUTE_PROTOCOL:
-            ours.append((IPv4Network((dst, length)), found.get_attr("RTA_OIF")))
+            ours.append((dst, found.get_attr("RTA_OIF")))
         else:
-            covered |= length == 0 or service_cidr.subnet_of(IPv4Network((dst, length)))
+            others.append(dst)
+    return ours, others
+
+
+def _change_route(route: Any, command: str, dst: str, link: int) -> None:
+    route.route(command, dst=dst, oif=link, scope=_RT_SCOPE_LINK, proto=ROUTE_PROTOCOL)
+
+
+def _ensure_service_route(route: Any, service_cidr: str, interface: str) -> None:
+    ours, others = _routes(route, family_of(service_cidr))
+    services = ip_network(service_cidr)
+    covered = any(services[0] in dst and services[-1] in dst for dst in map(ip_network, others))
     output = None if covered else _underlay(route, interface)
     for dst, link in ours:
         if (dst, link) != (service_cidr, output):
-            route.route("del", dst=str(dst), oif=link, proto=ROUTE_PROTOCOL)
+            _change_route(route, "del", dst, link)
     if output is not None and (service_cidr, output) not in ours:
-        route.route(
-            "replace",
-            dst=str(service_cidr),
-            oif=output,
-            scope=_RT_SCOPE_LINK,
-            proto=ROUTE_PROTOCOL,
-        )
+        _change_route(route, "replace", service_cidr, output)
+
+
+def _remove_service_routes(route: Any) -> None:
+    for family in ADDRESS_FAMILIES:
+        for dst, link in _routes(route, family)[0]:
+            _change_route(route, "del", dst, link)
 
 
 def _underlay(route: Any, interface: str) -> int:
     """Return the index of the link to the other hosts."""
     addressed = {
-        a["index"] for a in route.get_addr(family=_AF_INET) if a["scope"] == _SCOPE_UNIVERSE
+        a["index"] for a in route.get_addr(family=socket.AF_INET) if a["scope"] == _SCOPE_UNIVERSE
     }
     for link in route.get_links():
         name, info = link.get_attr("IFLA_IFNAME"), link.get_attr("IFLA_LINKINFO")

@@ -13,30 +13,34 @@ An endpoint is ready when its condition says so or is unknown. Pods that are ter
 serve are used when no other endpoint exists.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from ipaddress import IPv4Address
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
+import msgspec
+
+from wherry.api.families import IPV4
 from wherry.api.objects import Endpoint, EndpointHints, EndpointSlice, Service, ServicePort
+from wherry.proxy.address import parse_address, parse_addresses, parse_limit
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
-_PROTOCOLS = ("TCP", "UDP", "SCTP")
+PROTOCOL_NUMBERS = {"tcp": 6, "udp": 17, "sctp": 132}
+_SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
+_PORTS = range(1, 65536)
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class Backend:
+class Backend(NamedTuple):
     """An address and port that a connection may be sent to."""
 
     address: str
     port: int
 
     def __str__(self) -> str:
-        return f"{self.address}:{self.port}"
+        host = f"[{self.address}]" if ":" in self.address else self.address
+        return f"{host}:{self.port}"
 
 
-@dataclass(frozen=True, slots=True)
-class Portal:
-    """A Service port: its addresses and its endpoints.
+class Portal(msgspec.Struct, frozen=True):
+    """A Service port in one IP family: what both proxy modes render.
 
     Attributes:
         name: `namespace/service:port`, without the port's name where it has none.
@@ -45,12 +49,16 @@ class Portal:
         port: Its port there and on external addresses.
         node_port: Its port on every node, 0 for none.
         external_ips: Other addresses that are routed to us.
+        balancer_ips: Addresses of its load balancer that packets still carry when they arrive.
+        source_ranges: The clients that may use those; None for all.
+        health_port: Its healthCheckNodePort, 0 for none.
         affinity_s: How long a client stays with its endpoint; 0 for no affinity.
         internal_local: internalTrafficPolicy is Local.
         external_local: externalTrafficPolicy is Local.
         cluster: Endpoints under policy Cluster, sorted.
         local: Endpoints under policy Local, sorted.
         far: Ready endpoints that hints leave to others; connections to them live on.
+        hairpins: Addresses of the endpoints that are on this node, or do not say where.
     """
 
     name: str
@@ -59,90 +67,121 @@ class Portal:
     port: int
     node_port: int = 0
     external_ips: tuple[str, ...] = ()
+    balancer_ips: tuple[str, ...] = ()
+    source_ranges: tuple[str, ...] | None = None
+    health_port: int = 0
     affinity_s: int = 0
     internal_local: bool = False
     external_local: bool = False
     cluster: tuple[Backend, ...] = ()
     local: tuple[Backend, ...] = ()
     far: tuple[Backend, ...] = ()
+    hairpins: tuple[str, ...] = ()
+
+    @property
+    def key(self) -> tuple[str, str]:
+        """Return what tells it from the other portals of its family."""
+        return self.name, self.protocol
+
+    @property
+    def outer_ips(self) -> tuple[str, ...]:
+        """Return its addresses besides the cluster IP."""
+        return self.external_ips + self.balancer_ips
 
     @property
     def external(self) -> bool:
         """Tell whether the Service port can be reached from outside of the cluster."""
-        return bool(self.node_port or self.external_ips)
+        return bool(self.node_port or self.external_ips or self.balancer_ips)
 
     @property
-    def backends(self) -> tuple[Backend, ...]:
-        """Return every endpoint that some traffic may be sent to."""
-        return tuple(sorted({*self.cluster, *self.local}))
+    def inner(self) -> tuple[Backend, ...]:
+        """Return the endpoints behind the cluster IP."""
+        return self.local if self.internal_local else self.cluster
+
+    @property
+    def outer(self) -> tuple[Backend, ...]:
+        """Return the endpoints for clients outside of the cluster."""
+        return self.local if self.external_local else self.cluster
+
+    @property
+    def uses_cluster(self) -> bool:
+        """Tell whether some traffic goes to the endpoints in `cluster`."""
+        return bool(self.cluster) and (self.external or not self.internal_local)
+
+    @property
+    def uses_local(self) -> bool:
+        """Tell whether some traffic goes to the endpoints in `local`."""
+        return bool(self.local) and (self.internal_local or (self.external and self.external_local))
+
+
+def service_of(one: EndpointSlice) -> str:
+    """Return `namespace/name` of the slice's Service."""
+    return f"{one.metadata.namespace}/{one.metadata.labels.get(SERVICE_NAME_LABEL, '')}"
 
 
 def portals(
-    services: Iterable[Service],
+    service: Service,
     slices: Iterable[EndpointSlice],
     *,
     node: str,
     zone: str = "",
-    skip: frozenset[str] = frozenset(),
+    family: str = IPV4,
 ) -> list[Portal]:
-    """Return all portals, sorted by name and protocol.
+    """Return a Service's portals for our node in its zone; none without a cluster IP of the family."""
+    spec, found = service.spec, []
+    cluster_ips = parse_addresses(spec.cluster_ips or [spec.cluster_ip], family)
+    if spec.type == "ExternalName" or not cluster_ips:
+        return []
+    slices = [one for one in slices if one.address_type == family and not one.metadata.deleting]
+    balanced = spec.type == "LoadBalancer"
+    for port in spec.ports:
+        endpoints = _endpoints(port, slices)
+        everybody = _choose(endpoints)
+        near = _near({b: endpoints[b].hints for b in everybody}, node, zone)
+        portal = Portal(
+            name=service.metadata.key + (f":{port.name}" if port.name else ""),
+            protocol=port.protocol.lower(),
+            cluster_ip=cluster_ips[0],
+            port=port.port,
+            node_port=port.node_port if balanced or spec.type == "NodePort" else 0,
+            external_ips=parse_addresses(spec.external_ips, family),
+            balancer_ips=_balancer_ips(service, port, family) if balanced else (),
+            source_ranges=_source_ranges(service, family) if balanced else None,
+            health_port=health_port(service),
+            affinity_s=_affinity_s(service),
+            internal_local=spec.internal_traffic_policy == "Local",
+            external_local=spec.external_traffic_policy == "Local",
+            cluster=near,
+            local=_choose({b: e for b, e in endpoints.items() if e.node_name == node}),
+            far=tuple(sorted(set(everybody).difference(near))),
+            hairpins=tuple(b.address for b, e in endpoints.items() if e.node_name in (node, None)),
+        )
+        if portal.protocol in PROTOCOL_NUMBERS:
+            found.append(portal)
+    return found
 
-    Args:
-        services: All services.
-        slices: All endpoint slices.
-        node: Our node: whose endpoints are local.
-        zone: Its zone, "" where it has none.
-        skip: Cluster IPs that another process answers on this node (the cluster DNS).
-    """
-    by_service: dict[str, list[EndpointSlice]] = {}
-    for one in slices:
-        if one.address_type == "IPv4" and not one.metadata.deleting:
-            name = one.metadata.labels.get(SERVICE_NAME_LABEL, "")
-            by_service.setdefault(f"{one.metadata.namespace}/{name}", []).append(one)
-    found = [
-        _portal(service, port, by_service.get(service.metadata.key, ()), node, zone)
-        for service in services
-        if has_cluster_ip(service) and service.spec.cluster_ip not in skip
-        for port in service.spec.ports
-        if port.protocol in _PROTOCOLS
-    ]
-    return sorted(found, key=lambda portal: (portal.name, portal.protocol))
+
+def health_port(service: Service) -> int:
+    """Return the Service's healthCheckNodePort, 0 if it needs none."""
+    needed = service.spec.type == "LoadBalancer" and service.spec.external_traffic_policy == "Local"
+    return service.spec.health_check_node_port if needed else 0
 
 
-def has_cluster_ip(service: Service) -> bool:
-    """Tell whether the service has an IPv4 address: not headless, not an external name."""
-    if service.spec.type == "ExternalName":
-        return False
-    try:
-        IPv4Address(service.spec.cluster_ip)
-    except ValueError:
-        return False
-    return True
+def _balancer_ips(service: Service, port: ServicePort, family: str) -> tuple[str, ...]:
+    """An address that lists its ports has only those: it may be a node's, with sshd on another."""
+    found = []
+    for each in service.status.load_balancer.ingress:
+        granted = [(p.port, p.protocol) for p in each.ports if not p.error]
+        if each.ip_mode != "Proxy" and (not each.ports or (port.port, port.protocol) in granted):
+            found.append(each.ip)
+    return parse_addresses(found, family)
 
 
-def _portal(
-    service: Service, port: ServicePort, slices: Sequence[EndpointSlice], node: str, zone: str
-) -> Portal:
-    spec = service.spec
-    endpoints = _endpoints(port, slices)
-    everybody = _choose(endpoints)
-    near = _near({b: endpoints[b].hints for b in everybody}, node, zone)
-    name = service.metadata.key + (f":{port.name}" if port.name else "")
-    external = spec.type in ("NodePort", "LoadBalancer")
-    return Portal(
-        name=name,
-        protocol=port.protocol.lower(),
-        cluster_ip=spec.cluster_ip,
-        port=port.port,
-        node_port=port.node_port if external else 0,
-        external_ips=tuple(sorted(ip for ip in spec.external_ips if ":" not in ip)),
-        affinity_s=_affinity_s(service),
-        internal_local=spec.internal_traffic_policy == "Local",
-        external_local=spec.external_traffic_policy == "Local",
-        cluster=near,
-        local=_choose({b: e for b, e in endpoints.items() if e.node_name == node}),
-        far=tuple(b for b in everybody if b not in near),
-    )
+def _source_ranges(service: Service, family: str) -> tuple[str, ...] | None:
+    """A Service that names only ranges of the other family admits nobody of this one."""
+    annotated = service.metadata.annotations.get(_SOURCE_RANGES, "").replace(",", " ").split()
+    ranges = service.spec.load_balancer_source_ranges or annotated
+    return parse_limit(ranges, family) if ranges else None
 
 
 def _affinity_s(service: Service) -> int:
@@ -161,11 +200,12 @@ def _endpoints(port: ServicePort, slices: Iterable[EndpointSlice]) -> dict[Backe
         for target in one.ports:
             if (target.name or "") != port.name or target.port is None:
                 continue
-            if (target.protocol or "TCP") != port.protocol:
+            if (target.protocol or "TCP") != port.protocol or target.port not in _PORTS:
                 continue
             for endpoint in one.endpoints:
-                if endpoint.addresses:  # more addresses of one endpoint mean nothing (API docs)
-                    found[Backend(endpoint.addresses[0], target.port)] = endpoint
+                for text in endpoint.addresses[:1]:  # more addresses mean nothing (API docs)
+                    if address := parse_address(text, one.address_type):
+                        found[Backend(address, target.port)] = endpoint
     return found
 
 
@@ -180,7 +220,9 @@ def _near(
     hints: Mapping[Backend, EndpointHints | None], node: str, zone: str
 ) -> tuple[Backend, ...]:
     """Return the endpoints that are meant for our node, else for our zone, else all."""
-    given = [(backend, each or EndpointHints()) for backend, each in hints.items()]
+    given = [(backend, each) for backend, each in hints.items() if each is not None]
+    if len(given) < len(hints):
+        return tuple(hints)
     for ours, named in (
         (node, {b: [n.name for n in each.for_nodes] for b, each in given}),
         (zone, {b: [n.name for n in each.for_zones] for b, each in given}),

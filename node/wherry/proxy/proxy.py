@@ -1,201 +1,195 @@
-"""The proxy component: keeps the host's iptables rules as Services and EndpointSlices demand.
+"""The proxy component: keeps the host's rules as Services and EndpointSlices demand.
 
-    services, slices --informers--> portals --render--> rules --diff--> iptables-restore
+    services, slices --informers--> portals --render--> rules --diff--> iptables-restore or nft
 
-A change costs one pass: only chains that differ from what was applied last are written.
-Every `resync_s`, and after a failure, the rules are read back first, so that what others
-changed or removed is repaired. Passes are at least `settle_s` apart, and as far apart as
-the last one took: a thousand changes a second are a few passes a second.
+A change costs one pass, which renders only the Services that changed. Every `resync_s`, and after a
+failure, the rules are read back, so that what others changed or removed is repaired. Passes are at
+least `settle_s` apart, and as far apart as the last one took: a thousand changes a second are a few
+passes a second.
 
-The component changes nothing until all informers have listed. So after a restart while every master is
+The component changes no rule until all informers have listed. So after a restart while every master is
 dead, the rules that are in the kernel keep working.
 """
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from ipaddress import IPv4Network
+import math
+from collections.abc import Mapping
+from contextlib import suppress
 from random import Random
 
 from wherry.api import kinds
 from wherry.api.clock import Clock
-from wherry.api.objects import EndpointSlice, Meta, Service
+from wherry.api.objects import EndpointSlice, Node, Service
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
 from wherry.client.informer import Informer
-from wherry.host.iptables import Iptables
 from wherry.host.netlink import HostEvents
-from wherry.host.ruleset import Chain, Rule, after, diff
 from wherry.host.thread import HostError
-from wherry.proxy.conntrack import PROTOCOLS, Conntrack
+from wherry.proxy.config import Facts, ProxyConfig
+from wherry.proxy.conntrack import Conntrack
+from wherry.proxy.family import FamilyRules
+from wherry.proxy.health import HealthCheck, HealthServers, health_check
 from wherry.proxy.node_host import NodeHost
-from wherry.proxy.portal import Portal, portals
-from wherry.proxy.render import OWNED_CHAINS, Facts, render
-from wherry.proxy.stale import stale_flows
+from wherry.proxy.portal import Portal, portals, service_of
+from wherry.proxy.proxier import Proxier
 
 log = logging.getLogger(__name__)
 ZONE = "topology.kubernetes.io/zone"
-_SERVICE_CIDR = IPv4Network("10.96.0.0/12")
-
-
-@dataclass(frozen=True, slots=True)
-class ProxyConfig:
-    """Flags of `wherry proxy`.
-
-    Attributes:
-        node: Our node's name.
-        cluster_cidr: The pod network; traffic to cluster IPs from elsewhere is masqueraded.
-        service_cidr: Where cluster IPs come from.
-        cluster_dns: Addresses that the DNS process answers on this node itself.
-        localnet: Node ports answer on 127.0.0.1 too.
-        resync_s: How often rules are read back and repaired.
-        settle_s: Least time between two passes.
-    """
-
-    node: str
-    cluster_cidr: str = "10.244.0.0/16"
-    service_cidr: IPv4Network = _SERVICE_CIDR
-    cluster_dns: frozenset[str] = frozenset({"10.96.0.10"})
-    localnet: bool = False
-    resync_s: float = 30.0
-    settle_s: float = 0.1
+_NO_OTHER_PROXY = "!service.kubernetes.io/service-proxy-name"
 
 
 class Proxy:
-    """One per node."""
+    """One per node, with a proxier for each IP family. `synced` is set after the first good pass."""
 
     def __init__(
         self,
         config: ProxyConfig,
         api: Api,
-        iptables: Iptables,
+        proxiers: Mapping[str, Proxier],
         conntrack: Conntrack,
         host: NodeHost,
         events: HostEvents,
         clock: Clock,
         rng: Random,
     ) -> None:
+        self.synced = asyncio.Event()
         self._config = config
-        self._facts = Facts(config.cluster_cidr, config.localnet, str(config.service_cidr))
-        self._iptables = iptables
-        self._conntrack = conntrack
+        self._families = [FamilyRules(f, each, conntrack, host) for f, each in proxiers.items()]
         self._host = host
         self._events = events
         self._clock = clock
         self._rng = rng
-        self._services = Informer(api, kinds.SERVICE, Service, rng=rng)
-        self._slices = Informer(api, kinds.ENDPOINT_SLICE, EndpointSlice, rng=rng)
-        self._nodes = Informer(
-            api, kinds.NODE, Meta, fields=f"metadata.name={config.node}", rng=rng
-        )
+        self.services = Informer(api, kinds.SERVICE, Service, labels=_NO_OTHER_PROXY, rng=rng)
+        self.services.add_listener(self._service_changed)
+        self.slices = Informer(api, kinds.ENDPOINT_SLICE, EndpointSlice, rng=rng)
+        self.slices.add_index("service", lambda one: [service_of(one)])
+        self.slices.add_listener(self._slice_changed)
+        self.nodes = Informer(api, kinds.NODE, Node, fields=f"metadata.name={config.node}", rng=rng)
+        self.nodes.add_listener(self._node_changed)
         self._zone = ""
-        self._nodes.add_listener(self._moved)
+        self._node_addresses: list[str] = []
+        self._dirty: set[str] = set()
         self._wake = asyncio.Event()
-        self._applied: Mapping[Chain, Sequence[Rule]] | None = None
-        self._cleaned_for: dict[str, Sequence[Portal]] = {}  # by protocol
+        self._checks: dict[str, HealthCheck] = {}
+        self._health = HealthServers(self._healthy, clock)
         self._error = "rules not synced yet"
-        for informer in (self._services, self._slices):
-            informer.add_listener(self._changed)
+        self._synced_at = -math.inf
 
     def not_ready(self) -> str | None:
         """Return why the rules may be out of date, None when they are not."""
         return self._error or None
 
+    def _healthy(self) -> bool:
+        """One failed pass must not take the node out of every load balancer."""
+        age_s = self._clock.monotonic() - self._synced_at
+        return not self._error or age_s < 2 * self._config.resync_s
+
     async def run(self) -> None:
         """Keep the rules current until cancelled; they stay when the proxy goes."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._services.run(), name="proxy-services")
-            tasks.create_task(self._slices.run(), name="proxy-slices")
-            tasks.create_task(self._nodes.run(), name="proxy-node")
+            tasks.create_task(self.services.run(), name="proxy-services")
+            tasks.create_task(self.slices.run(), name="proxy-slices")
+            tasks.create_task(self.nodes.run(), name="proxy-node")
             tasks.create_task(self._watch_host(), name="proxy-host")
+            tasks.create_task(self._health.run(), name="proxy-health")
             tasks.create_task(self._loop(), name="proxy-sync")
 
-    def _changed(self, _old: object, _new: object) -> None:
+    def _service_changed(self, old: Service | None, new: Service | None) -> None:
+        self._dirty.update(each.metadata.key for each in (old, new) if each is not None)
         self._wake.set()
 
-    def _moved(self, _old: Meta | None, new: Meta | None) -> None:
-        """Note our node's zone; a heartbeat of the node changes nothing."""
-        zone = new.metadata.labels.get(ZONE, "") if new is not None else ""
-        if zone != self._zone:
-            self._zone = zone
+    def _slice_changed(self, old: EndpointSlice | None, new: EndpointSlice | None) -> None:
+        self._dirty.update(service_of(each) for each in (old, new) if each is not None)
+        self._wake.set()
+
+    def _node_changed(self, _old: Node | None, new: Node | None) -> None:
+        """Note our node's zone and addresses; a heartbeat of the node changes nothing."""
+        if new is None:
+            return
+        zone = new.metadata.labels.get(ZONE, "")
+        addresses = [each.address for each in new.status.addresses if each.type.endswith("IP")]
+        if (zone, addresses) != (self._zone, self._node_addresses):
+            self._zone, self._node_addresses = zone, addresses
+            self._dirty.update(self.services.items)
             self._wake.set()
 
     async def _watch_host(self) -> None:
         while True:
             await self._events.changed()
             try:
-                await self._host.prepare(self._config.service_cidr, localnet=self._config.localnet)
+                for cidr in self._config.service_cidrs:
+                    await self._host.prepare(cidr)
             except HostError as error:
                 log.warning("host not prepared: %s", error)
             await asyncio.sleep(self._config.settle_s)
 
     async def _loop(self) -> None:
-        await self._services.synced.wait()
-        await self._slices.synced.wait()
-        await self._nodes.synced.wait()
+        await self.services.synced.wait()
+        await self.slices.synced.wait()
+        await self.nodes.synced.wait()
         backoff = Backoff(self._rng, first_s=1.0, most_s=self._config.resync_s)
         resync_at = self._clock.monotonic()
         while True:
             self._wake.clear()
             began = self._clock.monotonic()
-            if began >= resync_at:
-                self._applied = None
+            if due := began >= resync_at:
                 resync_at = began + self._config.resync_s * (1 + 0.1 * self._rng.random())
-            try:
-                await self._sync()
-                self._error = ""
-                backoff.reset()
-            except HostError as error:
-                self._applied = None
-                self._cleaned_for.clear()
-                self._error = str(error)
-                resync_at = self._clock.monotonic() + backoff.next_s()
-                log.warning("rules not synced: %s", error)
+            self._error = "; ".join(await self._sync(resync=due or bool(self._error)))
             now = self._clock.monotonic()
+            if self._error:
+                resync_at = now + backoff.next_s()
+                log.warning("rules not synced: %s", self._error)
+            else:
+                backoff.reset()
+                self._synced_at = now
+                self.synced.set()
             await asyncio.sleep(max(self._config.settle_s, now - began))
-            await self._wait(resync_at - self._clock.monotonic())
+            with suppress(TimeoutError):
+                async with asyncio.timeout(max(0.0, resync_at - self._clock.monotonic())):
+                    await self._wake.wait()
 
-    async def _wait(self, timeout_s: float) -> None:
-        try:
-            async with asyncio.timeout(max(0.0, timeout_s)):
-                await self._wake.wait()
-        except TimeoutError:
-            return
+    async def _sync(self, *, resync: bool) -> list[str]:
+        """Make one pass and return its errors; a family that fails does not hold up the other."""
+        dirty, self._dirty = self._dirty, set()
+        for key in dirty:
+            self._note_health_check(key)
+        errors, addresses = [], set[str]()
+        for rules in self._families:
+            facts = self._config.facts(rules.family, self._node_addresses)
+            changed = {key: self._portals(key, rules.family) for key in dirty}
+            try:
+                await rules.apply(changed, facts, resync=resync)
+                if resync:
+                    await self._host.prepare(facts.service_cidr)
+                    await self._host.tune(localnet=facts.localnet)
+            except HostError as error:
+                errors.append(str(error))
+            try:
+                addresses |= await self._health_addresses(rules.family, facts)
+            except HostError as error:
+                errors.append(str(error))
+        self._health.update(self._checks.values(), addresses)
+        return errors
 
-    async def _sync(self) -> None:
-        wanted = portals(
-            self._services.values(),
-            self._slices.values(),
-            node=self._config.node,
-            zone=self._zone,
-            skip=self._config.cluster_dns,
-        )
-        if self._applied is None:
-            await self._host.prepare(self._config.service_cidr, localnet=self._config.localnet)
-            self._applied = await self._iptables.save()
-        actual, rules = self._applied, render(wanted, self._facts)
-        inputs = diff(rules, actual, owned=OWNED_CHAINS)
-        self._applied = None  # unknown until every input has been taken
-        for text in inputs:
-            await self._iptables.restore(text)
-        self._applied = after(rules, actual, owned=OWNED_CHAINS)
-        if inputs:
-            log.debug("rules synced: %d portals, %d inputs", len(wanted), len(inputs))
-        for protocol in PROTOCOLS:
-            await self._forget_stale(protocol, [p for p in wanted if p.protocol == protocol])
+    def _portals(self, key: str, family: str) -> list[Portal]:
+        if (service := self.services.get(key)) is None:
+            return []
+        slices = self.slices.by_index("service", key)
+        found = portals(service, slices, node=self._config.node, zone=self._zone, family=family)
+        return [portal for portal in found if portal.cluster_ip not in self._config.cluster_dns]
 
-    async def _forget_stale(self, protocol: str, wanted: Sequence[Portal]) -> None:
-        """Delete connection tracking entries to lost endpoints, after the rules were changed."""
-        if wanted == self._cleaned_for.get(protocol):
-            return
-        stale = stale_flows(
-            await self._conntrack.read(protocol),
-            wanted,
-            local_addresses=await self._host.local_addresses(),
-            service_cidr=self._config.service_cidr,
-        )
-        if stale:
-            log.info("deleting %d stale %s entries of conntrack", len(stale), protocol)
-            await self._conntrack.delete(stale)
-        self._cleaned_for[protocol] = wanted
+    def _note_health_check(self, key: str) -> None:
+        self._checks.pop(key, None)
+        if (service := self.services.get(key)) is not None:
+            slices = self.slices.by_index("service", key)
+            if check := health_check(service, slices, self._config.node):
+                self._checks[key] = check
+
+    async def _health_addresses(self, family: str, facts: Facts) -> frozenset[str]:
+        """Health checks answer where node ports do."""
+        if not self._checks:
+            return frozenset()
+        if facts.node_port_ranges is None:
+            return frozenset({"0.0.0.0" if facts.ipv4 else "::"})  # noqa: S104
+        return facts.node_port_addresses(await self._host.local_addresses(family))

@@ -10,10 +10,11 @@ endpoint, and so does a new connection from the same source port, which Linux ch
 seconds.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import ip_address
 
+from wherry.api.families import IpNetwork
 from wherry.proxy.portal import Portal
 
 
@@ -35,22 +36,26 @@ class Flow:
 
 
 def stale_flows(
-    flows: Iterable[Flow],
+    flows: Sequence[Flow],
     portals: Iterable[Portal],
     *,
+    former: Iterable[Portal] = (),
     local_addresses: frozenset[str],
-    service_cidr: IPv4Network,
+    service_cidr: IpNetwork,
 ) -> list[Flow]:
     """Return the entries to delete, sorted.
 
     Args:
         flows: UDP entries, and unanswered TCP entries.
         portals: What the rules now say.
+        former: Portals that were just changed or removed: they may have lost addresses.
         local_addresses: Addresses of this host, on which node ports answer.
         service_cidr: Where cluster IPs come from: what was translated there and belongs to no
             portal belonged to a Service that is gone.
     """
-    ends = _ends(portals, local_addresses)
+    asked = {flow.destination for flow in flows}
+    ends: _Ends = dict.fromkeys(_ends(former, local_addresses), frozenset())
+    ends |= _ends((p for p in portals if p.cluster_ip in asked or p.external), local_addresses)
     return sorted(flow for flow in flows if _stale(flow, ends, service_cidr))
 
 
@@ -62,20 +67,18 @@ def _ends(portals: Iterable[Portal], local_addresses: frozenset[str]) -> _Ends:
     """Return the endpoints that the rules allow, by protocol and original destination."""
     ends: _Ends = {}
     for portal in portals:
-        allowed = frozenset(
-            (backend.address, backend.port) for backend in (*portal.backends, *portal.far)
-        )
-        for address in (portal.cluster_ip, *portal.external_ips):
+        allowed = frozenset((*portal.cluster, *portal.local, *portal.far))
+        for address in (portal.cluster_ip, *portal.outer_ips):
             ends[(portal.protocol, address, portal.port)] = allowed
         for address in local_addresses if portal.node_port else ():
             ends[(portal.protocol, address, portal.node_port)] = allowed
     return ends
 
 
-def _stale(flow: Flow, ends: _Ends, service_cidr: IPv4Network) -> bool:
+def _stale(flow: Flow, ends: _Ends, service_cidr: IpNetwork) -> bool:
     destination = (flow.destination, flow.destination_port)
     answered = (flow.answered_by, flow.answered_port)
     allowed = ends.get((flow.protocol, *destination))
     if allowed is not None:
         return answered not in allowed
-    return answered != destination and IPv4Address(flow.destination) in service_cidr
+    return answered != destination and ip_address(flow.destination) in service_cidr

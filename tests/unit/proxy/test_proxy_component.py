@@ -16,10 +16,12 @@ from wherry.client.fake import FakeApi
 from wherry.host.iptables import FakeIptables
 from wherry.host.netlink import NoHostEvents
 from wherry.host.ruleset import Chain
+from wherry.proxy.config import ProxyConfig
 from wherry.proxy.conntrack import FakeConntrack
+from wherry.proxy.iptables.proxier import IptablesProxier
+from wherry.proxy.iptables.render import chain_name
 from wherry.proxy.node_host import FakeNodeHost
-from wherry.proxy.proxy import Proxy, ProxyConfig
-from wherry.proxy.render import chain_name
+from wherry.proxy.proxy import Proxy
 from wherry.proxy.stale import Flow
 
 SVC = Chain("nat", chain_name("KUBE-SVC", "default/web", "tcp"))
@@ -37,7 +39,7 @@ class Node:
         return Proxy(
             ProxyConfig(node="here"),
             api,
-            self.iptables,
+            {"IPv4": IptablesProxier(self.iptables)},
             self.conntrack,
             self.host,
             NoHostEvents(),

@@ -9,8 +9,9 @@ from packet_tracer import Outcome, Packet, Tracer
 
 from wherry.host.iptables import FakeIptables
 from wherry.host.ruleset import RuleSet, diff
+from wherry.proxy.config import Facts
+from wherry.proxy.iptables.render import chain_name, probability, render
 from wherry.proxy.portal import Backend, Portal
-from wherry.proxy.render import Facts, chain_name, probability, render
 
 NODE = "192.0.2.1"
 LOCAL = frozenset({NODE, "10.244.1.0", "10.244.1.1"})

@@ -52,12 +52,21 @@ class ServiceSpec(View, frozen=True, kw_only=True):
     health_check_node_port: int = 0
 
 
+class PortStatus(View, frozen=True, kw_only=True):
+    """A port on a load balancer's address; `error` says why it does not work."""
+
+    port: int = 0
+    protocol: str = "TCP"
+    error: str | None = None
+
+
 class LoadBalancerIngress(View, frozen=True, kw_only=True):
     """An address of a load balancer; with `ip_mode` Proxy its packets never reach a node."""
 
     ip: str = ""
     hostname: str = ""
     ip_mode: str | None = None
+    ports: list[PortStatus] = []
 
 
 class LoadBalancerStatus(View, frozen=True, kw_only=True):

@@ -1,0 +1,75 @@
+"""Keeps the rules and the connection tracking entries of one IP family."""
+
+import logging
+from collections.abc import Mapping, Sequence
+from ipaddress import ip_network
+from itertools import chain
+
+from wherry.proxy.config import Facts
+from wherry.proxy.conflicts import without_conflicts
+from wherry.proxy.conntrack import PROTOCOLS, Conntrack
+from wherry.proxy.node_host import NodeHost
+from wherry.proxy.portal import Portal
+from wherry.proxy.proxier import Proxier
+from wherry.proxy.stale import stale_flows
+
+log = logging.getLogger(__name__)
+
+
+class FamilyRules:
+    """Remembers the portals that were applied, so that a pass writes only those that changed."""
+
+    def __init__(self, family: str, proxier: Proxier, conntrack: Conntrack, host: NodeHost) -> None:
+        self.family = family
+        self._proxier = proxier
+        self._conntrack = conntrack
+        self._host = host
+        self._by_service: dict[str, Sequence[Portal]] = {}
+        self._applied: dict[tuple[str, str], Portal] = {}
+        self._facts: Facts | None = None  # None while the state of the host is unknown
+
+    async def apply(
+        self, changed: Mapping[str, Sequence[Portal]], facts: Facts, *, resync: bool = False
+    ) -> None:
+        """Apply the portals of the Services that changed; a deleted Service has none.
+
+        Raises:
+            HostError: the next call reads the rules back, and applies these changes too.
+        """
+        for service, portals in changed.items():
+            if portals:
+                self._by_service[service] = portals
+            else:
+                self._by_service.pop(service, None)
+        portals = without_conflicts(list(chain.from_iterable(self._by_service.values())))
+        desired = {portal.key: portal for portal in portals}
+        old = [portal for key, portal in self._applied.items() if desired.get(key) != portal]
+        new = [portal for key, portal in desired.items() if self._applied.get(key) != portal]
+        known, self._facts = self._facts == facts, None
+        if resync or not known:
+            await self._proxier.sync(portals, facts)
+        elif old or new:
+            await self._proxier.update(old, new, facts)
+        for protocol in PROTOCOLS:
+            if not known or any(portal.protocol == protocol for portal in (*old, *new)):
+                await self._forget_stale(protocol, portals, old, facts)
+        self._applied, self._facts = desired, facts
+
+    async def _forget_stale(
+        self, protocol: str, portals: Sequence[Portal], old: Sequence[Portal], facts: Facts
+    ) -> None:
+        """Delete connection tracking entries to lost endpoints, after the rules were changed."""
+        flows = await self._conntrack.read(protocol, self.family)
+        if not flows:
+            return
+        local = await self._host.local_addresses(self.family)
+        stale = stale_flows(
+            flows,
+            portals,
+            former=old,
+            local_addresses=facts.node_port_addresses(local),
+            service_cidr=ip_network(facts.service_cidr),
+        )
+        if stale:
+            log.info("deleting %d stale %s entries of conntrack", len(stale), protocol)
+            await self._conntrack.delete(stale)

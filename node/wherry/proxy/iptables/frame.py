@@ -1,0 +1,101 @@
+"""The iptables rules that exist without any Service. Pure.
+
+The built-in chains jump to shared chains, to which each portal adds its entries. The filter table
+accepts what was marked or belongs to a connection. It also accepts pods' packets to a cluster IP whose
+endpoint is this host itself (the API server on a master), which a firewall of the host would drop.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from wherry.host.ruleset import Chain, Jump, Rule
+from wherry.proxy.config import Facts
+
+MARK: Final = "0x4000"
+MARK_MASQ: Final = "KUBE-MARK-MASQ"
+SERVICES: Final = Chain("nat", "KUBE-SERVICES")
+NODE_PORTS: Final = Chain("nat", "KUBE-NODEPORTS")
+REFUSALS: Final = Chain("filter", "KUBE-SERVICES")
+EXTERNAL_REFUSALS: Final = Chain("filter", "KUBE-EXTERNAL-SERVICES")
+SOURCE_RANGES: Final = Chain("filter", "KUBE-PROXY-FIREWALL")
+HEALTH_CHECKS: Final = Chain("filter", "KUBE-NODEPORTS")
+SHARED: Final = (SERVICES, NODE_PORTS, REFUSALS, EXTERNAL_REFUSALS, SOURCE_RANGES, HEALTH_CHECKS)
+
+
+def comment(text: str) -> str:
+    """Return the match that attaches a comment."""
+    return f'-m comment --comment "{text}"'
+
+
+def node_port_destinations(facts: Facts) -> list[str]:
+    """Return matches, each with a space after it, for the addresses that have node ports."""
+    if facts.node_port_ranges is not None:
+        return [f"-d {cidr} " for cidr in facts.node_port_ranges]
+    return ["" if facts.localnet else f"! -d {facts.loopback} "]
+
+
+def shared_chain(chain: Chain, entries: Iterable[Rule], facts: Facts) -> tuple[Rule, ...]:
+    """Return the rules of one of `SHARED`, given the entries of all portals."""
+    if chain == SERVICES:
+        note = "kubernetes service nodeports; NOTE: this must be the last rule in this chain"
+        last = f"{comment(note)} -m addrtype --dst-type LOCAL -j KUBE-NODEPORTS"
+        return (*entries, *(to + last for to in node_port_destinations(facts)))
+    if chain in (EXTERNAL_REFUSALS, SOURCE_RANGES):
+        # A load balancer's address may be a node's, and so also that of a hostNetwork endpoint.
+        return ("-m conntrack --ctstate DNAT -j RETURN", *entries)
+    return tuple(entries)
+
+
+def fixed_chains(facts: Facts) -> dict[Chain, tuple[Rule, ...]]:
+    """Return the chains to which portals add nothing."""
+    # With route_localnet, neighbours could reach what listens on 127.0.0.1 (CVE-2020-8558). The
+    # sysctl outlives the flag, so the rule does not depend on the flag.
+    localnet = (
+        f"! -s 127.0.0.0/8 -d 127.0.0.0/8 {comment('block incoming localnet connections')} "
+        "-m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP"
+    )
+    host_endpoints = (
+        f"-s {facts.cluster_cidr} -m conntrack --ctstate DNAT --ctorigdst {facts.service_cidr} "
+        "-j ACCEPT"
+    )
+    return {
+        Chain("nat", MARK_MASQ): (f"-j MARK --set-xmark {MARK}/{MARK}",),
+        Chain("nat", "KUBE-POSTROUTING"): (
+            f"-m mark ! --mark {MARK}/{MARK} -j RETURN",
+            # The mark is removed, so that a packet that passes twice is masqueraded once.
+            f"-j MARK --set-xmark {MARK}/0x0",
+            f"{comment('kubernetes service traffic requiring SNAT')} -j MASQUERADE --random-fully",
+        ),
+        Chain("filter", "KUBE-FORWARD"): (
+            "-m conntrack --ctstate INVALID -j DROP",
+            f"{comment('kubernetes forwarding rules')} -m mark --mark {MARK}/{MARK} -j ACCEPT",
+            f"{comment('kubernetes forwarding conntrack rule')} "
+            "-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
+        ),
+        Chain("filter", "KUBE-FIREWALL"): (localnet,) if facts.ipv4 else (),
+        Chain("filter", "KUBE-HOST-ENDPOINTS"): (host_endpoints,) if facts.cluster_cidr else (),
+    }
+
+
+def jumps() -> tuple[Jump, ...]:
+    """Return the rules in the built-in chains; a later one is inserted above an earlier one."""
+    portals = comment("kubernetes service portals")
+    external = comment("kubernetes externally-visible service portals")
+    firewall = comment("kubernetes load balancer firewall")
+    host = comment("kubernetes service endpoints on this host")
+    health = comment("kubernetes health check service ports")
+    new, hooks = "-m conntrack --ctstate NEW", ("INPUT", "FORWARD", "OUTPUT")
+    wanted = [
+        ("nat", "PREROUTING", f"{portals} -j KUBE-SERVICES"),
+        ("nat", "OUTPUT", f"{portals} -j KUBE-SERVICES"),
+        ("nat", "POSTROUTING", f"{comment('kubernetes postrouting rules')} -j KUBE-POSTROUTING"),
+        *(("filter", hook, f"{new} {external} -j KUBE-EXTERNAL-SERVICES") for hook in hooks),
+        ("filter", "FORWARD", f"{new} {portals} -j KUBE-SERVICES"),
+        ("filter", "FORWARD", f"{comment('kubernetes forwarding rules')} -j KUBE-FORWARD"),
+        ("filter", "OUTPUT", f"{new} {portals} -j KUBE-SERVICES"),
+        ("filter", "INPUT", f"{host} -j KUBE-HOST-ENDPOINTS"),
+        ("filter", "INPUT", f"{health} -j KUBE-NODEPORTS"),
+        *(("filter", hook, f"{new} {firewall} -j KUBE-PROXY-FIREWALL") for hook in hooks),
+        ("filter", "INPUT", "-j KUBE-FIREWALL"),
+    ]
+    return tuple(Jump(Chain(table, name), rule, first=True) for table, name, rule in wanted)

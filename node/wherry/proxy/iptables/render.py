@@ -1,0 +1,190 @@
+"""Renders portals to iptables rules with kube-proxy's chains. Pure.
+
+    nat PREROUTING, OUTPUT -> KUBE-SERVICES
+        cluster IP          -> KUBE-SVC-x (policy Cluster) or KUBE-SVL-x (Local)
+        external IP         -> KUBE-EXT-x
+        load balancer IP    -> KUBE-EXT-x, with source ranges through KUBE-FW-x
+        any local address   -> KUBE-NODEPORTS -> KUBE-EXT-x
+    KUBE-EXT-x   marks for masquerade and goes to KUBE-SVC-x;
+                 with policy Local keeps the client's address and goes to KUBE-SVL-x
+    KUBE-SVC-x   picks a KUBE-SEP-y: the one remembered for this client, else at random
+    KUBE-SEP-y   marks if the endpoint talks to itself (hairpin), DNAT
+    nat POSTROUTING -> KUBE-POSTROUTING   masquerades what is marked 0x4000
+
+    filter: REJECT for a portal without endpoints; DROP where policy Local finds none here, and for
+            clients outside of the source ranges
+
+Names of chains end in kube-proxy's hash of the Service port or endpoint, so they are the same on every
+node and after every restart. Every rule is in the form in which `iptables-save` prints it; see
+`wherry.host.ruleset`.
+"""
+
+import base64
+import hashlib
+from collections.abc import Iterable, Sequence
+
+from wherry.host.ruleset import Chain, Rule, RuleSet
+from wherry.proxy.config import Facts
+from wherry.proxy.iptables import frame
+from wherry.proxy.iptables.frame import MARK_MASQ, comment
+from wherry.proxy.portal import Backend, Portal
+
+OWNED_CHAINS = ("KUBE-SVC-", "KUBE-SEP-", "KUBE-EXT-", "KUBE-SVL-", "KUBE-FW-")
+"""Prefixes of the chains that come and go with Services."""
+
+
+def render(portals: Iterable[Portal], facts: Facts) -> RuleSet:
+    """Return all rules of the proxy for these portals."""
+    return combine([PortalRules(portal, facts) for portal in portals], facts)
+
+
+def combine(parts: Sequence["PortalRules"], facts: Facts) -> RuleSet:
+    """Return all rules of the proxy, given those of each portal."""
+    chains = frame.fixed_chains(facts)
+    for part in parts:
+        chains.update(part.chains)
+    for chain in frame.SHARED:
+        entries = (rule for part in parts for rule in part.entries.get(chain, ()))
+        chains[chain] = frame.shared_chain(chain, entries, facts)
+    return RuleSet(chains, frame.jumps())
+
+
+class PortalRules:
+    """The rules of one portal: `chains` of its own, and its `entries` in the shared chains."""
+
+    def __init__(self, portal: Portal, facts: Facts) -> None:
+        self.chains: dict[Chain, tuple[Rule, ...]] = {}
+        self.entries: dict[Chain, list[Rule]] = {}
+        self._portal = portal
+        self._facts = facts
+        self._bits = 32 if facts.ipv4 else 128
+        self._svc = chain_name("KUBE-SVC", *portal.key)
+        self._svl, self._ext, self._fw = (
+            self._svc.replace("SVC", kind, 1) for kind in ("SVL", "EXT", "FW")
+        )
+        self._internal()
+        if portal.external:
+            self._external()
+        if portal.balancer_ips:
+            self._balancer()
+        if portal.health_port:
+            note = comment(f"{portal.name} health check node port")
+            accept = f"-p tcp {note} -m tcp --dport {portal.health_port} -j ACCEPT"
+            self._enter(frame.HEALTH_CHECKS, accept)
+        if portal.uses_cluster:
+            self._spread(self._svc, portal.cluster)
+        if portal.uses_local:
+            self._spread(self._svl, portal.local)
+
+    def _internal(self) -> None:
+        portal = self._portal
+        if portal.inner:
+            chain = self._svl if portal.internal_local else self._svc
+            self._enter(frame.SERVICES, f"{self._to(portal.cluster_ip, 'cluster IP')} -j {chain}")
+        else:
+            why, verdict = self._refusal()
+            self._enter(frame.REFUSALS, f"{self._to(portal.cluster_ip, why)} -j {verdict}")
+
+    def _external(self) -> None:
+        portal, proto = self._portal, self._portal.protocol
+        node_port = f"-m {proto} --dport {portal.node_port}"
+        if portal.cluster:
+            self.chains[Chain("nat", self._ext)] = tuple(self._external_policy())
+            for address in portal.external_ips:
+                self._enter(frame.SERVICES, f"{self._to(address, 'external IP')} -j {self._ext}")
+            if portal.node_port:
+                match = f"-p {proto} {comment(portal.name)} {node_port}"
+                self._enter(frame.NODE_PORTS, f"{match} -j {self._ext}")
+        if not portal.outer:
+            why, verdict = self._refusal()
+            matches = [self._to(address, why) for address in portal.outer_ips]
+            if portal.node_port:
+                note = comment(f"{portal.name} {why}")
+                match = f"-p {proto} {note} -m addrtype --dst-type LOCAL {node_port}"
+                matches += [to + match for to in frame.node_port_destinations(self._facts)]
+            self._enter(frame.EXTERNAL_REFUSALS, *(f"{match} -j {verdict}" for match in matches))
+
+    def _external_policy(self) -> Iterable[Rule]:
+        what = f"{self._portal.name} external destinations"
+        if not self._portal.external_local:
+            yield f"{comment(f'masquerade traffic for {what}')} -j {MARK_MASQ}"
+            yield f"-j {self._svc}"
+            return
+        # Traffic of pods and of the host is handled like that to the cluster IP.
+        if pods := self._facts.cluster_cidr:
+            yield f"-s {pods} {comment(f'pod traffic for {what}')} -j {self._svc}"
+        local = "-m addrtype --src-type LOCAL"
+        yield f"{comment(f'masquerade LOCAL traffic for {what}')} {local} -j {MARK_MASQ}"
+        yield f"{comment(f'route LOCAL traffic for {what}')} {local} -j {self._svc}"
+        if self._portal.local:
+            yield f"-j {self._svl}"
+
+    def _balancer(self) -> None:
+        """The nat table cannot drop: it leaves other clients' packets to the filter table."""
+        portal, ranges = self._portal, self._portal.source_ranges
+        if portal.cluster and ranges is not None:
+            self.chains[Chain("nat", self._fw)] = tuple(f"-s {r} -j {self._ext}" for r in ranges)
+        for address in portal.balancer_ips:
+            to = self._to(address, "loadbalancer IP")
+            if portal.cluster:
+                self._enter(frame.SERVICES, f"{to} -j {self._ext if ranges is None else self._fw}")
+            if ranges is not None:
+                allowed = (f"-s {cidr} {to} -j RETURN" for cidr in ranges)
+                self._enter(frame.SOURCE_RANGES, *allowed, f"{to} -j DROP")
+
+    def _spread(self, name: str, backends: Sequence[Backend]) -> None:
+        """Add a chain that chooses one of the endpoints, each with the same probability."""
+        portal, rules = self._portal, []
+        if pods := self._facts.cluster_cidr:
+            rules.append(f"! -s {pods} {self._to(portal.cluster_ip, 'cluster IP')} -j {MARK_MASQ}")
+        ends = [(comment(f"{portal.name} -> {b}"), self._endpoint(b)) for b in backends]
+        if portal.affinity_s:
+            known = f"--rcheck --seconds {portal.affinity_s} --reap"
+            rules += [f"{note}{self._recent(known, sep)} -j {sep}" for note, sep in ends]
+        for left, (note, sep) in zip(range(len(ends), 0, -1), ends, strict=True):
+            chance = f" -m statistic --mode random --probability {probability(left)}"
+            rules.append(f"{note}{chance if left > 1 else ''} -j {sep}")
+        self.chains[Chain("nat", name)] = tuple(rules)
+
+    def _endpoint(self, backend: Backend) -> str:
+        """Add an endpoint's chain, and return its name."""
+        portal, proto, note = self._portal, self._portal.protocol, comment(self._portal.name)
+        name = chain_name("KUBE-SEP", *portal.key, str(backend))
+        remember = self._recent("--set", name) if portal.affinity_s else ""
+        self.chains[Chain("nat", name)] = (
+            f"-s {backend.address}/{self._bits} {note} -j {MARK_MASQ}",
+            f"-p {proto} {note}{remember} -m {proto} -j DNAT --to-destination {backend}",
+        )
+        return name
+
+    def _refusal(self) -> tuple[str, str]:
+        """Return reason and target: reject without endpoints, drop if another node has some.
+
+        With policy Local, a load balancer in front must get no answer, so that it tries another node.
+        """
+        if self._portal.cluster:
+            return "has no local endpoints", "DROP"
+        icmp = "icmp" if self._facts.ipv4 else "icmp6"
+        return "has no endpoints", f"REJECT --reject-with {icmp}-port-unreachable"
+
+    def _recent(self, action: str, name: str) -> str:
+        mask = "255.255.255.255" if self._facts.ipv4 else ":".join(["ffff"] * 8)
+        return f" -m recent {action} --name {name} --mask {mask} --rsource"
+
+    def _to(self, address: str, what: str) -> str:
+        proto, note = self._portal.protocol, comment(f"{self._portal.name} {what}")
+        return f"-d {address}/{self._bits} -p {proto} {note} -m {proto} --dport {self._portal.port}"
+
+    def _enter(self, chain: Chain, *rules: Rule) -> None:
+        self.entries.setdefault(chain, []).extend(rules)
+
+
+def chain_name(prefix: str, *parts: str) -> str:
+    """Return kube-proxy's name: the prefix and 16 characters of base32(sha256(parts))."""
+    digest = hashlib.sha256("".join(parts).encode()).digest()
+    return f"{prefix}-{base64.b32encode(digest[:10]).decode()}"
+
+
+def probability(left: int) -> str:
+    """Return 1/left as iptables-save prints what the kernel keeps of it (31 bits)."""
+    return f"{round(0x80000000 / left) / 0x80000000:.11f}"

@@ -1,0 +1,36 @@
+"""The size and the timeouts of connection tracking, with kube-proxy's flags and defaults."""
+
+from dataclasses import dataclass
+from typing import Annotated, Final
+
+import click
+
+_NUMBER: Final = click.IntRange(0, 2**31 - 1)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConntrackLimits:
+    """Flags of `wherry proxy`."""
+
+    conntrack_max_per_core: Annotated[
+        int, _NUMBER, "Tracked connections for each CPU core; 0 leaves the limit as it is."
+    ] = 32768
+    conntrack_min: Annotated[int, _NUMBER, "Tracked connections, however few the cores."] = 131072
+    conntrack_tcp_timeout_established: Annotated[
+        int, _NUMBER, "Seconds for which an idle TCP connection is tracked; 0 leaves it as it is."
+    ] = 86400
+    conntrack_tcp_timeout_close_wait: Annotated[
+        int, _NUMBER, "The same for a half-closed connection."
+    ] = 3600
+
+    def sysctls(self, *, cores: int, actual_max: int, actual_buckets: int) -> dict[str, int]:
+        """Return what to set, by the name after `nf_conntrack_`. The table never shrinks."""
+        per_core = self.conntrack_max_per_core
+        size = max(per_core * cores, self.conntrack_min) if per_core else 0
+        wanted = {
+            "max": size if size > actual_max else 0,
+            "buckets": size // 4 if size // 4 > actual_buckets else 0,
+            "tcp_timeout_established": self.conntrack_tcp_timeout_established,
+            "tcp_timeout_close_wait": self.conntrack_tcp_timeout_close_wait,
+        }
+        return {name: value for name, value in wanted.items() if value}

@@ -1,0 +1,67 @@
+"""Creates the proxiers of a `--proxy-mode`, and removes the rules of one."""
+
+import logging
+import shutil
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from wherry.api.families import IPV4, IPV6
+from wherry.host.iptables import IptablesCommand
+from wherry.host.nft import NftCommand
+from wherry.host.thread import HostError, HostThread
+from wherry.proxy.iptables.proxier import IptablesProxier
+from wherry.proxy.nftables.proxier import NftablesProxier
+from wherry.proxy.node_host import ROUTE_LOCALNET
+from wherry.proxy.proxier import Proxier
+
+log = logging.getLogger(__name__)
+PROGRAMS: Final = {"iptables": "iptables", "nftables": "nft"}
+"""Each mode, and the program that it needs."""
+
+
+def proxiers(
+    host: HostThread, mode: str = "iptables", families: Iterable[str] = (IPV4,), variant: str = ""
+) -> dict[str, Proxier]:
+    """Return a proxier for each family; `variant` is that of the iptables programs."""
+    if mode == "nftables":
+        return {f: NftablesProxier(NftCommand(host), ipv6=f == IPV6) for f in families}
+    return {f: IptablesProxier(IptablesCommand(host, variant, ipv6=f == IPV6)) for f in families}
+
+
+async def remove_rules(host: HostThread, mode: str) -> None:
+    """Remove a mode's rules, of every family and variant of iptables that the host has.
+
+    Raises:
+        HostError: some may be left.
+    """
+    if shutil.which(PROGRAMS[mode]) is None:
+        return
+    for family, variant in await host.call(_in_use, mode):
+        if await proxiers(host, mode, [family], variant)[family].cleanup():
+            log.info("removed the %s rules of mode %s", family, mode)
+            if (mode, family) == ("iptables", IPV4):  # KUBE-FIREWALL made it safe
+                await host.write_sysctl(ROUTE_LOCALNET, "0")
+
+
+async def remove_other_modes(host: HostThread, mode: str) -> None:
+    """Remove what an earlier start with another mode has left."""
+    for other in PROGRAMS.keys() - {mode}:
+        try:
+            await remove_rules(host, other)
+        except HostError as error:
+            log.warning("rules of mode %s may be left: %s", other, error)
+
+
+def _in_use(mode: str) -> list[tuple[str, str]]:
+    """Return families and variants; asking iptables-legacy for a table would create it."""
+    found = []
+    for family, ip in ((IPV4, "ip"), (IPV6, "ip6")):
+        if Path("/proc/sys/net", family.lower()).exists():
+            found.append((family, "nft" if shutil.which("iptables-nft") else ""))
+            with suppress(OSError):
+                legacy = Path(f"/proc/thread-self/net/{ip}_tables_names").read_text()
+                if mode == "iptables" and "nat" in legacy and shutil.which("iptables-legacy"):
+                    found.append((family, "legacy"))
+    return found

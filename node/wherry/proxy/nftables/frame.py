@@ -1,0 +1,86 @@
+"""The chains and maps of table `kube-proxy` that exist without any Service. Pure.
+
+The names are kube-proxy's. Each chain looks the packet's destination up in a verdict map, so the
+first packet of a connection takes the same time with any number of Services.
+"""
+
+from typing import Final
+
+from wherry.proxy.config import Facts
+from wherry.proxy.nftables.table import Table
+
+_MARK: Final = "0x00004000"
+MARK_MASQ: Final = f"meta mark set meta mark | {_MARK}"
+_PORT: Final = "meta l4proto . th dport"
+_HOOKS: Final = {
+    "filter-prerouting-pre-dnat": (-110, "firewall-check"),
+    "filter-output-pre-dnat": (-110, "firewall-check"),
+    "nat-prerouting": (-100, "services"),
+    "nat-output": (-100, "services"),
+    "filter-input": (0, "nodeport-endpoints-check service-endpoints-check"),
+    "filter-forward": (0, "service-endpoints-check cluster-ips-check"),
+    "filter-output": (0, "service-endpoints-check cluster-ips-check"),
+    "nat-postrouting": (100, "masquerading"),
+}
+"""Base chains, named TYPE-HOOK: their priority, and the chains that they jump to."""
+
+
+def keywords(facts: Facts) -> tuple[str, str]:
+    """Return what `nft` calls the family's header and its addresses."""
+    return ("ip", "ipv4_addr") if facts.ipv4 else ("ip6", "ipv6_addr")
+
+
+def printed(cidr: str) -> str:
+    """Return a range as `nft` prints it: a single address has no prefix length."""
+    return cidr.removesuffix("/128" if ":" in cidr else "/32")
+
+
+def frame(facts: Facts) -> Table:
+    """Return the table of a cluster without Services."""
+    ip, address = keywords(facts)
+    table = Table(_lookups(ip, facts))
+    for name, (priority, targets) in _HOOKS.items():
+        kind, hook = name.split("-")[:2]
+        jump = "ct state new jump" if kind == "filter" else "jump"
+        table.chains[name] = (
+            f"type {kind} hook {hook} priority {priority}; policy accept;",
+            *(f"{jump} {target}" for target in targets.split()),
+        )
+    for name in ("service-ips", "no-endpoint-services", "firewall-ips"):
+        table.declare(name, f"type {address} . inet_proto . inet_service : verdict")
+    for name in ("service-nodeports", "no-endpoint-nodeports"):
+        table.declare(name, "type inet_proto . inet_service : verdict")
+    table.declare("hairpin-connections", f"type {address} . {address}")
+    return table
+
+
+def _lookups(ip: str, facts: Facts) -> dict[str, tuple[str, ...]]:
+    ranges = facts.node_port_ranges
+    node_ports = [
+        f"{ip} daddr {printed(cidr)} fib daddr type local {_PORT}"
+        for cidr in ([f"!= {facts.loopback}"] if ranges is None else ranges)
+    ]
+    destination = f"{ip} daddr . {_PORT}"
+    # A load balancer's address may be a node's, and so also that of a hostNetwork endpoint.
+    translated = "ct status dnat return"
+    return {
+        "firewall-check": (f"{destination} vmap @firewall-ips",),
+        "services": (
+            f"{destination} vmap @service-ips",
+            *(f"{match} vmap @service-nodeports" for match in node_ports),
+        ),
+        "service-endpoints-check": (translated, f"{destination} vmap @no-endpoint-services"),
+        "nodeport-endpoints-check": (
+            translated,
+            *(f"{match} vmap @no-endpoint-nodeports" for match in node_ports),
+        ),
+        "reject-chain": ("reject",),
+        # The cluster DNS has a cluster IP that is local.
+        "cluster-ips-check": (f"{ip} daddr {facts.service_cidr} fib daddr type != local drop",),
+        "masquerading": (
+            # The mark is removed, so that a packet that passes twice is masqueraded once.
+            f"meta mark & {_MARK} == {_MARK} meta mark set meta mark ^ {_MARK} "
+            "masquerade fully-random",
+            f"ct status dnat {ip} saddr . {ip} daddr @hairpin-connections masquerade fully-random",
+        ),
+    }

@@ -1,0 +1,131 @@
+"""What both proxy modes promise, in both IP families, on a real kernel."""
+
+import asyncio
+import re
+import sys
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from netns_lab import Place, lab
+from portal_cases import FACTS, every_feature
+
+from wherry.host.thread import HostThread
+from wherry.proxy.limits import ConntrackLimits
+from wherry.proxy.modes import PROGRAMS, proxiers, remove_other_modes
+from wherry.proxy.node_host import ROUTE_LOCALNET, NetlinkNodeHost
+
+pytestmark = pytest.mark.netns
+SWEEP = re.compile(r"add table|(flush|delete) .* (hairpin-.*|(service|endpoints)-[a-z]+-\d+)$")
+"""What nftables mode leaves to the next sync: shared chains and elements that nothing uses."""
+
+
+class Recorded(HostThread):
+    """Keeps what was written to the kernel."""
+
+    def __init__(self, netns: str) -> None:
+        super().__init__(netns)
+        self.written: list[str] = []
+
+    async def run(self, command: Sequence[str], *, stdin: str = "", timeout_s: float = 60) -> str:
+        self.written += stdin.splitlines()
+        return await super().run(command, stdin=stdin, timeout_s=timeout_s)
+
+
+@pytest.mark.parametrize("family", FACTS)
+@pytest.mark.parametrize("mode", PROGRAMS)
+def test_updates_leave_nothing_to_repair(tmp_path: Path, mode: str, family: str) -> None:
+    """This also shows that every rule is rendered as the kernel's tools print it."""
+
+    async def main() -> None:
+        async with lab(tmp_path, 1) as made:
+            with closing(Recorded(made.hosts[0].name)) as host:
+                proxier, facts = proxiers(host, mode, [family])[family], FACTS[family]
+                old = every_feature(family)
+                await proxier.sync(old, facts)
+                for new in (*(every_feature(family, n) for n in (7, 2, 0, 3)), old[4:], []):
+                    await proxier.update(
+                        [p for p in old if p not in new], [p for p in new if p not in old], facts
+                    )
+                    host.written.clear()
+                    await proxier.sync(new, facts)
+                    assert [line for line in host.written if not SWEEP.match(line)] == []
+                    old = new
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        "flush ruleset",
+        "flush table ip kube-proxy",
+        "flush map ip kube-proxy endpoints-tcp-7; flush map ip kube-proxy service-ips",
+        "add chain ip kube-proxy stray; insert rule ip kube-proxy services jump stray",
+        "add element ip kube-proxy service-ips { 10.96.9.9 . tcp . 1 : drop }",
+        "add chain ip kube-proxy filter-input { policy drop; }",
+        "flush ruleset; add table ip kube-proxy; add set ip kube-proxy service-ips { type mark; }",
+    ],
+)
+def test_a_damaged_table_is_repaired(tmp_path: Path, damage: str) -> None:
+    async def content(host: Place) -> list[str]:
+        return sorted((await host.sh("nft", "list", "ruleset")).replace(",", " ").split())
+
+    async def main() -> None:
+        async with lab(tmp_path, 1) as made:
+            (host,) = made.hosts
+            proxier = proxiers(host.thread, "nftables")["IPv4"]
+            await proxier.sync(every_feature("IPv4"), FACTS["IPv4"])
+            whole = await content(host)
+            await host.sh("nft", damage)
+            assert await content(host) != whole
+            await proxier.sync(every_feature("IPv4"), FACTS["IPv4"])
+            assert await content(host) == whole
+
+    asyncio.run(main())
+
+
+def test_a_change_of_mode_and_cleanup_remove_only_our_own(tmp_path: Path) -> None:
+    async def state(host: Place) -> str:
+        saves = "iptables-nft-save; ip6tables-nft-save; iptables-legacy-save; ip6tables-legacy-save"
+        return await host.sh("sh", "-ec", f"{saves}; nft list tables; ip route; ip -6 route")
+
+    async def program(host: Place, mode: str, variant: str = "") -> None:
+        for family, proxier in proxiers(host.thread, mode, FACTS, variant).items():
+            await proxier.sync(every_feature(family), FACTS[family])
+            await NetlinkNodeHost(host.thread).prepare(FACTS[family].service_cidr)
+
+    async def main() -> None:
+        async with lab(tmp_path, 1) as made:
+            (host,) = made.hosts
+            await host.sh("iptables", "-A", "FORWARD", "-s", "203.0.113.77", "-j", "DROP")
+            await program(host, "iptables", "nft")
+            await NetlinkNodeHost(host.thread).tune(localnet=True)
+            await program(host, "nftables")
+            await remove_other_modes(host.thread, "nftables")
+            assert "KUBE-" not in await state(host)
+            assert await host.sh("sysctl", "-n", ROUTE_LOCALNET) == "0\n"
+
+            await program(host, "iptables", "legacy")
+            before = await state(host)
+            await host.sh(str(Path(sys.executable).with_name("wherry")), "proxy", "--cleanup")
+            after = await state(host)
+            for ours in ("KUBE-", "ip kube-proxy", "ip6 kube-proxy", "/12 dev", "/112 dev"):
+                assert (ours in before, ours in after) == (True, False), ours
+            assert "203.0.113.77" in after
+
+    asyncio.run(main())
+
+
+def test_conntrack_timeouts_are_set(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with lab(tmp_path, 1) as made:
+            (host,) = made.hosts
+            limits = ConntrackLimits(conntrack_max_per_core=0)  # the size is the whole machine's
+            await NetlinkNodeHost(host.thread, limits=limits).tune(localnet=False)
+            name = "net.netfilter.nf_conntrack_tcp_timeout"
+            found = await host.sh("sysctl", "-n", f"{name}_established", f"{name}_close_wait")
+            assert found.split() == ["86400", "3600"]
+
+    asyncio.run(main())
