@@ -15,6 +15,7 @@ import pytest
 from hollow_cluster import HollowCluster, until
 from kubernetes import client as kubernetes
 from kubernetes.config import incluster_config
+from node_storage import node_storage
 
 from wherry.agent.checkpoint import DiskCheckpoint
 from wherry.agent.configure import PodSettings
@@ -26,7 +27,6 @@ from wherry.agent.references import ReferenceCache
 from wherry.agent.resources import PodCgroup
 from wherry.agent.tokens import TokenSource
 from wherry.agent.views import Pod
-from wherry.agent.volumes import Volumes
 from wherry.api.objects import Decoder, Service
 from wherry.client.grpc_api import GrpcApi
 from wherry.pki.certificates import issue
@@ -82,7 +82,7 @@ async def token_volume(hollow: HollowCluster, made: Any, root: Path) -> Path:
     cert, key = certificate(hollow, root)
     api = GrpcApi([hollow.grpc], ca=hollow.pki("ca.crt"), cert=cert, key=key, rng=rng)
     mounter = PlainDirectories()
-    volumes = Volumes(root, mounter)
+    volumes = node_storage(root, mounter, api).volumes
     references = ReferenceCache(api, DiskCheckpoint(root, mounter), rng, lambda uid: None)
     settings = PodSettings(log_root=str(root / "logs"))
     tokens = TokenSource(api, clock)

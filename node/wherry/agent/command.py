@@ -15,6 +15,7 @@ from wherry.agent.fleet import FleetConfig, HollowFleet
 from wherry.agent.node_agent import ANY_ADDRESS, NodeAgent, NodeConfig
 from wherry.agent.node_object import NodeIdentity
 from wherry.agent.runtime_config import CgroupDriver
+from wherry.agent.storage.node_storage import StorageFlags
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, server_context
 from wherry.process.client import ClientFlags
@@ -29,6 +30,7 @@ class Flags:
     """What the command line says."""
 
     client: ClientFlags
+    storage: StorageFlags
     node_name: Annotated[str, "Name of the Node object.", Flag("--node-name", "--name")] = ""
     node_ip: Annotated[str, "Address that the API server reaches us at."] = "127.0.0.1"
     runtime: Literal["cri", "hollow"] = "cri"
@@ -116,6 +118,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             tls=context,
             host=flags.address or ANY_ADDRESS,
             resolv_conf=flags.resolv_conf,
+            storage=flags.storage,
         )
         driver = CgroupDriver(flags.cgroup_driver) if flags.cgroup_driver else None
         async with CriRuntime(flags.runtime_endpoint, driver) as cri:

@@ -6,6 +6,7 @@
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -19,9 +20,10 @@ from wherry.agent.pod_plugin import PodPlugin
 from wherry.agent.probe_runner import ProbeRunner
 from wherry.agent.resize import NodeSize
 from wherry.agent.resources import container_resources
-from wherry.agent.runtime import Runtime, RuntimeRefusedError, Sandbox
+from wherry.agent.runtime import Image, Runtime, RuntimeRefusedError, Sandbox
 from wherry.agent.runtime_config import ContainerConfig, DnsSettings, PodRef, SandboxConfig
 from wherry.agent.status_writer import StatusWriter
+from wherry.agent.storage.runtime_mounts import for_runtime
 from wherry.agent.termination import LEAST_GRACE_S
 from wherry.agent.views import Container, LifecycleHandler, Pod
 from wherry.api.clock import Clock
@@ -127,17 +129,12 @@ class ContainerActions:
             StartError: the runtime refused.
         """
         node = self._node
-        auths = await node.host.image_auths(pod, container.image)
-        image = await node.images.ensure(
-            pod.metadata.uid,
-            container,
-            auths,
-            lambda kind, reason, text: self._events.container(pod, container, kind, reason, text),
-        )
+        pull = partial(self._pull, pod)
+        image = await pull(container)
         given = await node.host.container(pod, container, action.attempt, pod_ip)
-        config = container_config(
-            pod, container, action, image, given.env, given.mounts, node.settings
-        )
+        features, handler = await node.runtime.features(), sandbox.runtime_handler
+        mounts = await for_runtime(pod, container, given.mounts, features, handler, pull)
+        config = container_config(pod, container, action, image, given.env, mounts, node.settings)
         if action.target_id:
             config = replace(config, target_id=action.target_id)
         for plugin in node.plugins:
@@ -148,6 +145,11 @@ class ContainerActions:
         hook = container.lifecycle.post_start
         if hook is not None:
             await self._post_start(pod, container, hook, container_id, pod_ip)
+
+    async def _pull(self, pod: Pod, container: Container) -> Image:
+        auths = await self._node.host.image_auths(pod, container.image)
+        report = partial(self._events.container, pod, container)
+        return await self._node.images.ensure(pod.metadata.uid, container, auths, report)
 
     async def _create_and_start(
         self, pod: Pod, sandbox: Sandbox, container: Container, config: ContainerConfig

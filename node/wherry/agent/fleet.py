@@ -27,6 +27,7 @@ from wherry.agent.pod_host import HollowPodHost
 from wherry.agent.probe_runner import HollowProbeRunner
 from wherry.agent.server import listen
 from wherry.agent.status_writer import StatusWriter
+from wherry.agent.storage.local_path import Reclaimer
 from wherry.agent.views import Pod
 from wherry.api.clock import Clock
 from wherry.api.kinds import NODE, POD
@@ -117,6 +118,7 @@ class HollowFleet:
         self._pods.add_index("node", lambda p: (p.spec.node_name,))
         self._pods.add_listener(self._pod_changed)
         self._nodes.add_listener(self._node_changed)
+        self._reclaimer = Reclaimer(api, self._nodes, names, None, rng)
         self._heartbeats = Heartbeats([a.heartbeat for a in self.agents.values()], rng)
         agents = list(self.agents.values())
         self.server = (
@@ -144,6 +146,7 @@ class HollowFleet:
                 self._statuses,
                 self._recorder,
                 self._heartbeats,
+                self._reclaimer,
             )
             components: list[_Component] = [*shared, *self.agents.values()]
             for component in components:

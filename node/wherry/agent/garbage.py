@@ -119,7 +119,7 @@ class GarbageCollector:
             for uid in await asyncio.to_thread(self._volumes.pods):
                 if uid not in known:
                     log.info("removing the directory of pod %s, which is gone", uid)
-                    await asyncio.to_thread(self._volumes.remove, uid)
+                    await self._volumes.remove(uid)
             await self._cgroups.sweep(lambda: {*self._alive(), *(p.pod.uid for p in pods)})
         await self._collect_images(pods)
 

@@ -21,6 +21,7 @@ from wherry.agent.node_object import (
     meaning,
     new_lease,
     new_node,
+    node_annotations,
     node_labels,
     node_status,
     same_conditions,
@@ -113,12 +114,13 @@ class Heartbeat:
     async def _relabel(self, state: NodeState) -> bytes:
         """Return the Node that exists already, with this agent's labels if it may set them."""
         name = self.identity.name
-        labels = {"metadata": {"labels": node_labels(self.identity, state.info)}}
+        meta = {"annotations": node_annotations(self.identity)}
+        labels = {"metadata": {**meta, "labels": node_labels(self.identity, state.info)}}
         try:
             return await self._api.patch(NODE, name, orjson.dumps(labels))
         except ForbiddenError as error:
             log.warning("labels of node %s not set: %s; use kubectl label node", name, error)
-            return await self._api.get(NODE, name)
+            return await self._api.patch(NODE, name, orjson.dumps({"metadata": meta}))
 
     async def _report(self, state: NodeState) -> None:
         now = self._clock.now()

@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -22,12 +22,14 @@ from wherry.agent.node_object import NodeIdentity
 from wherry.agent.pod_host import LinuxPodHost
 from wherry.agent.probe_runner import LinuxProbeRunner
 from wherry.agent.references import ReferenceCache
+from wherry.agent.resources import pod_cgroup
 from wherry.agent.runtime import Runtime
+from wherry.agent.runtime_config import CgroupDriver
 from wherry.agent.server import listen
 from wherry.agent.status_writer import StatusWriter
+from wherry.agent.storage.node_storage import NodeStorage, StorageFlags
 from wherry.agent.tokens import TokenSource
 from wherry.agent.views import Pod
-from wherry.agent.volumes import Volumes
 from wherry.api.clock import Clock
 from wherry.api.kinds import NODE, POD, SERVICE
 from wherry.api.objects import Node, Service
@@ -60,6 +62,7 @@ class NodeConfig:
     host: str = ANY_ADDRESS
     tls: ssl.SSLContext | None = None
     resolv_conf: Path | None = None
+    storage: StorageFlags = field(default=StorageFlags(kubelet_dir=None))
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +106,23 @@ class NodeAgent:
         self._recorder = EventRecorder(api, clock, "kubelet", identity.name, rng=rng)
         self._statuses = StatusWriter(api, rng, gather_s=GATHER_S)
         checkpoint = DiskCheckpoint(config.root, adapters.mounter)
-        volumes = Volumes(config.root, adapters.mounter)
+        tokens = TokenSource(api, clock)
+        self.storage = NodeStorage(
+            config.storage,
+            config.root,
+            identity.name,
+            api=api,
+            nodes=self._nodes,
+            mounter=adapters.mounter,
+            tokens=tokens,
+            memory_bytes=lambda pod: (
+                pod_cgroup(pod, "", CgroupDriver.CGROUPFS).memory_limit_bytes or info.memory_bytes
+            ),
+            event=self._recorder.event,
+            rng=rng,
+        )
+        volumes = self.storage.volumes
+        identity = replace(identity, local_path_dir=str(self.storage.local_path_dir))
         self._references = ReferenceCache(api, checkpoint, rng, self._references_changed)
         self._known_services = KnownServices(self._services, checkpoint)
         self._clock = clock
@@ -118,7 +137,6 @@ class NodeAgent:
             seccomp_default=config.seccomp_default,
         )
         facts = NodeFacts(identity.name, identity.ip, info.cpu_millicores, info.memory_bytes)
-        tokens = TokenSource(api, clock)
         cgroups = NodeCgroups(
             adapters.cgroups,
             runtime.cgroup_driver,
@@ -148,6 +166,7 @@ class NodeAgent:
         agent_config = AgentConfig(identity, settings)
         self.agent = Agent(agent_config, api, clock, rng, parts, self._pods, self._nodes)
         self._pods.add_listener(self.agent.pod_changed)
+        self.agent.plugins.append(self.storage)
         self._heartbeats = Heartbeats([self.agent.heartbeat], rng)
         self._garbage = GarbageCollector(
             runtime, machine, volumes, cgroups, self._alive, self._pods.synced.is_set, clock
@@ -187,6 +206,7 @@ class NodeAgent:
                 self._heartbeats,
                 self._garbage,
                 self._rotator,
+                self.storage,
                 self.agent,
             ):
                 tasks.create_task(component.run(), name=type(component).__name__)

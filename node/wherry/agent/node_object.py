@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from wherry.agent.machine import MachineInfo, Pressure
 from wherry.agent.runtime import Image, RuntimeHealth, RuntimeVersion
-from wherry.api import version
+from wherry.api import local_path, version
 from wherry.api.objects import Condition
 from wherry.api.times import format_micro_time, format_time
 
@@ -31,6 +31,7 @@ class NodeIdentity:
     labels: Mapping[str, str] = field(default_factory=dict)
     taints: tuple[Mapping[str, str], ...] = ()
     reserved_memory_bytes: int = 100 << 20
+    local_path_dir: str = "/var/lib/wherry/agent/storage"
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,10 +55,22 @@ def node_labels(identity: NodeIdentity, info: MachineInfo) -> dict[str, str]:
     }
 
 
+def node_annotations(identity: NodeIdentity) -> dict[str, str]:
+    """Return the annotations that the agent owns."""
+    return {
+        "volumes.kubernetes.io/controller-managed-attach-detach": "true",
+        local_path.DIRECTORY: identity.local_path_dir,
+    }
+
+
 def new_node(identity: NodeIdentity, state: NodeState, now: float) -> Json:
     """Return the Node to register."""
     node: Json = {
-        "metadata": {"name": identity.name, "labels": node_labels(identity, state.info)},
+        "metadata": {
+            "name": identity.name,
+            "labels": node_labels(identity, state.info),
+            "annotations": node_annotations(identity),
+        },
         "spec": {},
         "status": node_status(identity, state, (), now),
     }

@@ -61,8 +61,11 @@ class PluginWatcher:
     def __init__(self, root: Path, handlers: Mapping[str, PluginHandler]) -> None:
         self._directory = root / "plugins_registry"
         self._handlers = handlers
-        for directory in (self._directory, root / "plugins"):  # drivers mount both as hostPaths
-            directory.mkdir(mode=0o750, parents=True, exist_ok=True)
+        try:
+            for name in ("plugins_registry", "plugins", "pods"):  # drivers mount them as hostPaths
+                (root / name).mkdir(mode=0o750, parents=True, exist_ok=True)
+        except OSError as error:
+            log.warning("no plugin can register: %s; choose another --kubelet-dir", error)
 
     async def run(self) -> None:
         """Keep one task for each socket until cancelled."""

@@ -19,7 +19,6 @@ from wherry.agent.environment import (
     NodeFacts,
     References,
     environment,
-    expand,
 )
 from wherry.agent.logins import logins
 from wherry.agent.logs import LogOptions, read_log, select, tail_of_log
@@ -200,18 +199,17 @@ class LinuxPodHost:
     async def prepare(self, pod: Pod, pod_ip: str) -> None:
         """Make volumes, cgroup, log directory and hosts file."""
         gathered = await self._sources(pod, pod_ip)
+        failures = []  # a volume that fails must not keep the token in another from being renewed
         for volume in pod.spec.volumes:
-            if gathered.missing != "" and await asyncio.to_thread(
-                self._volumes.exists, pod, volume
-            ):
-                continue  # no master answers; what was written before still holds
+            # While no master answers, what was written before still holds.
+            keep = gathered.missing != "" and self._volumes.written(pod, volume)
             try:
-                files = _render(volume, pod, gathered)
-                await asyncio.to_thread(self._volumes.setup, pod, volume, files)
+                files = None if keep else _render(volume, pod, gathered)
+                await self._volumes.set_up(pod, volume, files)
             except (MountError, ContainerConfigError) as error:
-                raise MountError(
-                    f'MountVolume.SetUp failed for volume "{volume.name}" : {error}'
-                ) from error
+                failures.append(f'MountVolume.SetUp failed for volume "{volume.name}" : {error}')
+        if failures:
+            raise MountError(failures[0])
         await self._cgroups.ensure(pod)
         await asyncio.to_thread(self._prepare_files, pod, pod_ip)
 
@@ -249,11 +247,7 @@ class LinuxPodHost:
         """Return environment and mounts of an attempt."""
         references = replace(await self._refer(pod), services=await self._services())
         env = environment(pod, container, references, self._node, pod_ip)
-        sub_paths = [
-            expand(m.sub_path_expr, env) if m.sub_path_expr else m.sub_path
-            for m in container.volume_mounts
-        ]
-        mounts = await asyncio.to_thread(self._volumes.mounts, pod, container, attempt, sub_paths)
+        mounts = await asyncio.to_thread(self._volumes.mounts, pod, container, attempt, env)
         return Prepared(env, mounts)
 
     async def image_auths(self, pod: Pod, image: str) -> list[ImageAuth]:
@@ -295,11 +289,11 @@ class LinuxPodHost:
         """Remove volumes, cgroup and logs."""
         await self._references.release(ref.uid)
         self._tokens.forget(ref.uid)
+        await self._volumes.remove(ref.uid)
         await asyncio.to_thread(self._remove, ref)
         await self._cgroups.remove(ref.uid)
 
     def _remove(self, ref: PodRef) -> None:
-        self._volumes.remove(ref.uid)
         shutil.rmtree(log_directory(ref, self._settings.log_root), ignore_errors=True)
 
 

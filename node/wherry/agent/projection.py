@@ -1,6 +1,6 @@
 """The files of a ConfigMap, Secret, downward API or token volume.
 
-Pure: the objects are given. The adapter that writes them is `volumes`.
+Pure: the objects are given. The adapter that writes them is `storage.projected`.
 """
 
 import base64
@@ -49,7 +49,11 @@ def wanted_objects(pod: Pod) -> Wanted:
     """Return every ConfigMap and Secret that the pod's volumes, environment and pulls name."""
     config_maps: set[str] = set()
     secrets = {ref.name for ref in pod.spec.image_pull_secrets}
-    for container in (*pod.spec.init_containers, *pod.spec.containers):
+    for container in (
+        *pod.spec.init_containers,
+        *pod.spec.containers,
+        *pod.spec.ephemeral_containers,
+    ):
         _collect_env(container, config_maps, secrets)
     for volume in pod.spec.volumes:
         if volume.config_map is not None:

@@ -17,7 +17,7 @@ RENEW_AT: Final = 0.8
 
 @dataclass(frozen=True, slots=True)
 class _Token:
-    text: str
+    status: dict[str, str]
     renew_at: float
 
 
@@ -30,7 +30,11 @@ class TokenSource:
         self._tokens: dict[tuple[str, str, int], _Token] = {}
 
     async def token(self, pod: Pod, wanted: TokenProjection) -> str:
-        """Return a token that is bound to the pod and still young.
+        """Return a token that is bound to the pod and still young; see `status`."""
+        return (await self.status(pod, wanted))["token"]
+
+    async def status(self, pod: Pod, wanted: TokenProjection) -> dict[str, str]:
+        """Return the status of a TokenRequest: `token` and `expirationTimestamp`.
 
         Raises:
             StatusError: the API server refused.
@@ -40,7 +44,7 @@ class TokenSource:
         known = self._tokens.get(key)
         now = self._clock.now()
         if known is not None and now < known.renew_at:
-            return known.text
+            return known.status
         account = pod.spec.service_account_name or "default"
         bound = {
             "apiVersion": "v1",
@@ -66,9 +70,9 @@ class TokenSource:
         )
         status = orjson.loads(raw)["status"]
         expires_at = parse_time(status["expirationTimestamp"])
-        fresh = _Token(status["token"], now + (expires_at - now) * RENEW_AT)
+        fresh = _Token(status, now + (expires_at - now) * RENEW_AT)
         self._tokens[key] = fresh
-        return fresh.text
+        return fresh.status
 
     def forget(self, uid: str) -> None:
         """Drop a pod's tokens."""

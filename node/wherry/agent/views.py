@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from wherry.agent.security_views import PodSecurityContext, SecurityContext
-from wherry.agent.volume_views import FieldRef, ResourceFieldRef, Volume
+from wherry.agent.volume_views import FieldRef, ResourceFieldRef, Volume, VolumeDevice
 from wherry.api.objects import (
     Affinity,
     Condition,
@@ -149,6 +149,7 @@ class VolumeMount(View, frozen=True, kw_only=True):
     sub_path_expr: str = ""
     read_only: bool = False
     mount_propagation: str = ""
+    recursive_read_only: str = ""
 
 
 class ResizePolicy(View, frozen=True, kw_only=True):
@@ -173,6 +174,7 @@ class Container(View, frozen=True, kw_only=True):
     resources: ResourceRequirements = ResourceRequirements()
     resize_policy: list[ResizePolicy] = []
     volume_mounts: list[VolumeMount] = []
+    volume_devices: list[VolumeDevice] = []
     liveness_probe: Probe | None = None
     readiness_probe: Probe | None = None
     startup_probe: Probe | None = None

@@ -3,6 +3,7 @@
 import msgspec
 
 from wherry.api.objects import View
+from wherry.api.objects.storage import HostPathSource, NFSSource, SecretReference
 
 Quantity = str | int | float
 
@@ -36,11 +37,35 @@ class EmptyDirSource(View, frozen=True, kw_only=True):
     size_limit: Quantity | None = None
 
 
-class HostPathSource(View, frozen=True, kw_only=True):
-    """A path of the node."""
+class ClaimSource(View, frozen=True, kw_only=True):
+    """A PersistentVolumeClaim of the pod's namespace."""
 
-    path: str = ""
-    type: str = ""
+    claim_name: str = ""
+    read_only: bool = False
+
+
+class InlineCSISource(View, frozen=True, kw_only=True):
+    """A volume that a CSI driver makes for this pod alone."""
+
+    driver: str = ""
+    read_only: bool = False
+    fs_type: str = ""
+    volume_attributes: dict[str, str] = {}
+    node_publish_secret_ref: SecretReference | None = None
+
+
+class ImageSource(View, frozen=True, kw_only=True):
+    """The files of an image, which the runtime mounts."""
+
+    reference: str = ""
+    pull_policy: str = ""
+
+
+class VolumeDevice(View, frozen=True, kw_only=True):
+    """Entry of a container's `.volumeDevices`."""
+
+    name: str = ""
+    device_path: str = ""
 
 
 class ConfigMapSource(View, frozen=True, kw_only=True):
@@ -119,3 +144,14 @@ class Volume(View, frozen=True, kw_only=True):
     secret: SecretSource | None = None
     downward_api: DownwardSource | None = msgspec.field(name="downwardAPI", default=None)
     projected: ProjectedSource | None = None
+    persistent_volume_claim: ClaimSource | None = None
+    ephemeral: View | None = None
+    nfs: NFSSource | None = None
+    csi: InlineCSISource | None = None
+    image: ImageSource | None = None
+
+    def claim_name(self, pod_name: str) -> str:
+        """Return the name of the claim behind the volume, "" if there is none."""
+        if self.persistent_volume_claim is not None:
+            return self.persistent_volume_claim.claim_name
+        return f"{pod_name}-{self.name}" if self.ephemeral is not None else ""

@@ -1,137 +1,197 @@
-"""A pod's volumes on disk, in the kubelet's layout.
+"""The directories of pods, in the kubelet's layout, and the choice of a driver for each volume.
 
-    <root>/pods/<uid>/volumes/kubernetes.io~configmap/<name>/
-        ..2026_1a2b3c4d/key        the files of one version
-        ..data -> ..2026_1a2b3c4d  swapped by rename: readers see one version or the other
-        key -> ..data/key
-    <root>/pods/<uid>/containers/<name>/<attempt>   termination message
+    <root>/pods/<uid>/volumes/kubernetes.io~<plugin>/<name>/      a driver's; see `storage`
+    <root>/pods/<uid>/volume-subpaths/<name>/<container>/<n>      the n-th mount, if it has a subPath
+    <root>/pods/<uid>/volume-state/                               the volumes of its claims
+    <root>/pods/<uid>/containers/<name>/<attempt>                 termination message
     <root>/pods/<uid>/etc-hosts
 
-Everything is idempotent: `setup` compares with what is there and writes only what differs.
+Tear-down reads only these directories, so it also works for a pod that the agent has never seen.
 """
 
-import hashlib
-import os
-import shutil
-import stat
-from collections.abc import Sequence
+import asyncio
+import logging
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from wherry.agent.environment import ContainerConfigError, expand
 from wherry.agent.mounts import Mounter
 from wherry.agent.projection import MountError, VolumeFile
-from wherry.agent.runtime_config import Mount
-from wherry.agent.views import Container, Pod
-from wherry.agent.volume_views import HostPathSource, Volume
-from wherry.api.quantity import whole
+from wherry.agent.runtime_config import Device, Mount
+from wherry.agent.storage.built_in import discard
+from wherry.agent.storage.claims import bound_volume
+from wherry.agent.storage.driver import STATE, Mounted, Request, VolumeDriver, VolumeUsage
+from wherry.agent.storage.projected import written
+from wherry.agent.storage.sub_path import bind_sub_path
+from wherry.agent.storage.tree import remove_tree
+from wherry.agent.views import Container, Pod, VolumeMount
+from wherry.agent.volume_views import Volume
+from wherry.api.errors import WherryError
+from wherry.client.api import Api
 
-_DATA: Final = "..data"
-_KINDS: Final = {
+log = logging.getLogger(__name__)
+_PLUGINS: Final = {
     "config_map": "kubernetes.io~configmap",
-    "secret": "kubernetes.io~secret",
     "downward_api": "kubernetes.io~downward-api",
+    "secret": "kubernetes.io~secret",
     "projected": "kubernetes.io~projected",
     "empty_dir": "kubernetes.io~empty-dir",
+    "host_path": "kubernetes.io~host-path",
+    "local": "kubernetes.io~local-volume",
+    "nfs": "kubernetes.io~nfs",
+    "csi": "kubernetes.io~csi",
 }
-_IN_MEMORY: Final = ("secret", "projected")
+"""Directories, by the field of a volume or PersistentVolume that holds its source."""
+_SUB_PATHS: Final = "volume-subpaths"
+
+
+@dataclass(frozen=True, slots=True)
+class _Ready:
+    driver: VolumeDriver
+    request: Request
+    mounted: Mounted
+
+    @property
+    def read_only(self) -> bool:
+        claim = self.request.volume.persistent_volume_claim
+        return self.mounted.read_only or (claim is not None and claim.read_only)
 
 
 class Volumes:
-    """Makes and removes the directories of pods below `root`."""
+    """The volumes of all pods below `root`; `drivers` are by the field that holds their source."""
 
-    def __init__(self, root: Path, mounter: Mounter) -> None:
+    def __init__(
+        self, root: Path, mounter: Mounter, api: Api, drivers: Mapping[str, VolumeDriver]
+    ) -> None:
         self._root = root
         self._mounter = mounter
+        self._api = api
+        self._drivers = {_PLUGINS[field]: driver for field, driver in drivers.items()}
+        self._ready: dict[str, dict[str, _Ready]] = {}
 
     def pod_dir(self, uid: str) -> Path:
         """Return `<root>/pods/<uid>`."""
         return self._root / "pods" / uid
 
-    def path(self, pod: Pod, volume: Volume) -> Path:
-        """Return where a volume is on the node.
+    def pods(self) -> list[str]:
+        """Return the uids that have a directory."""
+        base = self._root / "pods"
+        return sorted(p.name for p in base.iterdir()) if base.is_dir() else []
 
-        Raises:
-            MountError: the volume is of a sort that is not known.
-        """
-        if volume.host_path is not None:
-            return Path(volume.host_path.path)
-        kind = next((k for k in _KINDS if getattr(volume, k) is not None), None)
-        if kind is None:
-            raise MountError(f'volume "{volume.name}" has no source that this node knows')
-        return self.pod_dir(pod.metadata.uid) / "volumes" / _KINDS[kind] / volume.name
+    def _directory(self, pod: Pod, source: object, name: str) -> Path | None:
+        for field, plugin in _PLUGINS.items():
+            if getattr(source, field, None) is not None:
+                return self.pod_dir(pod.metadata.uid) / "volumes" / plugin / name
+        return None
 
-    def setup(self, pod: Pod, volume: Volume, files: Sequence[VolumeFile] | None) -> None:
-        """Make one volume, or bring its files up to date.
+    def written(self, pod: Pod, volume: Volume) -> bool:
+        """Tell whether a volume that is made from API objects has its files."""
+        directory = self._directory(pod, volume, volume.name)
+        return directory is not None and volume.nfs is None and written(directory)
+
+    async def set_up(self, pod: Pod, volume: Volume, files: Sequence[VolumeFile] | None) -> None:
+        """Make one volume, once; with `files`, bring its content up to date.
 
         Raises:
             MountError: it cannot be made; the message is for the user.
         """
-        path = self.path(pod, volume)
-        group = pod.spec.security_context.fs_group
-        try:
-            if volume.host_path is not None:
-                _check_host_path(volume.host_path)
-            elif files is not None:
-                if any(getattr(volume, kind) is not None for kind in _IN_MEMORY):
-                    self._mounter.tmpfs(path)
-                path.mkdir(parents=True, exist_ok=True)
-                _write_version(path, files, group)
-            else:
-                self._empty_dir(path, volume, group)
-        except OSError as error:
-            raise MountError(f"{error.filename or path}: {error.strerror}") from error
-
-    def exists(self, pod: Pod, volume: Volume) -> bool:
-        """Tell whether the volume's files were written before."""
-        return (self.path(pod, volume) / _DATA).exists()
-
-    def _empty_dir(self, path: Path, volume: Volume, group: int | None) -> None:
-        if path.is_dir() and not (volume.empty_dir and volume.empty_dir.medium == "Memory"):
+        ready = self._ready.setdefault(pod.metadata.uid, {})
+        if volume.image is not None or (files is None and volume.name in ready):
             return
-        if volume.empty_dir is not None and volume.empty_dir.medium == "Memory":
-            if path.is_mount():
-                return
-            self._mounter.tmpfs(path, whole(str(volume.empty_dir.size_limit or "0")))
-        path.mkdir(parents=True, exist_ok=True)
-        path.chmod(0o777)
-        if group is not None:
-            os.chown(path, -1, group)
-            path.chmod(0o2777)
+        try:
+            request = await self._request(pod, volume)
+            driver = self._drivers[request.directory.parent.name]
+            mounted = await driver.set_up(replace(request, files=files))
+        except (WherryError, OSError) as error:
+            raise MountError(_told(error)) from error
+        ready[volume.name] = _Ready(driver, request, mounted)
+
+    async def _request(self, pod: Pod, volume: Volume) -> Request:
+        bound, directory = None, self._directory(pod, volume, volume.name)
+        if volume.claim_name(pod.metadata.name):
+            bound = await bound_volume(
+                self._api, pod, volume, self.pod_dir(pod.metadata.uid) / STATE
+            )
+            directory = self._directory(pod, bound.spec, bound.metadata.name)
+        if directory is None:
+            raise MountError(
+                f'volume "{volume.name}" has no source that this node knows: '
+                "storage other than hostPath, local and nfs needs its CSI driver"
+            )
+        return Request(pod, volume, directory, persistent=bound)
+
+    def _get(self, pod: Pod, name: str, *, block: bool = False) -> _Ready:
+        ready = self._ready.get(pod.metadata.uid, {}).get(name)
+        if ready is None:
+            raise ContainerConfigError(f'cannot find volume "{name}" to mount into container')
+        if ready.request.block != block:
+            mode, field = ("Filesystem", "volumeDevices") if block else ("Block", "volumeMounts")
+            raise ContainerConfigError(
+                f"volume {name} has volumeMode {mode}, but is specified in {field}"
+            )
+        return ready
+
+    def path(self, pod: Pod, volume: Volume) -> Path:
+        """Return where a volume that is set up is on the node."""
+        return self._get(pod, volume.name).mounted.path
+
+    def devices(self, pod: Pod, container: Container) -> tuple[Device, ...]:
+        """Return the raw block volumes of a container."""
+        found = ((d, self._get(pod, d.name, block=True)) for d in container.volume_devices)
+        return tuple(
+            Device(device.device_path, str(ready.mounted.path), "r" if ready.read_only else "mrw")
+            for device, ready in found
+        )
 
     def mounts(
-        self, pod: Pod, container: Container, attempt: int, sub_paths: Sequence[str]
+        self, pod: Pod, container: Container, attempt: int, env: Mapping[str, str]
     ) -> tuple[Mount, ...]:
-        """Return the bind mounts of a container; `sub_paths` are its expanded subPaths in order.
+        """Return the mounts of a container, whose environment is `env`.
 
         Raises:
-            MountError: a mount names no volume, or leads out of it.
+            ContainerConfigError: a mount does not fit its volume, or leads out of it.
         """
-        volumes = {v.name: v for v in pod.spec.volumes}
-        result = []
-        for mount, sub_path in zip(container.volume_mounts, sub_paths, strict=True):
-            if mount.name not in volumes:
-                raise MountError(f'volume mount "{mount.name}" has no volume')
-            base = self.path(pod, volumes[mount.name])
-            host_path = _below(base, sub_path) if sub_path else base
-            result.append(
-                Mount(
-                    mount.mount_path,
-                    str(host_path),
-                    mount.read_only or _is_projected(volumes[mount.name]),
-                    mount.mount_propagation or "None",
-                )
-            )
+        result = [self._mount(pod, container, n, env) for n in range(len(container.volume_mounts))]
         taken = {m.container_path for m in result}
         hosts = self.pod_dir(pod.metadata.uid) / "etc-hosts"
-        if not pod.spec.host_network and "/etc/hosts" not in taken:
-            result.append(Mount("/etc/hosts", str(hosts)))
+        if "/etc/hosts" not in taken and hosts.exists():
+            result.append(Mount("/etc/hosts", str(hosts), selinux_relabel=True))
         message = self.message_file(pod.metadata.uid, container.name, attempt)
-        if container.termination_message_path not in taken:
+        if (inside := container.termination_message_path) not in taken:
             message.parent.mkdir(parents=True, exist_ok=True)
             message.touch()
             message.chmod(0o666)  # whatever user the container runs as
-            result.append(Mount(container.termination_message_path, str(message)))
+            result.append(Mount(inside, str(message), selinux_relabel=True))
         return tuple(result)
+
+    def _mount(self, pod: Pod, container: Container, n: int, env: Mapping[str, str]) -> Mount:
+        mount = container.volume_mounts[n]
+        sub_path = _sub_path(mount, env)
+        if any(v.name == mount.name and v.image is not None for v in pod.spec.volumes):
+            return Mount(mount.mount_path, "", readonly=True, image_sub_path=sub_path)
+        ready = self._get(pod, mount.name)
+        path = ready.mounted.path
+        if sub_path:
+            path = (
+                self.pod_dir(pod.metadata.uid) / _SUB_PATHS / mount.name / container.name / str(n)
+            )
+            try:
+                bind_sub_path(ready.mounted.path, sub_path, path, self._mounter)
+            except (MountError, OSError, ValueError, RecursionError) as error:  # a chain of links
+                raise ContainerConfigError(
+                    f'failed to prepare subPath for volumeMount "{mount.name}" '
+                    f'of container "{container.name}": {_told(error)}'
+                ) from error
+        return Mount(
+            mount.mount_path,
+            str(path),
+            mount.read_only or ready.read_only,
+            mount.mount_propagation or "None",
+            selinux_relabel=ready.mounted.relabel,
+        )
 
     def message_file(self, uid: str, container: str, attempt: int) -> Path:
         """Return where a container's termination message is."""
@@ -141,117 +201,66 @@ class Volumes:
         """Write /etc/hosts in place: the container's bind mount holds the inode."""
         path = self.pod_dir(uid) / "etc-hosts"
         path.parent.mkdir(parents=True, exist_ok=True)
-        if not path.exists() or path.read_text() != text:
-            path.write_text(text)
+        if not path.exists() or path.read_bytes() != text.encode():
+            path.write_bytes(text.encode())
             path.chmod(0o644)
 
-    def remove(self, uid: str) -> None:
-        """Unmount and delete all of a pod's directory."""
-        base = self.pod_dir(uid)
-        if not base.exists():
-            return
-        for kind in _KINDS.values():
-            for path in (base / "volumes" / kind).glob("*"):
-                self._mounter.unmount(path)
-        shutil.rmtree(base, ignore_errors=False)
+    async def usage(self, pod: Pod) -> list[VolumeUsage]:
+        """Measure the pod's volumes; those without figures are left out."""
+        result = []
+        for name, ready in list(self._ready.get(pod.metadata.uid, {}).items()):
+            try:
+                usage = await ready.driver.usage(ready.request, ready.mounted.path)
+            except (WherryError, OSError) as error:
+                log.debug("usage of volume %s of pod %s: %s", name, pod.metadata.key, error)
+                continue
+            if usage is not None:
+                claim = ready.request.volume.claim_name(pod.metadata.name)
+                result.append(replace(usage, name=name, claim=claim))
+        return result
 
-    def pods(self) -> list[str]:
-        """Return the uids that have a directory."""
-        base = self._root / "pods"
-        return sorted(p.name for p in base.iterdir()) if base.is_dir() else []
+    async def tear_down(self, uid: str) -> None:
+        """Tear down all volumes of a pod whose containers have ended.
 
+        Raises:
+            MountError: a volume stays; the others are gone.
+        """
+        self._ready.pop(uid, None)
+        failures = []
+        for directory in await asyncio.to_thread(self._begin_tear_down, self.pod_dir(uid)):
+            try:
+                await self._drivers[directory.parent.name].tear_down(directory)
+            except (WherryError, OSError) as error:
+                failures.append(f'"{directory.name}" : {_told(error)}')
+        if failures:
+            raise MountError(f"UnmountVolume.TearDown failed for volume {failures[0]}")
 
-def _is_projected(volume: Volume) -> bool:
-    """Tell whether the files come from API objects; those are mounted read-only."""
-    return volume.host_path is None and volume.empty_dir is None
+    def _begin_tear_down(self, base: Path) -> list[Path]:
+        """Remove the subPath mounts, which keep their volumes busy; return the drivers' directories."""
+        for name in (_SUB_PATHS, STATE):
+            if (base / name).exists():
+                discard(base / name, self._mounter)
+        return sorted(p for p in base.glob("volumes/*/*") if p.parent.name in self._drivers)
 
-
-def _below(base: Path, sub_path: str) -> Path:
-    """Return `base/sub_path`, made as a directory if absent, never outside of `base`."""
-    if sub_path.startswith("/") or ".." in Path(sub_path).parts:
-        raise MountError(f"invalid subPath: {sub_path}")
-    root = base.resolve()
-    target = (base / sub_path).resolve()
-    if not target.is_relative_to(root):
-        raise MountError(f"subPath {sub_path} leads out of its volume")
-    if not target.exists():
-        target.mkdir(parents=True)
-        target.chmod(stat.S_IMODE(root.stat().st_mode))
-    return target
-
-
-def _write_version(base: Path, files: Sequence[VolumeFile], group: int | None) -> None:
-    """Make the directory show exactly `files`, by the swap of one symbolic link."""
-    wanted = {f.path: f for f in files}
-    current = base / _DATA
-    if current.is_symlink() and _same(current, wanted, group):
-        _link(base, wanted)
-        return
-    digest = hashlib.sha256(repr(sorted((p, f.data, f.mode) for p, f in wanted.items())).encode())
-    version = base / f"..{digest.hexdigest()[:16]}"
-    shutil.rmtree(version, ignore_errors=True)  # left by an agent that died while writing
-    version.mkdir(mode=0o755)
-    for path, file in wanted.items():
-        target = version / path
-        target.parent.mkdir(parents=True, exist_ok=True)
-        target.write_bytes(file.data)
-        target.chmod(_mode(file, group))
-        if group is not None:
-            os.chown(target, -1, group)
-    fresh = base / "..data_tmp"
-    fresh.unlink(missing_ok=True)
-    old = current.readlink() if current.is_symlink() else None
-    fresh.symlink_to(version.name)
-    fresh.replace(current)
-    _link(base, wanted)
-    if old is not None and old.name != version.name:
-        shutil.rmtree(base / old, ignore_errors=True)
+    async def remove(self, uid: str) -> None:
+        """Tear down the pod's volumes and delete its directory."""
+        await self.tear_down(uid)
+        await asyncio.to_thread(remove_tree, self.pod_dir(uid))
 
 
-def _mode(file: VolumeFile, group: int | None) -> int:
-    return file.mode if group is None else file.mode | 0o040
+def _sub_path(mount: VolumeMount, env: Mapping[str, str]) -> str:
+    names = re.findall(r"\$\$|\$\(([^)]*)\)", mount.sub_path_expr)
+    if missing := sorted({name for name in names if name and not env.get(name)}):
+        raise ContainerConfigError(f"missing value for {', '.join(missing)}")
+    path = expand(mount.sub_path_expr, env) or mount.sub_path
+    if path.startswith("/"):
+        raise ContainerConfigError(f"error SubPath `{path}` must not be an absolute path")
+    if ".." in path.split("/"):
+        raise ContainerConfigError(f"unable to provision SubPath `{path}`: must not contain '..'")
+    return path
 
 
-def _same(current: Path, wanted: dict[str, VolumeFile], group: int | None) -> bool:
-    version = current.resolve()
-    if not version.is_dir():
-        return False
-    there = {str(p.relative_to(version)): p for p in version.rglob("*") if p.is_file()}
-    return there.keys() == wanted.keys() and all(
-        p.read_bytes() == wanted[name].data
-        and stat.S_IMODE(p.stat().st_mode) == _mode(wanted[name], group)
-        for name, p in there.items()
-    )
-
-
-def _link(base: Path, wanted: dict[str, VolumeFile]) -> None:
-    """Keep one link per top-level name, pointing through ..data."""
-    tops = {Path(path).parts[0] for path in wanted}
-    for top in tops:
-        link = base / top
-        if not link.is_symlink():
-            link.symlink_to(f"{_DATA}/{top}")
-    for entry in base.iterdir():
-        if entry.is_symlink() and not entry.name.startswith("..") and entry.name not in tops:
-            entry.unlink()
-
-
-def _check_host_path(source: HostPathSource) -> None:
-    path, kind = Path(source.path), source.type
-    if kind == "DirectoryOrCreate":
-        path.mkdir(mode=0o755, parents=True, exist_ok=True)
-    elif kind == "FileOrCreate" and not path.exists():
-        path.touch(mode=0o644)
-    tests = {
-        "Directory": ("a directory", path.is_dir),
-        "DirectoryOrCreate": ("a directory", path.is_dir),
-        "File": ("a file", path.is_file),
-        "FileOrCreate": ("a file", path.is_file),
-        "Socket": ("a socket", path.is_socket),
-        "CharDevice": ("a character device", path.is_char_device),
-        "BlockDevice": ("a block device", path.is_block_device),
-    }
-    if kind in tests:
-        name, holds = tests[kind]
-        if not holds():
-            raise MountError(f"hostPath type check failed: {path} is not {name}")
+def _told(error: Exception) -> str:
+    if isinstance(error, OSError) and error.filename:
+        return f"{error.filename}: {error.strerror}"
+    return str(error)

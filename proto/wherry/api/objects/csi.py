@@ -25,6 +25,7 @@ class CSIDriverSpec(View, frozen=True, kw_only=True):
     storage_capacity: bool = False
     fs_group_policy: str = "ReadWriteOnceWithFSType"
     token_requests: list[TokenRequest] = []
+    service_account_token_in_secrets: bool = False
     requires_republish: bool = False
 
 

@@ -4,7 +4,7 @@ from typing import Any
 
 import msgspec
 
-from wherry.api.objects.meta import Condition, LabelSelectorRequirement, ObjectMeta
+from wherry.api.objects.meta import Condition, LabelSelector, LabelSelectorRequirement, ObjectMeta
 from wherry.api.objects.taint import Toleration
 from wherry.api.objects.view import View
 
@@ -42,11 +42,22 @@ class NodeSelectorTerm(View, frozen=True, kw_only=True):
     match_expressions: list[LabelSelectorRequirement] = []
     match_fields: list[LabelSelectorRequirement] = []
 
+    def matches(self, node: ObjectMeta) -> bool:
+        """Tell whether all requirements hold for a node; an empty term matches none."""
+        labels = LabelSelector(match_expressions=self.match_expressions).compiled()
+        fields = LabelSelector(match_expressions=self.match_fields).compiled()
+        holds = labels.matches(node.labels) and fields.matches({"metadata.name": node.name})
+        return holds and bool(self.match_expressions or self.match_fields)
+
 
 class NodeSelector(View, frozen=True, kw_only=True):
     """Alternatives, of which one must hold."""
 
     node_selector_terms: list[NodeSelectorTerm] = []
+
+    def matches(self, node: ObjectMeta) -> bool:
+        """Tell whether a node is selected."""
+        return any(term.matches(node) for term in self.node_selector_terms)
 
 
 class PreferredSchedulingTerm(View, frozen=True, kw_only=True):

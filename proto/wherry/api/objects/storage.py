@@ -1,7 +1,9 @@
 """Views of PersistentVolumes, their claims and classes, and the annotations that they share."""
 
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Any, Final
+
+import msgspec
 
 from wherry.api.objects.meta import Condition, LabelSelector, ObjectMeta, ObjectReference
 from wherry.api.objects.pod import NodeSelector, ResourceRequirements
@@ -18,6 +20,7 @@ STORAGE_PROVISIONER: Final = "volume.kubernetes.io/storage-provisioner"
 """On a claim: no volume fits, and this provisioner shall make one."""
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 """On a claim: the node of its first pod. A provisioner removes it to ask for another node."""
+RESIZE_PENDING: Final = "FileSystemResizePending"
 NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
 CLAIM_PROTECTION: Final = "kubernetes.io/pvc-protection"
 VOLUME_PROTECTION: Final = "kubernetes.io/pv-protection"
@@ -139,6 +142,12 @@ class PersistentVolume(View, frozen=True, kw_only=True):
         ref = self.spec.claim_ref
         return f"{ref.namespace}/{ref.name}" if ref is not None else ""
 
+    @property
+    def reclaimable(self) -> bool:
+        """Whether its provisioner shall delete its data."""
+        policy = self.spec.persistent_volume_reclaim_policy
+        return policy == "Delete" and self.status.phase == "Released" and bool(self.claim_key)
+
     def names(self, claim: ObjectMeta) -> bool:
         """Tell whether `claimRef` means this claim; a user who reserves a volume gives no uid."""
         ref = self.spec.claim_ref
@@ -213,6 +222,23 @@ class PersistentVolumeClaim(View, frozen=True, kw_only=True):
     def bound(self) -> bool:
         """Whether the binder has confirmed `volumeName`, which any user can write."""
         return bool(self.spec.volume_name) and BIND_COMPLETED in self.metadata.annotations
+
+    @property
+    def waits_for_node(self) -> bool:
+        """Whether its volume has grown, and a node has yet to grow the file system."""
+        return any(each.type == RESIZE_PENDING for each in self.status.conditions)
+
+
+def expansion_status(
+    claim: PersistentVolumeClaim, state: str = "", *conditions: Condition
+) -> dict[str, Any]:
+    """Return the patch of a claim's status for a step of an expansion; no `state` ends it."""
+    kept = [each for each in claim.status.conditions if "Resiz" not in each.type]
+    listed = msgspec.to_builtins([*kept, *conditions])
+    return {
+        "conditions": [{k: v for k, v in each.items() if v} for each in listed] or None,
+        "allocatedResourceStatuses": {"storage": state} if state else None,
+    }
 
 
 class TopologyRequirement(View, frozen=True, kw_only=True):

@@ -1,0 +1,67 @@
+"""Finds the PersistentVolume behind a pod's claim.
+
+A binding cannot change while a pod uses the claim. The agent therefore asks the API once for each pod,
+and keeps the volume's JSON in the pod's directory: a node restarts its database while every master is dead.
+Source of the messages: the kubelet's `volumemanager/populator`.
+"""
+
+import asyncio
+import contextlib
+from pathlib import Path
+
+import msgspec
+
+from wherry.agent.projection import MountError
+from wherry.agent.views import Pod
+from wherry.agent.volume_views import Volume
+from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from wherry.api.objects import Decoder, Meta
+from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim
+from wherry.client.api import Api
+from wherry.process.files import atomic_write, sync_directory
+
+_decode = Decoder(PersistentVolume)
+
+
+async def bound_volume(api: Api, pod: Pod, volume: Volume, state: Path) -> PersistentVolume:
+    """Return the PersistentVolume of a pod's volume; `state` is the directory of the checkpoint.
+
+    Raises:
+        WherryError: the pod cannot use the claim, or no master answers at the first time.
+    """
+    file = state / f"{volume.name}.json"
+    with contextlib.suppress(FileNotFoundError, msgspec.MsgspecError):
+        return _decode(await asyncio.to_thread(file.read_bytes))
+    meta = pod.metadata
+    raw = await api.get(PERSISTENT_VOLUME_CLAIM, volume.claim_name(meta.name), meta.namespace)
+    claim = msgspec.json.decode(raw, type=PersistentVolumeClaim)
+    if why := _unusable(claim, pod, volume):
+        raise MountError(f"error processing PVC {claim.metadata.key}: {why}")
+    raw = await api.get(PERSISTENT_VOLUME, claim.spec.volume_name)
+    found = _decode(raw)
+    if found.spec.claim_ref is None or found.spec.claim_ref.uid != claim.metadata.uid:
+        raise MountError(f"PV {found.metadata.name} is not bound to PVC {claim.metadata.key}")
+    if (affinity := found.spec.node_affinity.required) is not None:
+        node = msgspec.json.decode(await api.get(NODE, pod.spec.node_name), type=Meta)
+        if not affinity.matches(node.metadata):
+            raise MountError("NodeAffinity check failed: no matching NodeSelectorTerms")
+    await asyncio.to_thread(_save, file, raw)
+    return found
+
+
+def _unusable(claim: PersistentVolumeClaim, pod: Pod, volume: Volume) -> str:
+    owner = claim.metadata.controller
+    if volume.ephemeral is not None and (owner is None or owner.uid != pod.metadata.uid):
+        return f"PVC was not created for pod {pod.metadata.key} (pod is not owner)"
+    if claim.metadata.deleting:
+        return "PVC is being deleted"
+    if claim.status.phase != "Bound" or not claim.spec.volume_name:
+        return "PVC is not bound"
+    return ""
+
+
+def _save(file: Path, raw: bytes) -> None:
+    file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    atomic_write(file, raw, mode=0o600)
+    for directory in file.parents[1:3]:  # both may be new
+        sync_directory(directory)

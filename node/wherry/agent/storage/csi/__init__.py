@@ -1,0 +1,1 @@
+"""The node part of CSI: drivers register, and stage and publish volumes for pods."""

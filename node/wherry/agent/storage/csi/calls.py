@@ -1,0 +1,152 @@
+"""The calls to a CSI driver about one volume of one pod, with the Secrets and tokens they carry."""
+
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+import orjson
+
+from wherry.agent.storage.csi.plugins import NodePlugin
+from wherry.agent.storage.csi.record import Record, access_modes, volume_context
+from wherry.agent.storage.driver import Request, VolumeUsage
+from wherry.agent.tokens import TokenSource
+from wherry.agent.volume_views import TokenProjection
+from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, SECRET
+from wherry.api.objects.storage import (
+    PersistentVolume,
+    PersistentVolumeClaim,
+    SecretReference,
+    expansion_status,
+)
+from wherry.client.api import Api
+from wherry.client.csi import CALL_TIMEOUT_S, capability, credentials
+from wherry.wire.csi import csi_pb2 as pb
+
+STATS_TIMEOUT_S: Final = 5.0
+Can: Final = pb.NodeServiceCapability.RPC
+_TOKENS: Final = "csi.storage.k8s.io/serviceAccount.tokens"
+
+
+@dataclass(frozen=True, slots=True)
+class Calls:
+    """See the module. A call raises `PluginError`, or an error of the API."""
+
+    api: Api
+    tokens: TokenSource
+    plugin: NodePlugin
+    request: Request
+    record: Record
+
+    async def stage(self) -> None:
+        """Make the volume available to the node."""
+        source = self.record.source
+        message = pb.NodeStageVolumeRequest(
+            volume_id=source.volume_handle,
+            publish_context=self.record.publish_context,
+            staging_target_path=self.record.staging,
+            volume_capability=self._capability(),
+            secrets=await self._secrets(source.node_stage_secret_ref),
+            volume_context=source.volume_attributes,
+        )
+        async with self.plugin.service() as node:
+            await node.NodeStageVolume(message, timeout=CALL_TIMEOUT_S)
+
+    async def publish(self) -> None:
+        """Make the volume available to the pod."""
+        record, source = self.record, self.record.source
+        message = pb.NodePublishVolumeRequest(
+            volume_id=source.volume_handle,
+            publish_context=record.publish_context,
+            staging_target_path=record.staging,
+            target_path=record.target,
+            volume_capability=self._capability(),
+            readonly=source.read_only or self.request.read_only,
+            secrets=await self._secrets(source.node_publish_secret_ref),
+            volume_context=volume_context(self.request, record),
+        )
+        if record.driver.token_requests:
+            as_secret = record.driver.service_account_token_in_secrets
+            (message.secrets if as_secret else message.volume_context)[
+                _TOKENS
+            ] = await self._tokens()
+        async with self.plugin.service() as node:
+            await node.NodePublishVolume(message, timeout=CALL_TIMEOUT_S)
+
+    async def expand(self) -> bool:
+        """Grow the file system if the claim waits for that; tell whether it did."""
+        meta, source = self.request.pod.metadata, self.record.source
+        name = self.request.volume.claim_name(meta.name)
+        if not name or self.request.read_only or Can.EXPAND_VOLUME not in self.plugin.can:
+            return False
+        raw = await self.api.get(PERSISTENT_VOLUME_CLAIM, name, meta.namespace)
+        claim = msgspec.json.decode(raw, type=PersistentVolumeClaim)
+        if not claim.waits_for_node:
+            return False
+        raw = await self.api.get(PERSISTENT_VOLUME, claim.spec.volume_name)
+        volume = msgspec.json.decode(raw, type=PersistentVolume)
+        message = pb.NodeExpandVolumeRequest(
+            volume_id=source.volume_handle,
+            volume_path=self.record.target,
+            capacity_range=pb.CapacityRange(required_bytes=volume.capacity_bytes),
+            staging_target_path=self.record.staging,
+            volume_capability=self._capability(),
+            secrets=await self._secrets(source.node_expand_secret_ref),
+        )
+        async with self.plugin.service() as node:
+            await node.NodeExpandVolume(message, timeout=CALL_TIMEOUT_S)
+        patch = {
+            "metadata": {"resourceVersion": claim.metadata.resource_version},
+            "status": expansion_status(claim) | {"capacity": volume.spec.capacity},
+        }
+        await self.api.patch(
+            PERSISTENT_VOLUME_CLAIM, name, orjson.dumps(patch), meta.namespace, subresource="status"
+        )
+        return True
+
+    async def usage(self) -> VolumeUsage:
+        """Ask for the volume's figures."""
+        message = pb.NodeGetVolumeStatsRequest(
+            volume_id=self.record.source.volume_handle,
+            volume_path=self.record.target,
+            staging_target_path=self.record.staging,
+        )
+        async with self.plugin.service() as node:
+            reply = await node.NodeGetVolumeStats(message, timeout=STATS_TIMEOUT_S)
+        by_unit = {each.unit: each for each in reply.usage}
+        size = by_unit.get(pb.VolumeUsage.BYTES, pb.VolumeUsage())
+        inodes = by_unit.get(pb.VolumeUsage.INODES, pb.VolumeUsage())
+        return VolumeUsage(
+            used_bytes=size.used,
+            capacity_bytes=size.total,
+            available_bytes=size.available,
+            inodes_used=inodes.used,
+            inodes=inodes.total,
+            inodes_free=inodes.available,
+        )
+
+    def _capability(self) -> pb.VolumeCapability:
+        request = self.request
+        result = capability(
+            access_modes(request),
+            block=request.block,
+            fs_type=self.record.source.fs_type,
+            mount_options=request.mount_options,
+            counts_writers=Can.SINGLE_NODE_MULTI_WRITER in self.plugin.can,
+        )
+        group = request.pod.spec.security_context.fs_group
+        if group is not None and not request.block and Can.VOLUME_MOUNT_GROUP in self.plugin.can:
+            result.mount.volume_mount_group = str(group)
+        return result
+
+    async def _secrets(self, ref: SecretReference | None) -> dict[str, str]:
+        if ref is None:
+            return {}
+        return credentials(orjson.loads(await self.api.get(SECRET, ref.name, ref.namespace)))
+
+    async def _tokens(self) -> str:
+        found = {}
+        for each in self.record.driver.token_requests:
+            life_s = each.expiration_seconds or TokenProjection().expiration_seconds
+            wanted = TokenProjection(audience=each.audience, expiration_seconds=life_s)
+            found[each.audience] = await self.tokens.status(self.request.pod, wanted)
+        return orjson.dumps(found).decode()

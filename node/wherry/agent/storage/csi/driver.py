@@ -1,0 +1,254 @@
+"""The volume driver that hands volumes to CSI drivers.
+
+    set up:     record -> volumesInUse -> wait for the VolumeAttachment -> stage -> publish -> fsGroup
+    tear down:  unpublish -> unstage, if no other record has the volume -> remove the record
+
+CSI's calls are idempotent, so an agent that died in between starts the row again. A volume that is
+still mounted needs neither driver nor master. After a reboot an attachable volume waits for a master,
+because it may have moved to another node.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from wherry.agent.projection import MountError
+from wherry.agent.storage.csi.calls import Calls, Can
+from wherry.agent.storage.csi.plugins import CSIPlugins
+from wherry.agent.storage.csi.record import Record, new_record, source_of, takes_group
+from wherry.agent.storage.driver import Mounted, Request, VolumeUsage
+from wherry.agent.storage.locks import Locks
+from wherry.agent.storage.tree import give_to_group, is_mount, remove_tree
+from wherry.agent.tokens import TokenSource
+from wherry.agent.views import Pod
+from wherry.api.errors import ForbiddenError, NotFoundError, UnavailableError, WherryError
+from wherry.api.kinds import CSI_DRIVER, VOLUME_ATTACHMENT
+from wherry.api.objects import Node
+from wherry.api.objects.csi import CSIDriver, CSIDriverSpec, VolumeAttachment, attachment_name
+from wherry.api.objects.storage import CSISource
+from wherry.client.api import Api
+from wherry.client.csi import CALL_TIMEOUT_S
+from wherry.client.informer import Informer
+from wherry.client.plugin import PluginError
+from wherry.process.files import atomic_write
+from wherry.wire.csi import csi_pb2 as pb
+
+log = logging.getLogger(__name__)
+PLUGIN: Final = "kubernetes.io~csi"
+ATTACH_POLLS_S: Final = (0.1, 0.2, 0.5, *(1.0,) * 10, *(5.0,) * 10)
+REFRESH_S: Final = 30.0
+"""How often mounted volumes are expanded and republished, where that is asked for."""
+_RECORD: Final = "volume.json"
+
+
+class CSIVolumes:
+    """See the module.
+
+    Args:
+        api: The API server.
+        node: The node's name.
+        nodes: An informer whose items include the node; the caller runs it.
+        root: The agent's directory, which has the records.
+        kubelet_dir: Below which drivers mount.
+        tokens: ServiceAccount tokens.
+        event: Records an event about a pod: (pod, type, reason, message).
+    """
+
+    def __init__(
+        self,
+        api: Api,
+        node: str,
+        nodes: Informer[Node],
+        root: Path,
+        kubelet_dir: Path,
+        tokens: TokenSource,
+        event: Callable[[Pod, str, str, str], None],
+    ) -> None:
+        self._api = api
+        self._node = node
+        self._kubelet_dir = kubelet_dir
+        self._tokens = tokens
+        self._event = event
+        self._records = dict(_load(root))
+        self._mounted: dict[Path, Request] = {}
+        self._locks = Locks()
+        self._wake = asyncio.Event()
+        self.plugins = CSIPlugins(api, node, nodes, self._in_use)
+
+    def _in_use(self) -> set[str]:
+        return {record.source.unique_name for record in self._records.values() if record.attached}
+
+    async def set_up(self, request: Request) -> Mounted:
+        """Stage and publish the volume, unless it is mounted."""
+        source = source_of(request)
+        async with self._locks.of(source.unique_name):
+            record = self._records.get(request.directory) or await self._begin(request, source)
+            if record.source.unique_name != source.unique_name:
+                raise MountError("an inline volume of the pod has the name of a PersistentVolume")
+            target = Path(record.target)
+            if not (record.published and await asyncio.to_thread(is_mount, target)):
+                await self._mount(request, record)
+            self._mounted[request.directory] = request
+        self._wake.set()
+        return Mounted(target, source.read_only, relabel=takes_group(request, record))
+
+    async def _begin(self, request: Request, source: CSISource) -> Record:
+        plugin = await self.plugins.get(source.driver)
+        try:
+            raw = await self._api.get(CSI_DRIVER, source.driver)
+            spec = msgspec.json.decode(raw, type=CSIDriver).spec
+        except NotFoundError:
+            spec = CSIDriverSpec()
+        stages = Can.STAGE_UNSTAGE_VOLUME in plugin.can
+        return new_record(request, spec, self._kubelet_dir, stages=stages)
+
+    async def _mount(self, request: Request, record: Record) -> None:
+        await self._save(request.directory, replace(record, published=False))
+        if record.attached:
+            await self.plugins.report_use()
+            record = replace(record, publish_context=await self._attachment(record.source))
+        calls, target = await self._calls(request, record), Path(record.target)
+        if record.staging:
+            await asyncio.to_thread(_make_directory, Path(record.staging))
+            await calls.stage()
+        await asyncio.to_thread(_make_directory, target.parent)
+        await calls.publish()
+        security = request.pod.spec.security_context
+        ours = takes_group(request, record) and Can.VOLUME_MOUNT_GROUP not in calls.plugin.can
+        if ours and security.fs_group is not None:
+            policy = security.fs_group_change_policy
+            await asyncio.to_thread(give_to_group, target, security.fs_group, policy)
+        await self._save(request.directory, replace(record, published=True))
+
+    async def _calls(self, request: Request, record: Record) -> Calls:
+        plugin = await self.plugins.get(record.source.driver)
+        return Calls(self._api, self._tokens, plugin, request, record)
+
+    async def _save(self, directory: Path, record: Record) -> None:
+        await asyncio.to_thread(_make_directory, directory)
+        self._records[directory] = record
+        await asyncio.to_thread(atomic_write, directory / _RECORD, msgspec.json.encode(record))
+
+    async def _attachment(self, source: CSISource) -> dict[str, str]:
+        """Wait until the volume is attached to this node; return the driver's publish context."""
+        name = attachment_name(source, self._node)
+        for pause_s in ATTACH_POLLS_S:
+            # The Node authorizer forbids an attachment that does not exist yet.
+            with contextlib.suppress(NotFoundError, ForbiddenError):
+                raw = await self._api.get(VOLUME_ATTACHMENT, name)
+                found = msgspec.json.decode(raw, type=VolumeAttachment)
+                if found.status.attached and not found.metadata.deleting:
+                    return found.status.attachment_metadata
+                if found.status.attach_error is not None:
+                    raise MountError(f"volume is not attached: {found.status.attach_error.message}")
+            await asyncio.sleep(pause_s)
+        raise MountError(
+            f"timed out waiting for external-attacher of {source.driver} CSI driver "
+            f"to attach volume {source.volume_handle}"
+        )
+
+    async def tear_down(self, directory: Path) -> None:
+        """Unpublish and unstage. Only the driver unmounts, so this waits for a driver that is gone."""
+        self._mounted.pop(directory, None)
+        if (record := self._records.get(directory)) is None:
+            await asyncio.to_thread(remove_tree, directory)
+            return
+        async with self._locks.of(record.source.unique_name):
+            others = (r.staging for path, r in self._records.items() if path != directory)
+            await self._unmount(record, unstage=record.staging not in ("", *others))
+            await asyncio.to_thread(remove_tree, directory)
+            self._records.pop(directory, None)
+        self.plugins.use_changed()
+
+    async def _unmount(self, record: Record, *, unstage: bool) -> None:
+        plugin, handle = await self.plugins.get(record.source.driver), record.source.volume_handle
+        with _unknown_is_fine():
+            async with plugin.service() as node:
+                message = pb.NodeUnpublishVolumeRequest(volume_id=handle, target_path=record.target)
+                await node.NodeUnpublishVolume(message, timeout=CALL_TIMEOUT_S)
+        await asyncio.to_thread(_remove, Path(record.target), parents=4)
+        if unstage:
+            last = pb.NodeUnstageVolumeRequest(volume_id=handle, staging_target_path=record.staging)
+            with _unknown_is_fine():
+                async with plugin.service() as node:
+                    await node.NodeUnstageVolume(last, timeout=CALL_TIMEOUT_S)
+            await asyncio.to_thread(_remove, Path(record.staging), parents=1)
+
+    async def usage(self, request: Request, path: Path) -> VolumeUsage | None:  # noqa: ARG002
+        """Return the driver's figures, if it has any."""
+        record = self._records.get(request.directory)
+        plugin = self.plugins.by_name().get(source_of(request).driver)
+        if record is None or plugin is None or Can.GET_VOLUME_STATS not in plugin.can:
+            return None
+        return await (await self._calls(request, record)).usage()
+
+    async def run(self) -> None:
+        """Refresh after each mount and periodically; a pod's worker never waits for that."""
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(REFRESH_S if self._mounted else None):
+                    await self._wake.wait()
+            self._wake.clear()
+            for request in list(self._mounted.values()):
+                async with self._locks.of(source_of(request).unique_name):
+                    if request.directory in self._mounted:
+                        await self._refresh(request, self._records[request.directory])
+
+    async def _refresh(self, request: Request, record: Record) -> None:
+        if record.source.driver not in self.plugins.by_name():
+            return
+        calls, name = await self._calls(request, record), request.directory.name
+        with self._reported(request, "FailedMount", "MountVolume.SetUp"):
+            if record.driver.requires_republish:
+                await calls.publish()
+        with self._reported(request, "FileSystemResizeFailed", "MountVolume.NodeExpandVolume"):
+            if await calls.expand():
+                text = f'MountVolume.NodeExpandVolume succeeded for volume "{name}" {self._node}'
+                self._event(request.pod, "Normal", "FileSystemResizeSuccessful", text)
+
+    @contextlib.contextmanager
+    def _reported(self, request: Request, reason: str, operation: str) -> Iterator[None]:
+        try:
+            yield
+        except UnavailableError as error:
+            log.debug("%s: %s", operation, error)
+        except WherryError as error:
+            text = f'{operation} failed for volume "{request.directory.name}" : {error}'
+            self._event(request.pod, "Warning", reason, text)
+
+
+@contextlib.contextmanager
+def _unknown_is_fine() -> Iterator[None]:
+    """Accept NotFound: a pod whose volume never existed must still be able to end."""
+    try:
+        yield
+    except PluginError as error:
+        if error.code != "NotFound":
+            raise
+
+
+def _load(root: Path) -> Iterator[tuple[Path, Record]]:
+    for path in root.glob(f"pods/*/volumes/{PLUGIN}/*/{_RECORD}"):
+        try:
+            yield path.parent, msgspec.json.decode(path.read_bytes(), type=Record)
+        except (OSError, msgspec.MsgspecError) as error:
+            log.warning("%s cannot be read: %s", path, error)
+
+
+def _make_directory(path: Path) -> None:
+    with contextlib.suppress(FileExistsError):  # without a stat, which a broken mount would fail
+        path.mkdir(mode=0o750, parents=True)
+
+
+def _remove(path: Path, parents: int) -> None:
+    """Remove a path that the driver has unmounted, and so many directories above it if empty."""
+    remove_tree(path)
+    for parent in path.parents[:parents]:
+        with contextlib.suppress(OSError):
+            parent.rmdir()

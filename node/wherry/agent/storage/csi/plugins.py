@@ -1,0 +1,196 @@
+"""The CSI drivers that have registered with this node, and what the API is told about them.
+
+The CSINode lists the drivers, the Node's labels have their topology, and its `status.volumesInUse`
+keeps the attach-detach controller from detaching a mounted volume.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import AsyncIterator, Callable, Collection
+from dataclasses import dataclass
+from typing import Any, Final
+
+import orjson
+
+from wherry.agent.plugin_watcher import Plugin
+from wherry.api.errors import NotFoundError, StatusError, UnavailableError
+from wherry.api.kinds import CSI_NODE, NODE
+from wherry.api.objects import Node
+from wherry.client.api import Api
+from wherry.client.csi import CALL_TIMEOUT_S
+from wherry.client.informer import Informer
+from wherry.client.plugin import PluginError, connect
+from wherry.wire.csi import csi_pb2 as pb
+from wherry.wire.csi import csi_pb2_grpc as rpc
+
+log = logging.getLogger(__name__)
+REGISTRATION_S: Final = 5.0
+"""How long a mount waits for its driver, which registers anew after each start of the agent."""
+RETRY_S: Final = 5.0
+NODE_IDS: Final = "csi.volume.kubernetes.io/nodeid"
+
+
+@dataclass(frozen=True, slots=True)
+class NodePlugin:
+    """A registered driver; `can` holds values of `NodeServiceCapability.RPC`."""
+
+    plugin: Plugin
+    info: pb.NodeGetInfoResponse
+    can: frozenset[int]
+
+    @contextlib.asynccontextmanager
+    async def service(self) -> AsyncIterator["rpc.NodeAsyncStub"]:
+        """Connect to its Node service."""
+        async with connect(self.plugin.endpoint) as channel:
+            yield rpc.NodeStub(channel)
+
+
+class CSIPlugins:
+    """The `PluginHandler` of the type `CSIPlugin`. Registration needs no master.
+
+    Args:
+        api: The API server.
+        node: The node's name.
+        nodes: An informer whose items include the node; the caller runs it.
+        in_use: Returns the unique names of the attached volumes that pods use.
+    """
+
+    def __init__(
+        self, api: Api, node: str, nodes: Informer[Node], in_use: Callable[[], Collection[str]]
+    ) -> None:
+        self._api = api
+        self._node = node
+        self._nodes = nodes
+        self._in_use = in_use
+        self._registered: list[NodePlugin] = []
+        self._arrived = asyncio.Condition()
+        self._reporting = asyncio.Lock()
+        self._drivers_outdated = True
+        self._outdated = asyncio.Event()
+        nodes.add_listener(self._node_changed)
+
+    async def register(self, plugin: Plugin) -> None:
+        """Ask a driver about itself."""
+        if not any(v.removeprefix("v").partition(".")[0] == "1" for v in plugin.versions):
+            raise PluginError(
+                f"none of the versions specified {list(plugin.versions)} are supported"
+            )
+        async with connect(plugin.endpoint) as channel:
+            stub = rpc.NodeStub(channel)
+            info = await stub.NodeGetInfo(pb.Empty(), timeout=CALL_TIMEOUT_S)
+            listed = await stub.NodeGetCapabilities(pb.Empty(), timeout=CALL_TIMEOUT_S)
+        if not info.node_id:
+            raise PluginError("error adding CSI driver node info: driverNodeID must not be empty")
+        node = self._nodes.get(self._node)
+        for key, value in info.accessible_topology.segments.items():
+            if node is not None and (label := node.metadata.labels.get(key, value)) != value:
+                raise PluginError(
+                    f'detected topology value collision: driver reported "{key}":"{value}" '
+                    f'but existing label is "{key}":"{label}"'
+                )
+        async with self._arrived:
+            can = frozenset(each.rpc.type for each in listed.capabilities)
+            self._registered.append(NodePlugin(plugin, info, can))
+            self._arrived.notify_all()
+        self._drivers_changed()
+
+    def deregister(self, plugin: Plugin) -> None:
+        """Forget a driver; its volumes stay mounted."""
+        self._registered = [each for each in self._registered if each.plugin is not plugin]
+        self._drivers_changed()
+
+    def by_name(self) -> dict[str, NodePlugin]:
+        """Return the drivers; of two with one name, the later."""
+        return {each.plugin.name: each for each in self._registered}
+
+    async def get(self, name: str) -> NodePlugin:
+        """Return a driver.
+
+        Raises:
+            PluginError: it has not registered.
+        """
+        try:
+            async with asyncio.timeout(REGISTRATION_S), self._arrived:
+                await self._arrived.wait_for(lambda: name in self.by_name())
+                return self.by_name()[name]
+        except TimeoutError:
+            raise PluginError(
+                f"driver name {name} not found in the list of registered CSI drivers"
+            ) from None
+
+    def _drivers_changed(self) -> None:
+        self._drivers_outdated = True
+        self._outdated.set()
+
+    def _node_changed(self, old: Node | None, new: Node | None) -> None:
+        if new is not None and (old is None or old.metadata.uid != new.metadata.uid):
+            self._drivers_outdated = True
+        self._outdated.set()
+
+    def use_changed(self) -> None:
+        """Have `volumesInUse` written soon."""
+        self._outdated.set()
+
+    async def report_use(self) -> None:
+        """Write `volumesInUse` now."""
+        async with self._reporting:
+            patch = {"status": {"volumesInUse": sorted(self._in_use()) or None}}
+            await self._api.patch(NODE, self._node, orjson.dumps(patch), subresource="status")
+
+    async def run(self) -> None:
+        """Keep Node and CSINode up to date until cancelled."""
+        said = ""
+        while True:
+            await self._outdated.wait()
+            self._outdated.clear()
+            if (node := self._nodes.get(self._node)) is None:
+                continue
+            try:
+                if set(node.status.volumes_in_use) != set(self._in_use()):
+                    await self.report_use()
+                if self._drivers_outdated:
+                    self._drivers_outdated = False
+                    await self._report_drivers(node)
+            except (UnavailableError, StatusError) as error:
+                if said != (said := str(error)):
+                    log.warning("CSI drivers and volumes are not reported yet: %s", error)
+                self._drivers_changed()
+                await asyncio.sleep(RETRY_S)
+
+    async def _report_drivers(self, node: Node) -> None:
+        infos = {name: each.info for name, each in sorted(self.by_name().items())}
+        if infos or NODE_IDS in node.metadata.annotations:
+            ids = orjson.dumps({name: info.node_id for name, info in infos.items()}).decode()
+            labels = {
+                k: v for i in infos.values() for k, v in i.accessible_topology.segments.items()
+            }
+            meta = {"labels": labels, "annotations": {NODE_IDS: ids if infos else None}}
+            await self._api.patch(NODE, self._node, orjson.dumps({"metadata": meta}))
+        wanted = [_entry(name, info) for name, info in infos.items()]
+        try:
+            stored = orjson.loads(await self._api.get(CSI_NODE, self._node))
+        except NotFoundError:
+            await self._api.create(CSI_NODE, _csi_node(node, wanted))
+            return
+        # An entry is immutable: one that has changed is removed first.
+        listed = stored["spec"].get("drivers") or []
+        kept = [entry for entry in listed if {k: v for k, v in entry.items() if v} in wanted]
+        for entries in (wanted,) if kept == listed else (kept, wanted):
+            await self._api.patch(CSI_NODE, self._node, _csi_node(node, entries))
+
+
+def _entry(name: str, info: pb.NodeGetInfoResponse) -> dict[str, Any]:
+    entry: dict[str, Any] = {"name": name, "nodeID": info.node_id}
+    if info.accessible_topology.segments:
+        entry["topologyKeys"] = sorted(info.accessible_topology.segments)
+    if info.max_volumes_per_node > 0:
+        entry["allocatable"] = {"count": min(info.max_volumes_per_node, 2**31 - 1)}
+    return entry
+
+
+def _csi_node(node: Node, drivers: list[dict[str, Any]]) -> bytes:
+    name = node.metadata.name
+    owner = {"apiVersion": "v1", "kind": "Node", "name": name, "uid": node.metadata.uid}
+    meta = {"name": name, "ownerReferences": [owner]}
+    return orjson.dumps({"metadata": meta, "spec": {"drivers": drivers}})

@@ -1,0 +1,101 @@
+"""What the agent keeps on disk about a pod's CSI volume, and the rules that follow from it. Pure.
+
+Source of paths, keys and rules: kubernetes `pkg/volume/csi`.
+"""
+
+import hashlib
+from pathlib import Path
+
+import msgspec
+
+from wherry.agent.projection import MountError
+from wherry.agent.storage.driver import Request
+from wherry.agent.volume_views import InlineCSISource
+from wherry.api.objects.csi import CSIDriverSpec
+from wherry.api.objects.storage import CSISource, SecretReference
+
+
+class Record(msgspec.Struct, frozen=True, rename="camel"):
+    """Written before the first call to the driver, so that a later agent can undo every call.
+
+    Attributes:
+        source: The volume.
+        driver: Its CSIDriver, as it was at the first mount.
+        target: Where the driver publishes it for this pod.
+        staging: Where the driver stages it for all pods; "" if it does not.
+        attached: It needs a VolumeAttachment.
+        publish_context: What the driver answered when it attached the volume.
+        published: The set-up came to its end.
+    """
+
+    source: CSISource
+    driver: CSIDriverSpec
+    target: str
+    staging: str
+    attached: bool
+    publish_context: dict[str, str] | None = None
+    published: bool = False
+
+
+def source_of(request: Request) -> CSISource:
+    """Return the volume; an inline one gets a handle of its own."""
+    if request.persistent is not None:
+        return request.persistent.spec.csi or CSISource()
+    inline, meta = request.volume.csi or InlineCSISource(), request.pod.metadata
+    secret = inline.node_publish_secret_ref
+    return CSISource(
+        driver=inline.driver,
+        volume_handle=f"csi-{_digest(meta.uid + request.volume.name)}",
+        read_only=inline.read_only,
+        fs_type=inline.fs_type,
+        volume_attributes=inline.volume_attributes,
+        node_publish_secret_ref=secret
+        and SecretReference(namespace=meta.namespace, name=secret.name),
+    )
+
+
+def new_record(request: Request, driver: CSIDriverSpec, base: Path, *, stages: bool) -> Record:
+    """Return the record of a volume that is not mounted yet; `base` is `--kubelet-dir`.
+
+    Raises:
+        MountError: the CSIDriver does not allow this kind of volume.
+    """
+    source, persistent = source_of(request), request.persistent is not None
+    mode = "Persistent" if persistent else "Ephemeral"
+    if mode not in (driver.volume_lifecycle_modes or ["Persistent"]):
+        raise MountError(f'volume mode "{mode}" not supported by driver {source.driver}')
+    target = base.joinpath(*request.directory.parts[-5:], "mount")
+    shared = base / "plugins/kubernetes.io/csi" / source.driver / _digest(source.volume_handle)
+    staging = str(shared / "globalmount") if stages and persistent else ""
+    return Record(source, driver, str(target), staging, persistent and driver.attach_required)
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def access_modes(request: Request) -> list[str]:
+    """Return the volume's access modes."""
+    return request.persistent.spec.access_modes if request.persistent else ["ReadWriteOnce"]
+
+
+def volume_context(request: Request, record: Record) -> dict[str, str]:
+    """Return the volume's attributes, with the pod's identity if the driver asks for that."""
+    pod = request.pod
+    identity = {
+        "csi.storage.k8s.io/pod.name": pod.metadata.name,
+        "csi.storage.k8s.io/pod.namespace": pod.metadata.namespace,
+        "csi.storage.k8s.io/pod.uid": pod.metadata.uid,
+        "csi.storage.k8s.io/serviceAccount.name": pod.spec.service_account_name,
+        "csi.storage.k8s.io/ephemeral": "true" if request.persistent is None else "false",
+    }
+    return record.source.volume_attributes | (identity if record.driver.pod_info_on_mount else {})
+
+
+def takes_group(request: Request, record: Record) -> bool:
+    """Tell whether the driver's `fsGroupPolicy` lets the agent apply the pod's fsGroup."""
+    policy = record.driver.fs_group_policy
+    if request.block or request.read_only or record.source.read_only or policy == "None":
+        return False
+    one_node = any(mode.startswith("ReadWriteOnce") for mode in access_modes(request))
+    return policy == "File" or (one_node and record.source.fs_type != "")

@@ -1,0 +1,117 @@
+"""Builds the volume drivers of a real node, and runs their tasks."""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+from typing import Annotated
+
+from wherry.agent.configure import pod_ref
+from wherry.agent.container_actions import Event, PodEvents
+from wherry.agent.mounts import Mounter
+from wherry.agent.plugin_watcher import PluginHandler, PluginWatcher
+from wherry.agent.pod_plugin import ContainerEdits, PodPlugin
+from wherry.agent.projection import MountError
+from wherry.agent.runtime_config import PodRef
+from wherry.agent.storage.csi.driver import CSIVolumes
+from wherry.agent.storage.driver import VolumeDriver
+from wherry.agent.storage.empty_dir import EmptyDirDriver
+from wherry.agent.storage.host_path import HostPathDriver
+from wherry.agent.storage.local import LocalDriver
+from wherry.agent.storage.local_path import LocalPathDirectories, Reclaimer
+from wherry.agent.storage.nfs import NFSDriver
+from wherry.agent.storage.projected import ProjectedDriver
+from wherry.agent.tokens import TokenSource
+from wherry.agent.views import Container, Pod
+from wherry.agent.volumes import Volumes
+from wherry.api.objects import Node
+from wherry.client.api import Api
+from wherry.client.informer import Informer
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StorageFlags:
+    """Where volumes are; None is a place in the agent's own directory."""
+
+    kubelet_dir: Annotated[
+        Path | None, "Where CSI and DRA drivers register, and CSI drivers mount volumes."
+    ] = Path("/var/lib/kubelet")
+    local_path_dir: Annotated[
+        Path | None, "Volumes of the StorageClass local-path; default: ROOT-DIR/storage."
+    ] = None
+
+
+class NodeStorage(PodPlugin):
+    """See the module.
+
+    Args:
+        flags: Where volumes are.
+        root: The agent's directory.
+        node: The node's name.
+        api: The API server.
+        nodes: An informer whose items include the node; the caller runs it.
+        mounter: The node's mounts.
+        tokens: ServiceAccount tokens.
+        memory_bytes: Tells how much memory a pod may use.
+        event: Records an event.
+        rng: Jitter.
+    """
+
+    def __init__(
+        self,
+        flags: StorageFlags,
+        root: Path,
+        node: str,
+        *,
+        api: Api,
+        nodes: Informer[Node],
+        mounter: Mounter,
+        tokens: TokenSource,
+        memory_bytes: Callable[[Pod], int],
+        event: Event,
+        rng: Random,
+    ) -> None:
+        root = root.absolute()
+        self.kubelet_dir = (flags.kubelet_dir or root).absolute()
+        self.local_path_dir = (flags.local_path_dir or root / "storage").resolve()
+        self._event = event
+        directories = LocalPathDirectories(node, self.local_path_dir)
+        self._reclaimer = Reclaimer(api, nodes, [node], directories, rng)
+        self._csi = CSIVolumes(api, node, nodes, root, self.kubelet_dir, tokens, self._pod_event)
+        self.plugin_handlers: dict[str, PluginHandler] = {"CSIPlugin": self._csi.plugins}
+        drivers: dict[str, VolumeDriver] = {
+            "config_map": ProjectedDriver(mounter, in_memory=False),
+            "downward_api": ProjectedDriver(mounter, in_memory=False),
+            "secret": ProjectedDriver(mounter, in_memory=True),
+            "projected": ProjectedDriver(mounter, in_memory=True),
+            "empty_dir": EmptyDirDriver(mounter, memory_bytes),
+            "host_path": HostPathDriver(mounter),
+            "local": LocalDriver(mounter, directories),
+            "nfs": NFSDriver(mounter),
+            "csi": self._csi,
+        }
+        self.volumes = Volumes(root, mounter, api, drivers)
+
+    def _pod_event(self, pod: Pod, type_: str, reason: str, message: str) -> None:
+        PodEvents(pod_ref(pod), self._event).pod(type_, reason, message)
+
+    async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
+        """Give the container its raw block volumes."""
+        devices = self.volumes.devices(pod, container)
+        return ContainerEdits(devices=devices) if devices else None
+
+    async def release(self, pod: PodRef) -> None:
+        """Tear the volumes down: once the pod has ended, its claims may be deleted or used elsewhere."""
+        try:
+            await self.volumes.tear_down(pod.uid)
+        except MountError as error:
+            PodEvents(pod, self._event).pod("Warning", "FailedUnMount", str(error))
+            raise
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        watcher = PluginWatcher(self.kubelet_dir, self.plugin_handlers)
+        async with asyncio.TaskGroup() as tasks:
+            for part in (self._reclaimer, self._csi, self._csi.plugins, watcher):
+                tasks.create_task(part.run(), name=type(part).__name__)

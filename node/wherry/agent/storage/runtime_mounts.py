@@ -1,0 +1,57 @@
+"""Mounts that only some runtimes can make: image volumes, and recursive read-only mounts. Pure."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+
+import msgspec
+
+from wherry.agent.environment import ContainerConfigError
+from wherry.agent.runtime import Image, RuntimeFeatures
+from wherry.agent.runtime_config import Mount
+from wherry.agent.views import Container, Pod, VolumeMount
+
+
+async def for_runtime(
+    pod: Pod,
+    container: Container,
+    mounts: Sequence[Mount],
+    features: RuntimeFeatures,
+    handler: str,
+    pull: Callable[[Container], Awaitable[Image]],
+) -> tuple[Mount, ...]:
+    """Return a container's mounts with the ids of their images, and recursive where asked for.
+
+    Raises:
+        ContainerConfigError: the runtime would ignore what a mount needs.
+        ImageError: the image of a volume cannot be pulled.
+    """
+    images = {volume.name: volume.image for volume in pod.spec.volumes}
+    recursive = features.of(handler).recursive_readonly_mounts
+    result = {mount.container_path: mount for mount in mounts}
+    for asked in container.volume_mounts:
+        if (mount := result.get(asked.mount_path)) is None:
+            continue  # a hollow node mounts nothing
+        if (image := images.get(asked.name)) is not None:
+            if not features.image_volumes:
+                raise ContainerConfigError(
+                    f'volume "{asked.name}" is an image volume, but those are not supported by '
+                    "the runtime: they need containerd 2.1"
+                )
+            policy = image.pull_policy
+            like = msgspec.structs.replace(
+                container, image=image.reference, image_pull_policy=policy
+            )
+            mount = replace(mount, image=(await pull(like)).id)
+        if asked.recursive_read_only == "Enabled" and not recursive:
+            raise ContainerConfigError(
+                f'failed to resolve recursive read-only mode: volume "{asked.name}" requested '
+                "recursive read-only mode, but it is not supported by the runtime"
+            )
+        result[asked.mount_path] = replace(
+            mount, recursive_readonly=recursive and _recursive(asked)
+        )
+    return tuple(result.values())
+
+
+def _recursive(mount: VolumeMount) -> bool:
+    return mount.recursive_read_only in ("Enabled", "IfPossible")

@@ -1,0 +1,192 @@
+# ruff: noqa: PTH208 - pathlib cannot list a file descriptor
+"""Removes, measures and chowns directory trees that pods have written.
+
+The agent is root, and a container may change the tree meanwhile. The walk therefore goes by file
+descriptors, follows no symbolic link and enters no mount point. It compares mount ids, because a
+bind mount of the same disk has the same device number. It neither recurses nor keeps a descriptor for
+each level, so that no tree is too deep for it.
+"""
+
+import contextlib
+import errno
+import os
+import stat
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from wherry.agent.storage.driver import VolumeUsage
+from wherry.process.files import sync_directory
+
+_DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+_BLOCK_BYTES: Final = 512
+_GROUP_FILE: Final = 0o660
+_GROUP_DIRECTORY: Final = 0o2770
+
+
+@contextlib.contextmanager
+def pinned(name: str | Path, parent: int | None = None) -> Iterator[int]:
+    """Hold a file of any type without opening it; of a symbolic link, the link itself."""
+    fd = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=parent)
+    try:
+        yield fd
+    finally:
+        os.close(fd)
+
+
+def path_of(fd: int) -> Path:
+    """Return a path that means the file of `fd`, whatever is renamed."""
+    return Path(f"/proc/self/fd/{fd}")
+
+
+def _mount_id(fd: int) -> bytes:
+    return Path(f"/proc/self/fdinfo/{fd}").read_bytes().partition(b"mnt_id:")[2].split()[0]
+
+
+def is_mount(path: Path) -> bool:
+    """Tell whether something is mounted on `path`; `Path.is_mount` misses bind mounts."""
+    try:
+        with pinned(f"{path.parent}/") as parent, pinned(path.name, parent) as fd:
+            return _mount_id(fd) != _mount_id(parent)
+    except FileNotFoundError:
+        return False
+
+
+class _Entry(NamedTuple):
+    parent: int
+    name: str
+    status: os.stat_result
+
+
+@dataclass(slots=True)
+class _Level:
+    name: str
+    status: os.stat_result
+    unvisited: list[str]
+
+
+def _walk(directory: Path, only: str = "") -> Iterator[_Entry]:
+    """Yield what is in a directory, or its entry `only` with what is below; children come first."""
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        mount = _mount_id(fd)
+        levels = [_Level("", os.fstat(fd), [only] if only else os.listdir(fd))]
+        while levels[-1].unvisited or len(levels) > 1:
+            if not levels[-1].unvisited:
+                done = levels.pop()
+                fd = _step(fd, os.open("..", _DIRECTORY, dir_fd=fd))
+                if not os.path.samestat(os.fstat(fd), levels[-1].status):
+                    raise OSError(errno.EAGAIN, "a directory in it was moved", str(directory))
+                yield _Entry(fd, done.name, done.status)
+                continue
+            name = levels[-1].unvisited.pop()
+            try:
+                status = os.lstat(name, dir_fd=fd)
+                child = os.open(name, _DIRECTORY, dir_fd=fd) if _is_directory(status) else None
+            except (FileNotFoundError, NotADirectoryError):
+                continue
+            if child is None:
+                yield _Entry(fd, name, status)
+            elif _mount_id(child) != mount:
+                os.close(child)
+            else:
+                fd = _step(fd, child)
+                levels.append(_Level(name, os.fstat(fd), os.listdir(fd)))
+    finally:
+        os.close(fd)
+
+
+def _step(old: int, new: int) -> int:
+    os.close(old)
+    return new
+
+
+def _is_directory(status: os.stat_result) -> bool:
+    return stat.S_ISDIR(status.st_mode)
+
+
+def remove_tree(path: Path) -> None:
+    """Remove `path` with all that is below it, as `rm -rf --one-file-system` does.
+
+    Raises:
+        OSError: something stays, for example a mount point.
+    """
+    with contextlib.suppress(FileNotFoundError):
+        for entry in _walk(path.parent, path.name):
+            remove = os.rmdir if _is_directory(entry.status) else os.unlink
+            remove(entry.name, dir_fd=entry.parent)
+    if os.path.lexists(path):
+        raise OSError(errno.EBUSY, os.strerror(errno.EBUSY), str(path))
+
+
+def make_open_directory(path: Path, group: int | None = None, *, durable: bool = False) -> None:
+    """Make a directory that any user may write, in one step; one that exists keeps its mode."""
+    if path.is_dir():
+        return
+    fresh = path.with_name(f".{path.name}")
+    fresh.mkdir(parents=True, exist_ok=True)
+    if group is not None:
+        os.chown(fresh, -1, group)
+    fresh.chmod(0o777 if group is None else 0o2777)
+    fresh.rename(path)
+    if durable:
+        sync_directory(path.parent)
+
+
+def measure(path: Path) -> tuple[int, int]:
+    """Return bytes and inodes in a directory, as `du -x` does; after an error, those seen so far."""
+    used_bytes = inodes = 0
+    linked: set[int] = set()
+    with contextlib.suppress(OSError):
+        for _, _, status in _walk(path):
+            if status.st_nlink > 1 and not _is_directory(status):
+                if status.st_ino in linked:
+                    continue
+                linked.add(status.st_ino)
+            used_bytes += status.st_blocks * _BLOCK_BYTES
+            inodes += 1
+    return used_bytes, inodes
+
+
+def file_system_usage(path: Path) -> VolumeUsage:
+    """Return the figures of the whole file system that holds `path`."""
+    fs = os.statvfs(path)
+    return VolumeUsage(
+        used_bytes=(fs.f_blocks - fs.f_bfree) * fs.f_frsize,
+        inodes_used=fs.f_files - fs.f_ffree,
+        capacity_bytes=fs.f_blocks * fs.f_frsize,
+        available_bytes=fs.f_bavail * fs.f_frsize,
+        inodes=fs.f_files,
+        inodes_free=fs.f_ffree,
+    )
+
+
+def directory_usage(path: Path) -> VolumeUsage:
+    """Return the figures of a directory that is ephemeral storage on the node's disk."""
+    used, inodes = measure(path)
+    return replace(file_system_usage(path), used_bytes=used, inodes_used=inodes, ephemeral=True)
+
+
+def give_to_group(path: Path, group: int, policy: str) -> None:
+    """Apply `fsGroup`: the group owns all files, and may read and write them.
+
+    The top directory comes last, so that the policy OnRootMismatch repeats an interrupted walk.
+    """
+    top = path.stat()
+    matches = top.st_gid == group and top.st_mode & _GROUP_DIRECTORY == _GROUP_DIRECTORY
+    if matches and policy == "OnRootMismatch":
+        return
+    for entry in _walk(path):
+        with contextlib.suppress(FileNotFoundError), pinned(entry.name, entry.parent) as fd:
+            _give(path_of(fd), os.fstat(fd), group)
+    _give(path, top, group)
+
+
+def _give(path: Path, status: os.stat_result, group: int) -> None:
+    if stat.S_ISLNK(status.st_mode):
+        return
+    added = _GROUP_DIRECTORY if _is_directory(status) else _GROUP_FILE
+    with contextlib.suppress(PermissionError):  # NFS with root_squash: the kubelet goes on too
+        os.chown(path, -1, group)
+        path.chmod(stat.S_IMODE(status.st_mode) | added)

@@ -1,0 +1,44 @@
+"""What the agent and the controllers both tell a CSI driver."""
+
+import base64
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, Final
+
+from wherry.wire.csi import csi_pb2 as pb
+
+CALL_TIMEOUT_S: Final = 120.0
+_Mode: Final = pb.VolumeCapability.AccessMode
+
+
+def capability(
+    access_modes: Collection[str],
+    *,
+    block: bool,
+    fs_type: str,
+    mount_options: Sequence[str],
+    counts_writers: bool,
+) -> pb.VolumeCapability:
+    """Return how a volume is used; of several access modes the one that allows most counts.
+
+    `counts_writers`: the driver has the capability SINGLE_NODE_MULTI_WRITER.
+    """
+    if "ReadWriteMany" in access_modes:
+        mode = _Mode.MULTI_NODE_MULTI_WRITER
+    elif set(access_modes) == {"ReadOnlyMany"}:
+        mode = _Mode.MULTI_NODE_READER_ONLY
+    elif not counts_writers:
+        mode = _Mode.SINGLE_NODE_WRITER
+    elif "ReadWriteOncePod" in access_modes:
+        mode = _Mode.SINGLE_NODE_SINGLE_WRITER
+    else:
+        mode = _Mode.SINGLE_NODE_MULTI_WRITER
+    if block:
+        return pb.VolumeCapability(access_mode=_Mode(mode=mode), block=pb.Empty())
+    mount = pb.VolumeCapability.MountVolume(fs_type=fs_type, mount_flags=mount_options)
+    return pb.VolumeCapability(access_mode=_Mode(mode=mode), mount=mount)
+
+
+def credentials(secret: Mapping[str, Any]) -> dict[str, str]:
+    """Return the data of a Secret as the field `secrets` of a request."""
+    data = secret.get("data") or {}
+    return {key: base64.b64decode(text).decode(errors="replace") for key, text in data.items()}
