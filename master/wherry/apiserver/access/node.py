@@ -4,8 +4,6 @@ An authorizer does not see objects. It therefore allows writes such as `patch po
 general, and the admission plugin NodeRestriction narrows them to the node's own objects. What this
 authorizer does not allow, RBAC still may.
 
-Agents have no static pods, CSI drivers or DRA drivers, so they lack the kubelet's rights to write
-mirror pods, CSINodes, ResourceSlices and the status of claims.
 Source: kubernetes `plugin/pkg/auth/authorizer/node`.
 """
 
@@ -20,6 +18,7 @@ from wherry.pki.node import NODE_PREFIX, NODES
 Related = Callable[[str, Reference], bool]
 """Tells whether an object belongs to the node of that name."""
 OWN_LEASE: Final = "can only access node lease with the same name as the requesting node"
+OWN_CSI_NODE: Final = "can only access CSINode with the same name as the requesting node"
 _LEASES: Final = "kube-node-lease"
 _READ: Final = ("get", "list", "watch")
 _CHANGE: Final = ("update", "patch")
@@ -41,11 +40,14 @@ _ON_ANY: Final[_Verbs] = {
     ("certificates.k8s.io", "certificatesigningrequests", ""): ("create", *_READ),
     ("events.k8s.io", "events", ""): ("create", *_CHANGE),
     ("node.k8s.io", "runtimeclasses", ""): _READ,
+    ("resource.k8s.io", "resourceslices", ""): ("delete",),
     ("storage.k8s.io", "csidrivers", ""): _READ,
+    ("storage.k8s.io", "csinodes", ""): ("create",),
 }
 _ON_RELATED: Final[_Verbs] = {
     ("", "configmaps", ""): _READ,
     ("", "persistentvolumeclaims", ""): ("get",),
+    ("", "persistentvolumeclaims", "status"): ("get", *_CHANGE),
     ("", "persistentvolumes", ""): ("get",),
     ("", "pods", ""): _READ,
     ("", "secrets", ""): _READ,
@@ -71,6 +73,11 @@ def decide(node: str, asked: Attributes, related: Related) -> Decision:
         why = _why_unrelated(node, asked, related)
     elif what == ("coordination.k8s.io", "leases", ""):
         why = _why_not_lease(node, asked)
+    elif what == ("storage.k8s.io", "csinodes", "") and asked.verb in ("get", "delete", *_CHANGE):
+        why = "" if asked.name == node else OWN_CSI_NODE
+    elif what == ("resource.k8s.io", "resourceslices", "") and asked.verb in ("list", "watch"):
+        own = required_value(asked.fields, "spec.nodeName") == node
+        why = "" if own else "can only list/watch resourceslices with nodeName field selector"
     elif what == ("", "nodes", "") and asked.verb in _READ:
         which = f"'{asked.name}'" if asked.name else "all nodes"
         other = f"node '{node}' cannot read {which}, only its own Node object"

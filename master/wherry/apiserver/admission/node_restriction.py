@@ -11,13 +11,14 @@ import orjson
 
 from wherry.api import kinds
 from wherry.apiserver import refusal
-from wherry.apiserver.access.node import OWN_LEASE, node_of
+from wherry.apiserver.access.node import OWN_CSI_NODE, OWN_LEASE, node_of
 from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
 from wherry.kinds.certificate import decode
 from wherry.pki.node import HELPERS, NODE_PREFIX
 from wherry.pki.request import parse_request
 
 Object = dict[str, Any]
+_OF_DRIVERS: Final = (kinds.CSI_NODE, kinds.RESOURCE_SLICE, kinds.PERSISTENT_VOLUME_CLAIM)
 _OVERLAY: Final = HELPERS["overlay"].user
 _ROLE: Final = "node-role.kubernetes.io/"
 _MASTER_ROLES: Final = (f"{_ROLE}control-plane", f"{_ROLE}master")
@@ -44,13 +45,14 @@ class NodeRestriction(Plugin):
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
         """Select the kinds of which the Node authorizer lets a node write any object."""
-        return kind in (kinds.NODE, kinds.POD, kinds.LEASE, kinds.CERTIFICATE_SIGNING_REQUEST)
+        own = (kinds.NODE, kinds.POD, kinds.LEASE, kinds.CERTIFICATE_SIGNING_REQUEST)
+        return kind in own or kind in _OF_DRIVERS
 
     async def validate(self, request: Request, view: View) -> None:
         """Refuse what a node writes beyond its own."""
         action = request.action
         if node := node_of(request.user):
-            why = await _why_not(node, request, view)
+            why = _of_driver(node, request) or await _why_not(node, request, view)
         elif request.user.name == _OVERLAY and action.resource.kind == kinds.NODE:
             same = _without_cidr(request.object) == _without_cidr(request.old or {})
             why = "" if same else "the overlay may only set spec.podCIDR and spec.podCIDRs"
@@ -81,6 +83,25 @@ async def _why_not(node: str, request: Request, view: View) -> str:
             return _changed_node(node, request.object, request.old or {})
     asks = action.resource.kind == kinds.CERTIFICATE_SIGNING_REQUEST and request.old is None
     return _signing_request(node, request.object["spec"]) if asks else ""
+
+
+def _of_driver(node: str, request: Request) -> str:
+    """Check what an agent writes for its CSI and DRA drivers."""
+    new, old = request.object, request.old or {}
+    match request.action.resource.kind:
+        case kinds.CSI_NODE if (old or new)["metadata"]["name"] != node:
+            return OWN_CSI_NODE
+        case kinds.RESOURCE_SLICE if (old or new)["spec"].get("nodeName") != node:
+            return "can only access ResourceSlice with the same NodeName as the requesting node"
+        case kinds.PERSISTENT_VOLUME_CLAIM if _without_size(new) != _without_size(old):
+            free = "status.capacity and status.conditions"
+            return f'node "{node}" is not allowed to update fields other than {free}'
+    return ""
+
+
+def _without_size(claim: Object) -> list[Object]:
+    free = ("capacity", "conditions", "allocatedResources", "allocatedResourceStatuses")
+    return _without(claim, ("metadata", "spec", "status"), free)
 
 
 async def _pod(node: str, request: Request, view: View) -> str:
@@ -147,6 +168,9 @@ def _differ(new: Object, old: Object, part: str, field: str) -> bool:
 
 
 def _without_cidr(node: Object) -> list[Object]:
-    free = ("podCIDR", "podCIDRs", "managedFields", "resourceVersion", "generation")
-    parts = (node.get(part, {}) for part in ("metadata", "spec"))
-    return [{k: v for k, v in part.items() if v and k not in free} for part in parts]
+    return _without(node, ("metadata", "spec"), ("podCIDR", "podCIDRs"))
+
+
+def _without(obj: Object, parts: tuple[str, ...], free: tuple[str, ...]) -> list[Object]:
+    free += ("managedFields", "resourceVersion", "generation")
+    return [{k: v for k, v in obj.get(part, {}).items() if v and k not in free} for part in parts]
