@@ -14,15 +14,12 @@ import msgspec
 
 from wherry.api.kinds import DAEMON_SET
 from wherry.api.objects import (
-    LabelSelectorRequirement,
     Node,
-    NodeSelectorTerm,
     Pod,
     PodSpec,
     Taint,
     Toleration,
 )
-from wherry.api.selectors import LabelSelector, selector_from
 from wherry.controllers.framework import Json
 from wherry.controllers.history import POD_REVISION
 from wherry.controllers.replication import new_pod
@@ -103,13 +100,13 @@ def fitting(template: Mapping[str, Any]) -> Callable[[Node], Fit]:
     labels = spec.node_selector.items()
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None
     required = affinity.required if affinity is not None else None
-    terms = None if required is None else [_term(t) for t in required.node_selector_terms]
+    terms = None if required is None else [t.compiled() for t in required.node_selector_terms]
 
     def fits(node: Node) -> Fit:
         meta = node.metadata
         if spec.node_name not in ("", meta.name) or not labels <= meta.labels.items():
             return Fit(wanted=False, may_stay=False)
-        if terms is not None and not any(matches(node) for matches in terms):
+        if terms is not None and not any(matches(node.metadata) for matches in terms):
             return Fit(wanted=False, may_stay=False)
         effects = {t.effect for t in node.spec.taints if not _tolerated(spec.tolerations, t)}
         return Fit(
@@ -122,22 +119,3 @@ def fitting(template: Mapping[str, Any]) -> Callable[[Node], Fit]:
 
 def _tolerated(own: Sequence[Toleration], taint: Taint) -> bool:
     return any(toleration.tolerates(taint) for toleration in own)
-
-
-def _term(term: NodeSelectorTerm) -> Callable[[Node], bool]:
-    """Compile one term; a term without conditions matches no node."""
-    labels, fields = _selector(term.match_expressions), _selector(term.match_fields)
-
-    def matches(node: Node) -> bool:
-        meta = node.metadata
-        return (
-            bool(labels or fields)
-            and labels.matches(meta.labels)
-            and fields.matches({NAME_FIELD: meta.name})
-        )
-
-    return matches
-
-
-def _selector(requirements: Sequence[LabelSelectorRequirement]) -> LabelSelector:
-    return selector_from({}, ((r.key, r.operator, r.values) for r in requirements))

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from wherry.agent.node_object import NodeIdentity
 from wherry.agent.plan import Rejection
 from wherry.agent.views import Pod
-from wherry.api.objects import Node
+from wherry.api.objects import ContainerPort, Node
 
 
 def admit(
@@ -22,28 +22,47 @@ def admit(
             "Pod was rejected: Node didn't have enough resource: pods, requested: 1, "
             f"used: {len(active)}, capacity: {identity.max_pods}",
         )
-    taken = {port for other in active for port in _host_ports(other)}
-    if taken & _host_ports(pod):
-        return Rejection(
-            "NodePorts",
-            "Pod was rejected: Predicate NodePorts failed: node(s) didn't have free ports for "
-            "the requested pod ports",
-        )
-    wanted = pod.spec.node_selector
-    labels = node.metadata.labels if node is not None else wanted
-    if any(labels.get(key) != value for key, value in wanted.items()):
-        return Rejection(
-            "NodeAffinity",
-            "Pod was rejected: Predicate NodeAffinity failed: node(s) didn't match Pod's node "
-            "affinity/selector",
-        )
+    if pod.spec.os.get("name", "linux") != "linux":
+        why = "Failed to admit pod as the OS field doesn't match node OS"
+        return Rejection("PodOSNotSupported", f"Pod was rejected: {why}")
+    if any(c.lifecycle.stop_signal for c in (*pod.spec.sidecars, *pod.spec.containers)):
+        why = "Pod requires node features that are not available: ContainerStopSignals"
+        return Rejection("PodFeatureUnsupported", f"Pod was rejected: {why}")
+    if any(
+        _collide(a, b) for a in _host_ports(pod) for other in active for b in _host_ports(other)
+    ):
+        return _predicate("NodePorts", "didn't have free ports for the requested pod ports")
+    return _fits(pod, node) if node is not None else None
+
+
+def _fits(pod: Pod, node: Node) -> Rejection | None:
+    spec = pod.spec
+    affinity = spec.affinity.node_affinity if spec.affinity is not None else None
+    required = affinity.required if affinity is not None else None
+    affine = required is None or any(
+        t.compiled()(node.metadata) for t in required.node_selector_terms
+    )
+    if not (affine and spec.node_selector.items() <= node.metadata.labels.items()):
+        return _predicate("NodeAffinity", "didn't match Pod's node affinity/selector")
+    for taint in node.spec.taints:
+        if taint.effect == "NoExecute" and not any(t.tolerates(taint) for t in spec.tolerations):
+            return _predicate("TaintToleration", "had taints that the pod didn't tolerate")
     return None
 
 
-def _host_ports(pod: Pod) -> set[tuple[str, int]]:
-    return {
-        (p.protocol, p.host_port or (p.container_port if pod.spec.host_network else 0))
-        for c in pod.spec.containers
-        for p in c.ports
-        if p.host_port or pod.spec.host_network
-    }
+def _predicate(name: str, why: str) -> Rejection:
+    return Rejection(name, f"Pod was rejected: Predicate {name} failed: node(s) {why}")
+
+
+def _host_ports(pod: Pod) -> list[ContainerPort]:
+    containers = (*pod.spec.sidecars, *pod.spec.containers)
+    return [p for c in containers for p in c.ports if p.host_port or pod.spec.host_network]
+
+
+def _collide(a: ContainerPort, b: ContainerPort) -> bool:
+    addresses = {a.host_ip, b.host_ip}
+    return (
+        (a.host_port or a.container_port) == (b.host_port or b.container_port)
+        and a.protocol == b.protocol
+        and (len(addresses) == 1 or not addresses.isdisjoint(("", "0.0.0.0")))  # noqa: S104
+    )

@@ -10,17 +10,20 @@
 """
 
 import asyncio
+import contextlib
 import logging
+from collections.abc import Mapping
 from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, Protocol
 
 from wherry.agent.admission import admit
-from wherry.agent.checkpoint import Checkpoint
+from wherry.agent.checkpoint import Checkpoint, SavedPod
 from wherry.agent.configure import PodSettings, pod_ref
-from wherry.agent.container_actions import Event, NodeServices
+from wherry.agent.container_actions import Event, NodeServices, PodEvents
 from wherry.agent.heartbeat import Heartbeat
 from wherry.agent.images import ImagePuller
+from wherry.agent.isolation.plugin import Isolation
 from wherry.agent.machine import Machine
 from wherry.agent.node_object import NodeIdentity, NodeState
 from wherry.agent.plan import Rejection
@@ -51,6 +54,8 @@ from wherry.client.informer import Informer
 log = logging.getLogger(__name__)
 RELIST_S: Final = 15.0
 RECONNECT_S: Final = 1.0
+FIRST_LIST_S: Final = 3.0
+"""How long a new agent waits for an API server before it acts on its checkpoint."""
 START_SLOTS: Final = 8
 """How many sandboxes and containers are made at the same time; more would make each slower."""
 
@@ -125,7 +130,9 @@ class Agent:
         self._tasks: asyncio.TaskGroup | None = None
         self._relist = asyncio.Event()
         self._node_state: NodeState | None = None
-        self.plugins: list[PodPlugin] = []
+        self._isolation = Isolation(api, parts.runtime, config.settings)
+        self.plugins: list[PodPlugin] = [self._isolation]
+        self.shutting_down = False
         self.heartbeat = Heartbeat(
             config.identity, api, clock, self._observe, self._node_event, self._node
         )
@@ -201,6 +208,10 @@ class Agent:
         """Run until cancelled."""
         saved = await self._parts.checkpoint.load_pods()
         version = await self._wait_for_runtime()
+        if saved:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(FIRST_LIST_S):
+                    await self._pods.synced.wait()
         self._services = NodeServices(
             runtime=self._parts.runtime,
             runtime_name=version.name,
@@ -212,6 +223,7 @@ class Agent:
             statuses=self._parts.statuses,
             checkpoint=self._parts.checkpoint,
             event=self._parts.event,
+            isolation=self._isolation,
             plugins=self.plugins,
             slots=asyncio.Semaphore(START_SLOTS),
             clock=self._clock,
@@ -220,20 +232,30 @@ class Agent:
             host_dns=self._parts.machine.dns,
         )
         async with asyncio.TaskGroup() as self._tasks:
-            if not self._pods.synced.is_set():
-                for pod in saved.values():
-                    self._update(pod)
-            for pod in self._pods.values():
-                self.pod_changed(None, pod)
+            self._adopt(saved)
             self._tasks.create_task(self._forget_unbound())
             self._tasks.create_task(self._follow_events())
             self._tasks.create_task(self._relist_loop())
+
+    def _adopt(self, saved: Mapping[str, SavedPod]) -> None:
+        """Start the workers; pods that were admitted before come first, then the older ones."""
+        listed = {pod.metadata.uid: pod for pod in self._pods.values()}
+        for uid, (pod, rejection) in saved.items():
+            worker = self._new_worker(pod_ref(pod))
+            worker.update(pod)
+            if rejection is not None:
+                worker.reject(rejection)
+            if self._pods.synced.is_set() and uid not in listed and not pod.static:
+                worker.update(None)
+        for pod in sorted(listed.values(), key=_seniority):
+            self._update(pod)
 
     async def _wait_for_runtime(self) -> RuntimeVersion:
         """Wait without a deadline: containerd is slow at boot, and somebody may repair it."""
         said = ""
         while True:
             try:
+                await self._isolation.refresh()
                 return await self._parts.runtime.version()
             except (UnavailableError, RuntimeRefusedError) as error:
                 if str(error) != said:
@@ -258,6 +280,8 @@ class Agent:
             worker = self._new_worker(pod_ref(pod))
             new = pod.status.phase in ("", "Pending") and pod.status.start_time is None
             if new and (rejection := self._admit(pod)):
+                why = rejection.message.removeprefix("Pod was rejected: ")
+                PodEvents(worker.ref, self._parts.event).pod("Warning", rejection.reason, why)
                 worker.reject(rejection)
         elif worker.pod is None:
             return  # it was deleted, and this event is late
@@ -294,7 +318,7 @@ class Agent:
         await self._pods.synced.wait()
         bound = {p.metadata.uid for p in self._pods.values()}
         for uid, worker in list(self._workers.items()):
-            if uid not in bound:
+            if uid not in bound and not (worker.pod is not None and worker.pod.static):
                 worker.update(None)
         self._relist.set()
 
@@ -365,17 +389,30 @@ class Agent:
         try:
             health, version = await runtime.health(), await runtime.version()
             images = await runtime.list_images()
+            await self._isolation.refresh()
         except (UnavailableError, RuntimeRefusedError) as error:
             health, version, images = RuntimeHealth(str(error)), RuntimeVersion("unknown", ""), []
             if self._node_state is not None:
                 version, images = self._node_state.version, list(self._node_state.images)
-        state = NodeState(machine.info(), machine.pressure(), version, health, images)
+        state = NodeState(
+            machine.info(),
+            machine.pressure(),
+            version,
+            health,
+            images,
+            features=self._isolation.features,
+            shutting_down=self.shutting_down,
+        )
         self._node_state = state
         return state
 
     def _node_event(self, type_: str, reason: str, message: str) -> None:
         ref: dict[str, Any] = {"kind": "Node", "name": self.name, "uid": self.name}
         self._parts.event(ref, type_, reason, message)
+
+
+def _seniority(pod: Pod) -> tuple[bool, str]:
+    return pod.status.start_time is None, pod.metadata.creation_timestamp or ""
 
 
 def _youth(worker: PodWorker) -> tuple[bool, str]:

@@ -5,7 +5,8 @@ import logging
 from wherry.agent.container_actions import PodEvents
 from wherry.agent.crash_loop import restart_at
 from wherry.agent.plan import Snapshot
-from wherry.agent.pod_state import newest, restarts
+from wherry.agent.pod_state import newest
+from wherry.agent.restart import will_restart
 from wherry.agent.runtime import ContainerState
 from wherry.agent.status import crash_loop_message
 
@@ -22,15 +23,15 @@ class CrashLoops:
     def note(self, snapshot: Snapshot) -> None:
         """Record an event for each container that has begun to wait."""
         pod = snapshot.pod
-        if pod is None:
+        if pod is None or snapshot.ending_since is not None:
             return
-        for container in pod.spec.containers:
+        for container in (*pod.spec.init_containers, *pod.spec.containers):
             record = newest(snapshot.runtime, container.name)
             if (
                 record is None
                 or record.state is not ContainerState.EXITED
                 or record.id in self._told
-                or not restarts(pod.spec.restart_policy, record)
+                or not will_restart(pod, record)
                 or restart_at(record) <= snapshot.now
             ):
                 continue

@@ -1,7 +1,7 @@
 # ruff: noqa: ARG002 - NoCheckpoint's arguments are those of the protocol
 """Checkpoint files with the last objects seen, for a start while every master is dead.
 
-    <root>/checkpoints/pods/<uid>.json               pods bound to this node
+    <root>/checkpoints/pods/<uid>.json               the node's pods as they came, and why it ends them
     <root>/checkpoints/configmaps/<ns>_<name>.json   what their environment is made from
     <root>/checkpoints/services.json                 all Services, for the same
     <root>/secrets/<ns>_<name>.json                  the same for Secrets, on a tmpfs
@@ -20,22 +20,29 @@ from typing import Protocol
 import msgspec
 
 from wherry.agent.mounts import Mounter
+from wherry.agent.plan import Rejection
+from wherry.agent.pod_json import decode_pod, pod_json
 from wherry.agent.projection import MountError
 from wherry.agent.views import ConfigMap, Pod, Secret
 from wherry.api.objects import Service
 from wherry.process.files import atomic_write
 
 log = logging.getLogger(__name__)
+SavedPod = tuple[Pod, Rejection | None]
+
+
+class _Rejected(msgspec.Struct):
+    rejection: Rejection | None = None
 
 
 class Checkpoint(Protocol):
     """The last objects that the agent read from an API server."""
 
-    async def load_pods(self) -> dict[str, Pod]:
+    async def load_pods(self) -> dict[str, SavedPod]:
         """Return the pods by uid."""
         ...
 
-    async def save_pod(self, pod: Pod) -> None:
+    async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
         """Save a pod, if its file would change."""
         ...
 
@@ -71,11 +78,11 @@ class Checkpoint(Protocol):
 class NoCheckpoint:
     """Keeps nothing: the pods of hollow nodes end with their process."""
 
-    async def load_pods(self) -> dict[str, Pod]:
+    async def load_pods(self) -> dict[str, SavedPod]:
         """Return nothing."""
         return {}
 
-    async def save_pod(self, pod: Pod) -> None:
+    async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
         """Do nothing."""
 
     async def forget_pod(self, uid: str) -> None:
@@ -122,24 +129,32 @@ class DiskCheckpoint:
             self._keeps_secrets = False
             log.warning("secrets are not kept over a restart of the agent: %s", error)
 
-    async def load_pods(self) -> dict[str, Pod]:
+    async def load_pods(self) -> dict[str, SavedPod]:
         """Return the pods by uid; a file that cannot be read is left out."""
         files = await asyncio.to_thread(_read_all, self._pods)
-        found: dict[str, Pod] = {}
+        found: dict[str, SavedPod] = {}
         for name, raw in files.items():
             try:
-                found[name] = msgspec.json.decode(raw, type=Pod)
+                found[name] = decode_pod(raw), msgspec.json.decode(raw, type=_Rejected).rejection
             except msgspec.MsgspecError as error:
                 log.warning("checkpoint of pod %s cannot be read: %s", name, error)
         return found
 
-    async def save_pod(self, pod: Pod) -> None:
+    async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
         """Remember a pod; its status changes often and is left out of the comparison."""
-        uid = pod.metadata.uid
-        content = msgspec.json.encode((pod.spec, pod.metadata.labels, _end(pod)))
-        if self._saved.get(uid) != content:
-            await self._save(self._pods / f"{uid}.json", msgspec.json.encode(pod))
-            self._saved[uid] = content
+        meta = pod.metadata
+        if pod.static:  # it gets another chance, above all after a shutdown
+            rejection = None
+        compared = (pod.spec, meta.generation, meta.labels, meta.annotations, _end(pod), rejection)
+        content = msgspec.json.encode(compared)
+        if self._saved.get(meta.uid) == content:
+            return
+        data = msgspec.json.encode({**pod_json(pod), "rejection": rejection})
+        try:
+            await self._save(self._pods / f"{meta.uid}.json", data)
+            self._saved[meta.uid] = content
+        except OSError as error:  # on a full disk, pods must still be stopped and evicted
+            log.warning("pod %s is not kept for a restart of the agent: %s", meta.key, error)
 
     async def forget_pod(self, uid: str) -> None:
         """Forget a pod."""

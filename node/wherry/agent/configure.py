@@ -4,8 +4,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.agent.environment import ContainerConfigError, expand
+from wherry.agent.environment import expand
+from wherry.agent.isolation.security import security, selinux_label
+from wherry.agent.isolation.sysctls import dotted
 from wherry.agent.plan import StartContainer
+from wherry.agent.pod_plugin import SandboxError
 from wherry.agent.resize import RESOURCES_ANNOTATION, written
 from wherry.agent.resources import container_resources, pod_cgroup
 from wherry.agent.runtime import Image
@@ -14,6 +17,7 @@ from wherry.agent.runtime_config import (
     GRACE_ANNOTATION,
     IMAGE_ANNOTATION,
     INIT_ANNOTATION,
+    ROUND_ANNOTATION,
     CgroupDriver,
     ContainerConfig,
     DnsSettings,
@@ -22,9 +26,7 @@ from wherry.agent.runtime_config import (
     PodRef,
     PortMapping,
     SandboxConfig,
-    Security,
 )
-from wherry.agent.security_views import Profile
 from wherry.agent.views import Container, Pod
 
 POD_NAME: Final = "io.kubernetes.pod.name"
@@ -35,6 +37,10 @@ RESTART_COUNT: Final = "io.kubernetes.container.restartCount"
 MESSAGE_PATH: Final = "io.kubernetes.container.terminationMessagePath"
 MESSAGE_POLICY: Final = "io.kubernetes.container.terminationMessagePolicy"
 MOST_HOSTNAME: Final = 63
+MOST_NODENAME: Final = 64
+"""The kernel's limit for a host name."""
+MOST_NAMESERVERS: Final = 3
+MOST_SEARCHES: Final = 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +59,9 @@ class PodSettings:
     node_memory_bytes: int = 0
     node_cpu_millicores: int = 0
     seccomp_default: str = "RuntimeDefault"
+    seccomp_root: str = ""
+    apparmor: bool = True
+    allowed_unsafe_sysctls: tuple[str, ...] = ()
     refreshes_volumes: bool = True
 
 
@@ -73,12 +82,13 @@ def labels_of(pod: PodRef) -> dict[str, str]:
 
 def hostname(pod: Pod) -> str:
     """Return the pod's host name: its own or its name's first 63 characters."""
-    return (pod.spec.hostname or pod.metadata.name)[:MOST_HOSTNAME].rstrip("-.")
+    name = (pod.spec.hostname or pod.metadata.name)[:MOST_HOSTNAME].rstrip("-.")
+    return pod.spec.hostname_override or name
 
 
 def domain_name(pod: Pod, cluster_domain: str) -> str:
     """Return the pod's full name under its subdomain, "" where it has none."""
-    if not pod.spec.subdomain:
+    if not pod.spec.subdomain or pod.spec.hostname_override:
         return ""
     return f"{hostname(pod)}.{pod.spec.subdomain}.{pod.metadata.namespace}.svc.{cluster_domain}"
 
@@ -86,10 +96,19 @@ def domain_name(pod: Pod, cluster_domain: str) -> str:
 def sandbox_config(
     pod: Pod, attempt: int, settings: PodSettings, driver: CgroupDriver
 ) -> SandboxConfig:
-    """Return the configuration of the pod's sandbox."""
+    """Return the configuration of the pod's sandbox.
+
+    Raises:
+        SandboxError: its host name is too long.
+    """
     spec = pod.spec
     name = hostname(pod)
     if spec.set_hostname_as_fqdn and (full := domain_name(pod, settings.cluster_domain)):
+        if len(full) > MOST_NODENAME and not spec.host_network:
+            raise SandboxError(
+                f"failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too "
+                f"long ({MOST_NODENAME} characters is the max, {len(full)} characters requested)"
+            )
         name = full
     return SandboxConfig(
         pod=pod_ref(pod),
@@ -105,7 +124,8 @@ def sandbox_config(
         namespaces=Namespaces(
             spec.host_network, spec.host_pid, spec.host_ipc, spec.share_process_namespace
         ),
-        sysctls={s.name: s.value for s in spec.security_context.sysctls},
+        sysctls={dotted(s.name): s.value for s in spec.security_context.sysctls},
+        selinux=selinux_label(spec.security_context.se_linux_options),
         privileged=any(
             c.security_context.privileged for c in (*spec.containers, *spec.init_containers)
         ),
@@ -113,7 +133,7 @@ def sandbox_config(
 
 
 def _port_mappings(pod: Pod) -> tuple[PortMapping, ...]:
-    containers = (*pod.spec.containers, *(c for c in pod.spec.init_containers if c.sidecar))
+    containers = (*pod.spec.containers, *pod.spec.sidecars)
     return tuple(
         PortMapping(p.container_port, p.host_port, p.protocol, p.host_ip)
         for c in containers
@@ -149,8 +169,8 @@ def _with_dns_config(pod: Pod, base: DnsSettings) -> DnsSettings:
     named = {option.partition(":")[0]: option for option in base.options}
     named |= {o.name: f"{o.name}:{o.value}" if o.value else o.name for o in extra.options}
     return DnsSettings(
-        _unique((*base.servers, *extra.nameservers)),
-        _unique((*base.searches, *extra.searches)),
+        _unique((*base.servers, *extra.nameservers))[:MOST_NAMESERVERS],
+        _unique((*base.searches, *extra.searches))[:MOST_SEARCHES],
         tuple(named.values()),
     )
 
@@ -173,10 +193,17 @@ def hosts_file(pod: Pod, pod_ip: str, settings: PodSettings) -> str:
         "fe00::2\tip6-allrouters",
         f"{pod_ip}\t{names}",
     ]
-    if pod.spec.host_aliases:
-        lines += ["", "# Entries added by HostAliases."]
-        lines += ["\t".join((a.ip, *a.hostnames)) for a in pod.spec.host_aliases]
-    return "\n".join(lines) + "\n"
+    return "\n".join(lines) + "\n" + _aliases(pod)
+
+
+def host_network_hosts_file(pod: Pod, of_node: str) -> str:
+    """Return /etc/hosts of a pod on the node's network."""
+    return f"# Kubernetes-managed hosts file (host network).\n{of_node}{_aliases(pod)}"
+
+
+def _aliases(pod: Pod) -> str:
+    lines = "".join("\t".join((a.ip, *a.hostnames)) + "\n" for a in pod.spec.host_aliases)
+    return f"\n# Entries added by HostAliases.\n{lines}" if lines else ""
 
 
 def container_config(
@@ -210,6 +237,7 @@ def container_config(
             MESSAGE_PATH: container.termination_message_path,
             MESSAGE_POLICY: container.termination_message_policy,
             RESOURCES_ANNOTATION: written(container),
+            ROUND_ANNOTATION: str(start.round),
             IMAGE_ANNOTATION: container.image,
             **({INIT_ANNOTATION: "true"} if start.init and not container.sidecar else {}),
         },
@@ -218,66 +246,5 @@ def container_config(
         stdin_once=container.stdin_once,
         tty=container.tty,
         resources=container_resources(pod, container, settings.node_memory_bytes),
-        security=security(pod, container, image, settings.seccomp_default),
+        security=security(pod, container, image, settings.seccomp_default, settings.seccomp_root),
     )
-
-
-def security(pod: Pod, container: Container, image: Image, seccomp_default: str) -> Security:
-    """Return the container's privileges; its own settings go before the pod's.
-
-    Raises:
-        ContainerConfigError: runAsNonRoot is set, and the user is root or a name.
-    """
-    whole, own = pod.spec.security_context, container.security_context
-    user = own.run_as_user if own.run_as_user is not None else whole.run_as_user
-    group = own.run_as_group if own.run_as_group is not None else whole.run_as_group
-    non_root = own.run_as_non_root if own.run_as_non_root is not None else whole.run_as_non_root
-    if non_root:
-        _refuse_root(container, user, image)
-    username = ""
-    if user is None and group is not None:  # the runtime takes no group without a user
-        user, username = (None, image.username) if image.username else (image.uid or 0, "")
-    groups = (*whole.supplemental_groups, *(() if whole.fs_group is None else (whole.fs_group,)))
-    capabilities = own.capabilities
-    return Security(
-        privileged=own.privileged,
-        run_as_user=user,
-        run_as_username=username,
-        run_as_group=group,
-        supplemental_groups=groups,
-        readonly_rootfs=own.read_only_root_filesystem,
-        no_new_privs=own.allow_privilege_escalation is False and not own.privileged,
-        add_capabilities=tuple(capabilities.add) if capabilities else (),
-        drop_capabilities=tuple(capabilities.drop) if capabilities else (),
-        seccomp=(
-            "Unconfined"
-            if own.privileged
-            else _seccomp(whole.seccomp_profile, own.seccomp_profile, seccomp_default)
-        ),
-    )
-
-
-def _refuse_root(container: Container, user: int | None, image: Image) -> None:
-    if user is not None:
-        if user == 0:
-            raise ContainerConfigError(
-                "container's runAsUser breaks non-root policy "
-                f'(pod: "", container: {container.name})'
-            )
-        return
-    if image.username and image.uid is None:
-        raise ContainerConfigError(
-            f"container has runAsNonRoot and image has non-numeric user ({image.username}), "
-            f"cannot verify user is non-root (container: {container.name})"
-        )
-    if not image.uid:
-        raise ContainerConfigError(
-            f"container has runAsNonRoot and image will run as root (container: {container.name})"
-        )
-
-
-def _seccomp(whole: Profile | None, own: Profile | None, default: str) -> str:
-    profile = own or whole
-    if profile is None or not profile.type:
-        return default
-    return profile.localhost_profile if profile.type == "Localhost" else profile.type

@@ -1,4 +1,4 @@
-"""Starts and stops single containers, with their hooks and events.
+"""Starts and stops sandboxes and containers, with their hooks and events.
 
 `sync` decides which container, which attempt and which grace period.
 """
@@ -12,12 +12,16 @@ from typing import Any
 
 from wherry.agent.checkpoint import Checkpoint
 from wherry.agent.configure import PodSettings, container_config, sandbox_config
+from wherry.agent.environment import ContainerConfigError
 from wherry.agent.hooks import run_hook
 from wherry.agent.images import ImagePuller
+from wherry.agent.isolation.plugin import Isolation, isolated
+from wherry.agent.lifecycle_views import LifecycleHandler
 from wherry.agent.plan import KillContainer, StartContainer
 from wherry.agent.pod_host import PodHost
-from wherry.agent.pod_plugin import PodPlugin
+from wherry.agent.pod_plugin import PodPlugin, SandboxError
 from wherry.agent.probe_runner import ProbeRunner
+from wherry.agent.projection import MountError
 from wherry.agent.resize import NodeSize
 from wherry.agent.resources import container_resources
 from wherry.agent.runtime import Image, Runtime, RuntimeRefusedError, Sandbox
@@ -25,7 +29,7 @@ from wherry.agent.runtime_config import ContainerConfig, DnsSettings, PodRef, Sa
 from wherry.agent.status_writer import StatusWriter
 from wherry.agent.storage.runtime_mounts import for_runtime
 from wherry.agent.termination import LEAST_GRACE_S
-from wherry.agent.views import Container, LifecycleHandler, Pod
+from wherry.agent.views import Container, Pod
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
 
@@ -46,6 +50,7 @@ class NodeServices:
     statuses: StatusWriter
     checkpoint: Checkpoint
     event: Event
+    isolation: Isolation
     plugins: Sequence[PodPlugin]
     slots: asyncio.Semaphore
     clock: Clock
@@ -107,10 +112,28 @@ def _field(pod: Pod, container: Container) -> str:
 class ContainerActions:
     """Starts and stops the containers of one pod."""
 
-    def __init__(self, node: NodeServices, events: PodEvents) -> None:
+    def __init__(self, node: NodeServices, events: PodEvents, tasks: asyncio.TaskGroup) -> None:
         self._node = node
         self._events = events
-        self._pre_stopped: set[str] = set()
+        self._pre_stops: dict[str, asyncio.Task[None]] = {}
+        self._tasks = tasks  # a preStop hook goes on when the action that began it is interrupted
+
+    async def run_sandbox(self, pod: Pod, attempt: int, before: Sandbox | None) -> None:
+        """Make the pod's sandbox, which replaces `before`.
+
+        Raises:
+            SandboxError: the node or its runtime refused.
+        """
+        node = self._node
+        config = await node.isolation.apply(pod, await node.sandbox_config(pod, attempt), before)
+        try:
+            async with node.slots:
+                await node.runtime.run_sandbox(config)
+        except RuntimeRefusedError as error:
+            raise SandboxError(str(error)) from error
+        if node.isolation.ignores_selinux(pod):
+            text = "seLinuxOptions have no effect: SELinux is not enabled in the container runtime"
+            self._events.pod("Warning", "SELinuxNotEnabled", text)
 
     async def start(
         self,
@@ -124,14 +147,16 @@ class ContainerActions:
 
         Raises:
             ImageError: the image cannot be pulled.
-            ContainerConfigError: a ConfigMap, Secret or key that it refers to is missing.
-            MountError: a mount is not possible.
+            ContainerConfigError: what it refers to is missing, or a mount is not possible.
             StartError: the runtime refused.
         """
         node = self._node
         pull = partial(self._pull, pod)
         image = await pull(container)
-        given = await node.host.container(pod, container, action.attempt, pod_ip)
+        try:
+            given = await node.host.container(pod, container, action.attempt, pod_ip)
+        except MountError as error:
+            raise ContainerConfigError(str(error)) from error
         features, handler = await node.runtime.features(), sandbox.runtime_handler
         mounts = await for_runtime(pod, container, given.mounts, features, handler, pull)
         config = container_config(pod, container, action, image, given.env, mounts, node.settings)
@@ -156,6 +181,7 @@ class ContainerActions:
     ) -> str:
         node, name = self._node, container.name
         outer = await node.sandbox_config(pod, sandbox.attempt)
+        outer = isolated(outer, sandbox.runtime_handler, sandbox.root_id)
         try:
             container_id = await node.runtime.create_container(sandbox.id, config, outer)
         except RuntimeRefusedError as error:
@@ -177,10 +203,9 @@ class ContainerActions:
             self._events.container(
                 pod, container, "Warning", "FailedPostStartHook", "PostStartHook failed"
             )
-            self._events.container(pod, container, "Normal", "Killing", "FailedPostStartHook")
-            await self._node.runtime.stop_container(
-                container_id, pod.spec.termination_grace_period_seconds
-            )
+            grace_s = pod.spec.termination_grace_period_seconds
+            kill = KillContainer(container_id, container.name, grace_s, "FailedPostStartHook")
+            await self.kill(pod, kill, pod_ip)
 
     async def resize(self, pod: Pod, container: Container, container_id: str) -> None:
         """Give a running container the resources that it should have now.
@@ -206,27 +231,32 @@ class ContainerActions:
         began = self._node.clock.monotonic()
         if pod is not None and container is not None:
             self._events.container(pod, container, "Normal", "Killing", action.message)
-            hook = container.lifecycle.pre_stop
-            if hook is not None and action.id not in self._pre_stopped:
-                self._pre_stopped.add(action.id)  # once, also if the grace period is cut short
-                await self._pre_stop(pod, container, hook, action, pod_ip)
+            self.begin_pre_stop(pod, container.name, action.id, pod_ip)
+        if hook := self._pre_stops.get(action.id):
+            await asyncio.wait({hook}, timeout=max(action.grace_s, 1))
+            if hook.cancel() and pod is not None and container is not None:
+                self._pre_stop_failed(pod, container)
         left_s = action.grace_s - int(self._node.clock.monotonic() - began)
         await self._node.runtime.stop_container(action.id, max(left_s, LEAST_GRACE_S))
 
+    def begin_pre_stop(self, pod: Pod, name: str, container_id: str, pod_ip: str) -> None:
+        """Start a container's preStop hook, unless it was started before."""
+        container = pod.container(name)
+        hook = container.lifecycle.pre_stop if container is not None else None
+        if container is not None and hook is not None and container_id not in self._pre_stops:
+            running = self._pre_stop(pod, container, hook, container_id, pod_ip)
+            self._pre_stops[container_id] = self._tasks.create_task(running)
+
+    def keep_pre_stops(self, container_ids: set[str]) -> None:
+        """Cancel the hooks of all other containers, which have ended."""
+        for ended in [known for known in self._pre_stops if known not in container_ids]:
+            self._pre_stops.pop(ended).cancel()
+
     async def _pre_stop(
-        self,
-        pod: Pod,
-        container: Container,
-        hook: LifecycleHandler,
-        action: KillContainer,
-        pod_ip: str,
+        self, pod: Pod, container: Container, hook: LifecycleHandler, container_id: str, pod_ip: str
     ) -> None:
-        try:
-            async with asyncio.timeout(max(action.grace_s, 1)):
-                failure = await run_hook(self._node.runtime, hook, container, action.id, pod_ip)
-        except TimeoutError:
-            failure = "preStop hook did not end within the grace period"
-        if failure:
-            self._events.container(
-                pod, container, "Warning", "FailedPreStopHook", "PreStopHook failed"
-            )
+        if await run_hook(self._node.runtime, hook, container, container_id, pod_ip):
+            self._pre_stop_failed(pod, container)
+
+    def _pre_stop_failed(self, pod: Pod, container: Container) -> None:
+        self._events.container(pod, container, "Warning", "FailedPreStopHook", "PreStopHook failed")

@@ -3,19 +3,20 @@
 One gRPC channel carries the CRI and containerd's own event stream; the channel re-connects by
 itself when containerd returns. Exits and OOM kills come from the event stream (containerd 1.6
 does not serve CRI's own); it loses what happens while it is cut off, so it begins with RESYNC.
-gRPC's errors are mapped in `_refusal` and nowhere else. Conversions: `cri_values`.
+gRPC's errors are mapped in `cri_calls`. Conversions: `cri_values`.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 import grpc
 import grpc.aio
 
 from wherry.agent import cri_values as values
 from wherry.agent.configure import POD_UID
+from wherry.agent.cri_calls import gone_is_fine, pass_not_found, reply_of, uninterrupted
 from wherry.agent.runtime import (
     ContainerRecord,
     ContainerStats,
@@ -50,13 +51,7 @@ CALL_TIMEOUT_S: Final = 120.0
 QUICK_TIMEOUT_S: Final = 10.0
 PULL_TIMEOUT_S: Final = 1800.0
 MOST_SETTLE_S: Final = 0.6
-_OWN_DEADLINE: Final = "Deadline Exceeded"
-"""What gRPC says when a call's timeout runs out here; containerd's own timeouts say more."""
-_STARTING: Final = "server is not initialized yet"
-"""The CRI plugin's answer while containerd restores its containers after a start."""
 TASK_FILTER: Final = 'topic~="/tasks/(start|exit|oom)"'
-
-T = TypeVar("T")
 
 
 class CriRuntime:
@@ -97,12 +92,12 @@ class CriRuntime:
 
     async def version(self) -> RuntimeVersion:
         """Return name and version of the runtime."""
-        reply = await _call(self._runtime.Version(pb.VersionRequest(), timeout=QUICK_TIMEOUT_S))
+        reply = await reply_of(self._runtime.Version(pb.VersionRequest(), timeout=QUICK_TIMEOUT_S))
         return RuntimeVersion(reply.runtime_name, reply.runtime_version)
 
     async def health(self) -> RuntimeHealth:
         """Return the runtime's conditions as messages."""
-        reply = await _call(self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S))
+        reply = await reply_of(self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S))
         bad = {
             c.type: f"{c.type}=false reason:{c.reason} message:{c.message}"
             for c in reply.status.conditions
@@ -113,7 +108,9 @@ class CriRuntime:
     async def features(self) -> RuntimeFeatures:
         """Return what the runtime reports, and what its configuration and version imply."""
         if self._features is None:
-            reply = await _call(self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S))
+            reply = await reply_of(
+                self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S)
+            )
             self._features = values.features(
                 reply, await self._configuration(), await self.version()
             )
@@ -126,7 +123,7 @@ class CriRuntime:
         """
         if self._driver is None:
             try:
-                reply = await _call(
+                reply = await reply_of(
                     self._runtime.RuntimeConfig(pb.Empty(), timeout=QUICK_TIMEOUT_S)
                 )
                 self._driver = values.cgroup_driver(reply)
@@ -140,7 +137,7 @@ class CriRuntime:
         """Return the runtime's configuration, read once after each of its starts."""
         if self._shown is None:
             request = pb.StatusRequest(verbose=True)
-            reply = await _call(self._runtime.Status(request, timeout=QUICK_TIMEOUT_S))
+            reply = await reply_of(self._runtime.Status(request, timeout=QUICK_TIMEOUT_S))
             self._shown = values.configuration(reply.info.get("config", ""))
         return self._shown
 
@@ -154,13 +151,13 @@ class CriRuntime:
         return next((p for p in found if p.pod.uid == pod.uid), RuntimePod(pod))
 
     async def _pods(self, labels: dict[str, str]) -> list[RuntimePod]:
-        sandboxes = await _call(
+        sandboxes = await reply_of(
             self._runtime.ListPodSandbox(
                 pb.ListPodSandboxRequest(filter=pb.PodSandboxFilter(label_selector=labels)),
                 timeout=QUICK_TIMEOUT_S,
             )
         )
-        containers = await _call(
+        containers = await reply_of(
             self._runtime.ListContainers(
                 pb.ListContainersRequest(filter=pb.ContainerFilter(label_selector=labels)),
                 timeout=QUICK_TIMEOUT_S,
@@ -184,25 +181,25 @@ class CriRuntime:
         address = ""
         if item.state == pb.SANDBOX_READY:
             try:
-                reply = await _call(
+                reply = await reply_of(
                     self._runtime.PodSandboxStatus(
                         pb.PodSandboxStatusRequest(pod_sandbox_id=item.id), timeout=QUICK_TIMEOUT_S
                     )
                 )
                 address = reply.status.network.ip
             except RuntimeRefusedError as error:
-                _pass_not_found(error)  # removed since it was listed
+                pass_not_found(error)  # removed since it was listed
         return values.sandbox(item, address)
 
     async def _record(self, listed: pb.Container) -> ContainerRecord | None:
         try:
-            reply = await _call(
+            reply = await reply_of(
                 self._runtime.ContainerStatus(
                     pb.ContainerStatusRequest(container_id=listed.id), timeout=QUICK_TIMEOUT_S
                 )
             )
         except RuntimeRefusedError as error:
-            _pass_not_found(error)
+            pass_not_found(error)
             return None
         return values.record(reply.status, listed.pod_sandbox_id)
 
@@ -211,18 +208,18 @@ class CriRuntime:
         request = pb.RunPodSandboxRequest(
             config=values.sandbox_message(config), runtime_handler=config.runtime_handler
         )
-        reply = await _call(self._runtime.RunPodSandbox(request, timeout=CALL_TIMEOUT_S))
+        reply = await uninterrupted(self._runtime.RunPodSandbox(request, timeout=CALL_TIMEOUT_S))
         return reply.pod_sandbox_id
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
         """Stop the sandbox; succeed if it is gone."""
         request = pb.StopPodSandboxRequest(pod_sandbox_id=sandbox_id)
-        await _gone_is_fine(self._runtime.StopPodSandbox(request, timeout=CALL_TIMEOUT_S))
+        await gone_is_fine(self._runtime.StopPodSandbox(request, timeout=CALL_TIMEOUT_S))
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
         """Remove it; succeed if it is gone."""
         request = pb.RemovePodSandboxRequest(pod_sandbox_id=sandbox_id)
-        await _gone_is_fine(self._runtime.RemovePodSandbox(request, timeout=CALL_TIMEOUT_S))
+        await gone_is_fine(self._runtime.RemovePodSandbox(request, timeout=CALL_TIMEOUT_S))
 
     async def create_container(
         self, sandbox_id: str, config: ContainerConfig, sandbox: SandboxConfig
@@ -233,34 +230,34 @@ class CriRuntime:
             config=values.container_message(config, sandbox),
             sandbox_config=values.sandbox_message(sandbox),
         )
-        reply = await _call(self._runtime.CreateContainer(request, timeout=CALL_TIMEOUT_S))
+        reply = await uninterrupted(self._runtime.CreateContainer(request, timeout=CALL_TIMEOUT_S))
         return reply.container_id
 
     async def start_container(self, container_id: str) -> None:
         """Start it."""
         request = pb.StartContainerRequest(container_id=container_id)
-        await _call(self._runtime.StartContainer(request, timeout=CALL_TIMEOUT_S))
+        await uninterrupted(self._runtime.StartContainer(request, timeout=CALL_TIMEOUT_S))
 
     async def stop_container(self, container_id: str, grace_s: float) -> None:
         """Stop it, waiting a little longer than the grace period."""
         request = pb.StopContainerRequest(container_id=container_id, timeout=int(grace_s))
-        await _gone_is_fine(self._runtime.StopContainer(request, timeout=CALL_TIMEOUT_S + grace_s))
+        await gone_is_fine(self._runtime.StopContainer(request, timeout=CALL_TIMEOUT_S + grace_s))
 
     async def remove_container(self, container_id: str) -> None:
         """Remove it; succeed if it is gone."""
         request = pb.RemoveContainerRequest(container_id=container_id)
-        await _gone_is_fine(self._runtime.RemoveContainer(request, timeout=CALL_TIMEOUT_S))
+        await gone_is_fine(self._runtime.RemoveContainer(request, timeout=CALL_TIMEOUT_S))
 
     async def update_resources(self, container_id: str, resources: Resources) -> None:
         """Change the limits of its cgroup."""
         request = pb.UpdateContainerResourcesRequest(container_id=container_id)
         values.write_resources(resources, request.linux)
-        await _call(self._runtime.UpdateContainerResources(request, timeout=QUICK_TIMEOUT_S))
+        await reply_of(self._runtime.UpdateContainerResources(request, timeout=QUICK_TIMEOUT_S))
 
     async def reopen_log(self, container_id: str) -> None:
         """Reopen the log file."""
         request = pb.ReopenContainerLogRequest(container_id=container_id)
-        await _call(self._runtime.ReopenContainerLog(request, timeout=QUICK_TIMEOUT_S))
+        await reply_of(self._runtime.ReopenContainerLog(request, timeout=QUICK_TIMEOUT_S))
 
     async def exec_sync(
         self, container_id: str, command: Sequence[str], timeout_s: float
@@ -269,7 +266,7 @@ class CriRuntime:
         request = pb.ExecSyncRequest(
             container_id=container_id, cmd=command, timeout=max(int(timeout_s), 1)
         )
-        reply = await _call(self._runtime.ExecSync(request, timeout=timeout_s + QUICK_TIMEOUT_S))
+        reply = await reply_of(self._runtime.ExecSync(request, timeout=timeout_s + QUICK_TIMEOUT_S))
         return ExecResult(reply.exit_code, reply.stdout, reply.stderr)
 
     async def exec_url(
@@ -291,7 +288,7 @@ class CriRuntime:
             stdout=stdout,
             stderr=stderr,
         )
-        return (await _call(self._runtime.Exec(request, timeout=QUICK_TIMEOUT_S))).url
+        return (await reply_of(self._runtime.Exec(request, timeout=QUICK_TIMEOUT_S))).url
 
     async def attach_url(
         self, container_id: str, *, stdin: bool, stdout: bool, stderr: bool, tty: bool
@@ -300,12 +297,12 @@ class CriRuntime:
         request = pb.AttachRequest(
             container_id=container_id, stdin=stdin, tty=tty, stdout=stdout, stderr=stderr
         )
-        return (await _call(self._runtime.Attach(request, timeout=QUICK_TIMEOUT_S))).url
+        return (await reply_of(self._runtime.Attach(request, timeout=QUICK_TIMEOUT_S))).url
 
     async def port_forward_url(self, sandbox_id: str, ports: Sequence[int]) -> str:
         """Return the stream server's URL."""
         request = pb.PortForwardRequest(pod_sandbox_id=sandbox_id, port=ports)
-        return (await _call(self._runtime.PortForward(request, timeout=QUICK_TIMEOUT_S))).url
+        return (await reply_of(self._runtime.PortForward(request, timeout=QUICK_TIMEOUT_S))).url
 
     async def pod_address(self, sandbox: Sandbox) -> str:
         """Return the sandbox's address, to which the node has a route."""
@@ -315,18 +312,18 @@ class CriRuntime:
         """Fetch an image."""
         login = pb.AuthConfig(username=auth.username, password=auth.password) if auth else None
         request = pb.PullImageRequest(image=pb.ImageSpec(image=image), auth=login)
-        return (await _call(self._images.PullImage(request, timeout=PULL_TIMEOUT_S))).image_ref
+        return (await reply_of(self._images.PullImage(request, timeout=PULL_TIMEOUT_S))).image_ref
 
     async def image(self, image: str) -> Image | None:
         """Return the image if it is here."""
         request = pb.ImageStatusRequest(image=pb.ImageSpec(image=image))
-        reply = await _call(self._images.ImageStatus(request, timeout=QUICK_TIMEOUT_S))
+        reply = await reply_of(self._images.ImageStatus(request, timeout=QUICK_TIMEOUT_S))
         return values.image(reply.image) if reply.image.id else None
 
     async def list_images(self) -> list[Image]:
         """Return all images; the one of sandboxes is pinned, also where containerd does not say so."""
         pause = (await self._configuration()).sandbox_image
-        reply = await _call(
+        reply = await reply_of(
             self._images.ListImages(pb.ListImagesRequest(), timeout=QUICK_TIMEOUT_S)
         )
         images = [values.image(i) for i in reply.images]
@@ -335,12 +332,12 @@ class CriRuntime:
     async def remove_image(self, image_id: str) -> None:
         """Delete an image."""
         request = pb.RemoveImageRequest(image=pb.ImageSpec(image=image_id))
-        await _gone_is_fine(self._images.RemoveImage(request, timeout=CALL_TIMEOUT_S))
+        await gone_is_fine(self._images.RemoveImage(request, timeout=CALL_TIMEOUT_S))
 
     async def stats(self) -> list[ContainerStats]:
         """Return the use of every running container."""
         request = pb.ListContainerStatsRequest()
-        reply = await _call(self._runtime.ListContainerStats(request, timeout=CALL_TIMEOUT_S))
+        reply = await reply_of(self._runtime.ListContainerStats(request, timeout=CALL_TIMEOUT_S))
         return [values.stats(s) for s in reply.stats if s.HasField("cpu")]  # the rest has ended
 
     async def events(self) -> AsyncIterator[RuntimeEvent]:
@@ -386,43 +383,15 @@ class CriRuntime:
         """Tell whether the CRI shows a container as running or a sandbox as ready."""
         try:
             request = pb.ContainerStatusRequest(container_id=subject)
-            reply = await _call(self._runtime.ContainerStatus(request, timeout=QUICK_TIMEOUT_S))
+            reply = await reply_of(self._runtime.ContainerStatus(request, timeout=QUICK_TIMEOUT_S))
         except RuntimeRefusedError as error:
-            _pass_not_found(error)
+            pass_not_found(error)
         else:
             return reply.status.state == pb.CONTAINER_RUNNING
         try:
             sandbox = pb.PodSandboxStatusRequest(pod_sandbox_id=subject)
-            found = await _call(self._runtime.PodSandboxStatus(sandbox, timeout=QUICK_TIMEOUT_S))
+            found = await reply_of(self._runtime.PodSandboxStatus(sandbox, timeout=QUICK_TIMEOUT_S))
         except RuntimeRefusedError as error:
-            _pass_not_found(error)
+            pass_not_found(error)
             return False
         return found.status.state == pb.SANDBOX_READY
-
-
-async def _call(call: Awaitable[T]) -> T:
-    try:
-        return await call
-    except grpc.aio.AioRpcError as error:
-        raise _refusal(error) from error
-
-
-async def _gone_is_fine(call: Awaitable[pb.Empty]) -> None:
-    try:
-        await _call(call)
-    except RuntimeRefusedError as error:
-        _pass_not_found(error)
-
-
-def _pass_not_found(error: RuntimeRefusedError) -> None:
-    if error.code != "NotFound":
-        raise error
-
-
-def _refusal(error: grpc.aio.AioRpcError) -> UnavailableError | RuntimeRefusedError:
-    """Convert a gRPC error: either the runtime did not answer (retry), or it refused."""
-    code, details = error.code(), error.details() or ""
-    if code is grpc.StatusCode.UNAVAILABLE or details in (_OWN_DEADLINE, _STARTING):
-        return UnavailableError(f"the container runtime does not answer: {details}")
-    name = "".join(part.capitalize() for part in code.name.split("_"))  # as Go prints codes
-    return RuntimeRefusedError(name, details)

@@ -22,6 +22,7 @@ from wherry.agent.runtime import (
 )
 from wherry.agent.runtime_config import (
     IDS_PER_POD,
+    ROOT_ID_ANNOTATION,
     CgroupDriver,
     ContainerConfig,
     Namespaces,
@@ -79,7 +80,7 @@ def pod_of_labels(labels: Mapping[str, str]) -> PodRef:
 
 def sandbox(item: pb.PodSandbox, address: str) -> Sandbox:
     """Read a sandbox."""
-    meta = item.metadata
+    meta, root_id = item.metadata, item.annotations.get(ROOT_ID_ANNOTATION, "")
     return Sandbox(
         id=item.id,
         pod=PodRef(meta.namespace, meta.name, meta.uid),
@@ -88,6 +89,7 @@ def sandbox(item: pb.PodSandbox, address: str) -> Sandbox:
         created_at=item.created_at / _NS,
         ip=address,
         runtime_handler=item.runtime_handler,
+        root_id=int(root_id) if root_id.isdecimal() else 0,
     )
 
 
@@ -238,7 +240,7 @@ def sandbox_message(config: SandboxConfig) -> pb.PodSandboxConfig:
             servers=config.dns.servers, searches=config.dns.searches, options=config.dns.options
         ),
         labels=config.labels,
-        annotations=config.annotations,
+        annotations={**config.annotations, ROOT_ID_ANNOTATION: str(config.namespaces.root_id)},
     )
     for port in config.ports:
         message.port_mappings.add(
@@ -340,7 +342,7 @@ def _write_security(
     if security.selinux is not None:
         message.selinux_options.CopyFrom(pb.SELinuxOption(**asdict(security.selinux)))
     message.supplemental_groups_policy = pb.Strict if security.strict_groups else pb.Merge
-    if not (security.privileged or security.unmasked_proc):
+    if not (security.privileged or (security.unmasked_proc and sandbox_config.namespaces.root_id)):
         message.masked_paths.extend(MASKED_PATHS)
         message.readonly_paths.extend(READONLY_PATHS)
 

@@ -9,7 +9,13 @@ from wherry.api.clock import Clock
 PULL_FAILURE_SHOWN_S: Final = 1.0
 """How long the reason stays ErrImagePull before it becomes ImagePullBackOff."""
 MOST_BACKOFF_S: Final = 64.0
-_CURABLE: Final = ("CreateContainerConfigError", "ContainerCreating", "FailedMount")
+_CURABLE: Final = (
+    "CreateContainerConfigError",
+    "ContainerCreating",
+    "FailedMount",
+    "ErrImagePull",
+    "ImagePullBackOff",
+)
 """Reasons of failures that a change of a ConfigMap or Secret may repair."""
 
 
@@ -31,7 +37,7 @@ class Failures:
         """Add a failure; without `retry_at` the action is retried after 1, 2, 4 ... 64 seconds."""
         count = self._in_a_row.get(name, 0)
         self._in_a_row[name] = count + 1
-        again = retry_at or self._clock.now() + min(2.0**count, MOST_BACKOFF_S)
+        again = retry_at or self._clock.now() + min(2**count, MOST_BACKOFF_S)
         self._by_name[name] = Failure(reason, message, again)
 
     def add_pull(self, name: str, reason: str, message: str, retry_at: float) -> None:
@@ -56,4 +62,6 @@ class Failures:
 
     def back_off(self, name: str, message: str) -> None:
         """Change the reason from ErrImagePull to ImagePullBackOff; the time of the retry stays."""
-        self._by_name[name] = Failure("ImagePullBackOff", message, self._by_name[name].retry_at)
+        pull = self._by_name[name]
+        message = f"{message}: {pull.reason}: {pull.message}"
+        self._by_name[name] = Failure("ImagePullBackOff", message, pull.retry_at)

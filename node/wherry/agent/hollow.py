@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from wherry.agent.hollow_images import HollowImages
 from wherry.agent.hollow_life import KILLED, life_of, made_up_stats
 from wherry.agent.hollow_load import SharedLoad, group_of, load_of
 from wherry.agent.runtime import (
@@ -20,8 +21,6 @@ from wherry.agent.runtime import (
     ContainerStats,
     ExecResult,
     HandlerFeatures,
-    Image,
-    ImageAuth,
     RuntimeEvent,
     RuntimeEventKind,
     RuntimeFeatures,
@@ -42,7 +41,6 @@ from wherry.agent.runtime_config import (
 )
 from wherry.api.clock import Clock
 
-MISSING_PREFIX: Final = "does-not-exist/"
 ALL_FEATURES: Final = RuntimeFeatures(
     {"": HandlerFeatures(recursive_readonly_mounts=True, user_namespaces=True)},
     supplemental_groups_policy=True,
@@ -58,13 +56,15 @@ class _Box:
 
     sandbox: Sandbox
     config: SandboxConfig
+    address: str
+    """Taken until the sandbox is stopped, even if it has died."""
     containers: dict[str, ContainerRecord] = field(default_factory=dict)
     resources: dict[str, Resources] = field(default_factory=dict)
     loads: dict[str, float] = field(default_factory=dict)
     """Containers that share a load, and since when: see `hollow_load`."""
 
 
-class HollowRuntime:
+class HollowRuntime(HollowImages):
     """Implements `Runtime` in memory. It outlives the agent that uses it, as containerd does.
 
     Args:
@@ -86,6 +86,7 @@ class HollowRuntime:
         load: SharedLoad | None = None,
         features: RuntimeFeatures = ALL_FEATURES,
     ) -> None:
+        super().__init__()
         self._features = features
         self._clock = clock
         self._load = load or SharedLoad()
@@ -95,7 +96,6 @@ class HollowRuntime:
         self._homes: dict[str, str] = {}
         self._uids: dict[str, list[str]] = {}
         self._timers: dict[str, asyncio.TimerHandle] = {}
-        self._images: dict[str, Image] = {}
         self._subscribers: set[asyncio.Queue[RuntimeEvent]] = set()
         self._serial = 0
         self._taken: set[int] = set()
@@ -151,8 +151,9 @@ class HollowRuntime:
             created_at=self._clock.now(),
             ip=ip,
             runtime_handler=config.runtime_handler,
+            root_id=config.namespaces.root_id,
         )
-        self._boxes[sandbox_id] = _Box(sandbox, config)
+        self._boxes[sandbox_id] = _Box(sandbox, config, ip)
         self._uids.setdefault(config.pod.uid, []).append(sandbox_id)
         self._homes[sandbox_id] = sandbox_id
         return sandbox_id
@@ -175,14 +176,14 @@ class HollowRuntime:
     async def stop_sandbox(self, sandbox_id: str) -> None:
         """Kill its containers, free its address."""
         box = self._boxes.get(sandbox_id)
-        if box is None or not box.sandbox.ready:
+        if box is None:
             return
         for container_id in list(box.containers):
             self._end(container_id, KILLED, "Error")
-        if box.sandbox.ip:
-            self._taken.discard(int(ipaddress.IPv4Address(box.sandbox.ip)))
-        box.sandbox = replace(box.sandbox, ready=False, ip="")
-        self._publish(RuntimeEventKind.EXITED, sandbox_id)
+        if box.address:
+            self._taken.discard(int(ipaddress.IPv4Address(box.address)))
+            box.address = ""
+        self._not_ready(box)
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
         """Forget it."""
@@ -204,10 +205,12 @@ class HollowRuntime:
         box = self._boxes.get(sandbox_id)
         if box is None:
             raise RuntimeRefusedError("NotFound", f"sandbox {sandbox_id} not found")
+        if not box.sandbox.ready:
+            raise RuntimeRefusedError("NotFound", "failed to get sandbox container task: not found")
         image = await self.image(config.image)
         if image is None:
             raise RuntimeRefusedError("NotFound", f"image {config.image} not found")
-        same = [c for c in box.containers.values() if c.name == config.name]
+        same = self._pod(box.config.pod.uid).attempts(config.name)
         if any(c.attempt == config.attempt for c in same):
             raise RuntimeRefusedError("Unknown", f"failed to reserve container name {config.name}")
         container_id = self._new_id()
@@ -218,7 +221,7 @@ class HollowRuntime:
             attempt=config.attempt,
             state=ContainerState.CREATED,
             image=image.tags[0],
-            image_ref=image.id,
+            image_ref=image.digests[0],
             created_at=self._clock.now(),
             annotations=dict(config.annotations),
         )
@@ -279,13 +282,17 @@ class HollowRuntime:
         """End a container from outside, as a test does."""
         self._end(container_id, code, "Completed" if code == 0 else "Error")
 
-    def lose_sandbox(self, sandbox_id: str) -> None:
-        """Let a sandbox die, and its containers with it, as when its shim is killed."""
+    def lose_sandbox(self, sandbox_id: str, *, containers: bool = True) -> None:
+        """Kill a sandbox's shim, or without `containers` only its pause process."""
         box = self._boxes[sandbox_id]
-        for container_id in list(box.containers):
+        for container_id in list(box.containers) if containers else ():
             self._end(container_id, 255, "Unknown")
-        box.sandbox = replace(box.sandbox, ready=False, ip="")
-        self._publish(RuntimeEventKind.EXITED, sandbox_id)
+        self._not_ready(box)
+
+    def _not_ready(self, box: _Box) -> None:
+        if box.sandbox.ready:
+            box.sandbox = replace(box.sandbox, ready=False, ip="")
+            self._publish(RuntimeEventKind.EXITED, box.sandbox.id)
 
     async def stop_container(self, container_id: str, grace_s: float) -> None:
         """End it at once: no process in it needs the grace period."""
@@ -343,29 +350,6 @@ class HollowRuntime:
     async def pod_address(self, sandbox: Sandbox) -> str:
         """Refuse: a hollow pod's address leads nowhere."""
         raise _no_processes()
-
-    async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:
-        """Succeed at once, unless the image's name begins with `does-not-exist/`."""
-        if image.startswith(MISSING_PREFIX):
-            raise RuntimeRefusedError(
-                "NotFound",
-                f'failed to pull and unpack image "{image}": failed to resolve reference '
-                f'"{image}": {image}: not found',
-            )
-        self._images[image] = Image(f"hollow:{image}", (image,), size_bytes=1 << 20)
-        return f"hollow:{image}"
-
-    async def image(self, image: str) -> Image | None:
-        """Return the image if it was pulled."""
-        return self._images.get(image.removeprefix("hollow:"))
-
-    async def list_images(self) -> list[Image]:
-        """Return the images that were pulled."""
-        return list(self._images.values())
-
-    async def remove_image(self, image_id: str) -> None:
-        """Forget an image."""
-        self._images.pop(image_id.removeprefix("hollow:"), None)
 
     async def stats(self) -> list[ContainerStats]:
         """Return a tenth of the cpu request, or a part of the load, and a quarter of the memory limit."""

@@ -3,32 +3,35 @@
 import asyncio
 from typing import Final
 
-from wherry.agent.probe_runner import http_get
+from wherry.agent.lifecycle_views import LifecycleHandler
+from wherry.agent.probe_http import http_get
 from wherry.agent.probes import port_number
 from wherry.agent.runtime import Runtime, RuntimeRefusedError
-from wherry.agent.views import Container, LifecycleHandler
+from wherry.agent.views import Container
+from wherry.api.errors import UnavailableError
 
-EXEC_TIMEOUT_S: Final = 3600.0
-HTTP_TIMEOUT_S: Final = 30.0
+TIMEOUT_S: Final = 24 * 3600.0
+"""Hooks have no timeout of their own; the end of the grace period cancels them."""
 
 
 async def run_hook(
     runtime: Runtime, hook: LifecycleHandler, container: Container, container_id: str, pod_ip: str
 ) -> str:
     """Run a hook; return why it failed, "" if it did not."""
-    if hook.exec is not None:
-        try:
-            result = await runtime.exec_sync(container_id, hook.exec.command, EXEC_TIMEOUT_S)
-        except RuntimeRefusedError as error:
-            return str(error)
-        return "" if result.exit_code == 0 else f"exited with {result.exit_code}"
-    if hook.http_get is not None:
-        port = port_number(hook.http_get.port, container)
-        if port is None:
-            return f"couldn't find port: {hook.http_get.port}"
-        host = hook.http_get.host or pod_ip
-        answer = await http_get(hook.http_get, host, port, HTTP_TIMEOUT_S)
-        return "" if answer.success else answer.message
-    if hook.sleep is not None:
-        await asyncio.sleep(hook.sleep.seconds)
+    try:
+        if hook.exec is not None:
+            result = await runtime.exec_sync(container_id, hook.exec.command, TIMEOUT_S)
+            return "" if result.exit_code == 0 else f"exited with {result.exit_code}"
+        if hook.http_get is not None:
+            host, port = hook.http_get.host or pod_ip, port_number(hook.http_get.port, container)
+            if port is None or not host:
+                return f"couldn't find address and port: {hook.http_get.port}"
+            # Any status will do: the container has been told.
+            await http_get(hook.http_get, host, port, TIMEOUT_S, "lifecycle")
+            return ""
+    except (RuntimeRefusedError, UnavailableError) as error:
+        return str(error)
+    if hook.sleep is None:
+        return "invalid handler: hooks are exec, httpGet or sleep"
+    await asyncio.sleep(hook.sleep.seconds)
     return ""

@@ -14,12 +14,14 @@ from wherry.agent.configure import PodSettings
 from wherry.agent.environment import NodeFacts
 from wherry.agent.garbage import GarbageCollector, LogRotator
 from wherry.agent.heartbeat import Heartbeats
+from wherry.agent.isolation.plugin import has_apparmor
 from wherry.agent.known_services import KnownServices
 from wherry.agent.machine import LinuxMachine, Machine
 from wherry.agent.mounts import LinuxMounter, Mounter
 from wherry.agent.node_cgroups import NodeCgroups
 from wherry.agent.node_object import NodeIdentity
 from wherry.agent.pod_host import LinuxPodHost
+from wherry.agent.pod_json import decode_pod
 from wherry.agent.probe_runner import LinuxProbeRunner
 from wherry.agent.references import ReferenceCache
 from wherry.agent.resources import pod_cgroup
@@ -100,7 +102,9 @@ class NodeAgent:
         )
         identity, machine = config.identity, adapters.machine
         info = machine.info()
-        self._pods = Informer(api, POD, Pod, fields=f"spec.nodeName={identity.name}", rng=rng)
+        self._pods = Informer(
+            api, POD, Pod, fields=f"spec.nodeName={identity.name}", rng=rng, decode=decode_pod
+        )
         self._nodes = Informer(api, NODE, Node, fields=f"metadata.name={identity.name}", rng=rng)
         self._services = Informer(api, SERVICE, Service, rng=rng)
         self._recorder = EventRecorder(api, clock, "kubelet", identity.name, rng=rng)
@@ -135,6 +139,8 @@ class NodeAgent:
             node_memory_bytes=info.memory_bytes,
             node_cpu_millicores=info.cpu_millicores,
             seccomp_default=config.seccomp_default,
+            seccomp_root=str(config.root.absolute() / "seccomp"),
+            apparmor=has_apparmor(),
         )
         facts = NodeFacts(identity.name, identity.ip, info.cpu_millicores, info.memory_bytes)
         cgroups = NodeCgroups(

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from wherry.agent.machine import MachineInfo, Pressure
-from wherry.agent.runtime import Image, RuntimeHealth, RuntimeVersion
+from wherry.agent.runtime import Image, RuntimeFeatures, RuntimeHealth, RuntimeVersion
 from wherry.api import local_path, version
 from wherry.api.objects import Condition
 from wherry.api.times import format_micro_time, format_time
@@ -43,6 +43,8 @@ class NodeState:
     version: RuntimeVersion
     health: RuntimeHealth
     images: Sequence[Image] = ()
+    features: RuntimeFeatures = field(default_factory=RuntimeFeatures)
+    shutting_down: bool = False
 
 
 def node_labels(identity: NodeIdentity, info: MachineInfo) -> dict[str, str]:
@@ -107,6 +109,7 @@ def node_status(
             "architecture": info.architecture,
         },
         "images": _images(state.images),
+        **_features(state.features),
     }
 
 
@@ -117,6 +120,23 @@ def _amounts(identity: NodeIdentity, info: MachineInfo, memory: int) -> dict[str
         "memory": f"{memory // 1024}Ki",
         "pods": str(identity.max_pods),
         "ephemeral-storage": f"{info.disk_bytes // 1024}Ki",
+    }
+
+
+def _features(features: RuntimeFeatures) -> Json:
+    handlers = [
+        {
+            "name": name,
+            "features": {
+                "recursiveReadOnlyMounts": can.recursive_readonly_mounts,
+                "userNamespaces": can.user_namespaces,
+            },
+        }
+        for name, can in sorted(features.handlers.items())
+    ]
+    return {
+        "runtimeHandlers": handlers,
+        "features": {"supplementalGroupsPolicy": features.supplemental_groups_policy},
     }
 
 
@@ -157,7 +177,7 @@ def node_conditions(state: NodeState, before: Iterable[Condition], now: float) -
         _condition(kind, bad, *(yes if bad else no), known=known, now=now)
         for kind, bad, yes, no in pressures
     ]
-    trouble = not_ready(state.health)
+    trouble = "node is shutting down" if state.shutting_down else not_ready(state.health)
     words = (
         ("KubeletNotReady", trouble)
         if trouble

@@ -92,6 +92,7 @@ class StartContainer:
     backoff_s: float
     init: bool = False
     target_id: str = ""
+    round: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,6 +24,13 @@ class PrepareError(WherryError):
         self.reason = reason
 
 
+class SandboxError(PrepareError):
+    """The node cannot make the sandbox that the pod asks for."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__("FailedCreatePodSandBox", f"Failed to create pod sandbox: {why}")
+
+
 @dataclass(frozen=True, slots=True)
 class ContainerEdits:
     """What a plugin adds to a container; `cdi_devices` are names like `vendor.com/gpu=0`."""

@@ -6,6 +6,7 @@
 from typing import Final
 
 from wherry.agent.plan import Rejection, Snapshot
+from wherry.agent.restart import superseded, will_restart
 from wherry.agent.runtime import ContainerRecord, ContainerState, RuntimePod, Sandbox
 from wherry.agent.runtime_config import IMAGE_ANNOTATION
 from wherry.agent.views import Container, Pod
@@ -36,7 +37,8 @@ def ending(snapshot: Snapshot) -> Rejection | None:
     limit = deadline(pod)
     if limit is not None and snapshot.now >= limit:
         return Rejection("DeadlineExceeded", DEADLINE_MESSAGE)
-    return Rejection("", "") if finished(pod, snapshot.runtime) else None
+    over = snapshot.ending_since is not None or finished(pod, snapshot.runtime)
+    return Rejection("", "") if over else None
 
 
 def usable_sandbox(pod: Pod, runtime: RuntimePod) -> Sandbox | None:
@@ -58,29 +60,22 @@ def changed(container: Container, record: ContainerRecord) -> bool:
     return made_from is not None and made_from != container.image
 
 
-def init_restarts(container: Container, policy: str, record: ContainerRecord) -> bool:
-    """Tell whether an init container that has ended is started again."""
-    if container.sidecar:
-        return True
-    return record.exit_code != 0 and policy != "Never"
+def ended_for_good(pod: Pod, runtime: RuntimePod, container: Container) -> bool:
+    """Tell whether a container has ended, and is neither restarted nor replaced."""
+    record = newest(runtime, container.name)
+    if record is None or not ended(record) or superseded(pod, runtime, record):
+        return False
+    replaced = changed(container, record) and container in pod.spec.containers
+    return not replaced and not will_restart(pod, record)
 
 
 def finished(pod: Pod, runtime: RuntimePod) -> bool:
     """Tell whether every app container has ended for good, or an init container has failed so."""
-    policy = pod.spec.restart_policy
-    if policy == "Always":
-        return False
     for init in pod.spec.init_containers:
-        record = newest(runtime, init.name)
-        if record is None or not ended(record):
-            continue
-        if record.exit_code != 0 and not init_restarts(init, policy, record):
+        if ended_for_good(pod, runtime, init) and runtime.attempts(init.name)[0].exit_code != 0:
             return True
-    records = [(c, newest(runtime, c.name)) for c in pod.spec.containers]
-    return bool(records) and all(
-        r is not None and ended(r) and not changed(c, r) and not restarts(policy, r)
-        for c, r in records
-    )
+    apps = pod.spec.containers
+    return bool(apps) and all(ended_for_good(pod, runtime, c) for c in apps)
 
 
 def newest(runtime: RuntimePod, name: str) -> ContainerRecord | None:
@@ -93,18 +88,22 @@ def initialized(pod: Pod, runtime: RuntimePod, started: frozenset[str]) -> bool:
     sandbox = runtime.sandbox
     if sandbox is None:
         return not pod.spec.init_containers
-    here = {c.name for c in runtime.containers if c.sandbox_id == sandbox.id}
+    here = {
+        c.name
+        for c in runtime.containers
+        if c.sandbox_id == sandbox.id and not superseded(pod, runtime, c)
+    }
     if any(c.name in here for c in pod.spec.containers):
         return True
-    return all(init_done(c, runtime, sandbox, started) for c in pod.spec.init_containers)
+    return all(init_done(pod, c, runtime, sandbox, started) for c in pod.spec.init_containers)
 
 
 def init_done(
-    container: Container, runtime: RuntimePod, sandbox: Sandbox, started: frozenset[str]
+    pod: Pod, container: Container, runtime: RuntimePod, sandbox: Sandbox, started: frozenset[str]
 ) -> bool:
     """Tell whether an init container has done its part in this sandbox; a sidecar, whether it is up."""
     record = newest(runtime, container.name)
-    if record is None or record.sandbox_id != sandbox.id:
+    if record is None or record.sandbox_id != sandbox.id or superseded(pod, runtime, record):
         return False
     if container.sidecar:
         return record.state is ContainerState.RUNNING and record.id in started

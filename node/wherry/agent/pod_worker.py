@@ -6,6 +6,7 @@ take minutes) or its grace period becomes shorter; the next pass finds what was 
 """
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -33,7 +34,6 @@ from wherry.agent.pod_reporter import PodReporter
 from wherry.agent.pod_state import ending
 from wherry.agent.pod_volumes import PodVolumes
 from wherry.agent.prober import Prober
-from wherry.agent.probes import ProbeKind
 from wherry.agent.projection import MountError
 from wherry.agent.resize import NodeSize, promised, wanted
 from wherry.agent.runtime import RuntimePod, RuntimeRefusedError
@@ -42,6 +42,7 @@ from wherry.agent.sync import (
     resize_key,
     sync_pod,
 )
+from wherry.agent.termination import alive
 from wherry.agent.views import Container, Pod
 from wherry.api.errors import WherryError
 from wherry.api.objects import ResourceRequirements
@@ -74,8 +75,10 @@ class PodWorker:
         self._events = PodEvents(ref, node.event)
         self._crash_loops = CrashLoops(self._events)
         self._volumes = PodVolumes(node.host, node.clock, self._events)
-        self._containers = ContainerActions(node, self._events)
-        self._prober = Prober(node.probes, node.clock, node.rng, self._probe_failed, self.wake)
+        self._tasks = asyncio.TaskGroup()
+        self._containers = ContainerActions(node, self._events, self._tasks)
+        self._prober = Prober(node.probes, node.clock, node.rng, self._container_event, self.wake)
+        self.probe_counts = self._prober.counts
         self._reporter = PodReporter(ref, node, self._prober, self.wake)
         self.runtime = RuntimePod(ref)
         self.released = asyncio.Event()  # nothing of the pod runs, and the plugins have released it
@@ -134,11 +137,11 @@ class PodWorker:
     async def run(self) -> None:
         """Work until the pod is gone."""
         retry_s = RETRY_S
-        async with asyncio.TaskGroup() as tasks:
+        async with self._tasks:
             while True:
                 self._wake.clear()
                 try:
-                    wake_at = await self._pass(tasks)
+                    wake_at = await self._pass()
                     retry_s = RETRY_S
                 except _ORDINARY as error:
                     pod = f"{self.ref.namespace}/{self.ref.name}"
@@ -151,7 +154,6 @@ class PodWorker:
                 if self._removed:
                     break
                 await self._wait(wake_at)
-            self._prober.reconcile(tasks, _NOTHING, RuntimePod(self.ref), "", stop=True)
 
     async def _wait(self, wake_at: float | None) -> None:
         timeout_s = None if wake_at is None else max(wake_at - self._node.clock.now(), 0.0)
@@ -163,23 +165,14 @@ class PodWorker:
 
     # -- look and decide ----------------------------------------------------------------
 
-    async def _pass(self, tasks: asyncio.TaskGroup) -> float | None:
+    async def _pass(self) -> float | None:
         """Act until nothing is left to do now; return when to look again."""
         while True:
             await self._look()
             if self._pod is not None:
-                await self._node.checkpoint.save_pod(self._pod)
+                await self._node.checkpoint.save_pod(self._pod, self._rejection)
             self._interrupt.clear()  # the snapshot covers all requests until now
-            snapshot = self._snapshot()
-            stop = ending(snapshot) is not None
-            if stop and self._ending_since is None:
-                self._ending_since = snapshot.now
-            if snapshot.pod is not None:
-                self._prober.reconcile(
-                    tasks, snapshot.pod, self.runtime, self._pod_ip(snapshot.pod), stop=stop
-                )
-                snapshot = self._snapshot()
-                self._crash_loops.note(snapshot)
+            snapshot = self._observe()
             plan = sync_pod(snapshot)
             if plan.settled and not self.released.is_set():
                 for plugin in reversed(self._node.plugins):
@@ -197,6 +190,24 @@ class PodWorker:
     async def _look(self) -> None:
         self.runtime = await self._node.runtime.pod_status(self.ref)
         self._seen(self.runtime)
+
+    def _observe(self) -> Snapshot:
+        """Start and stop probes and hooks to fit what runs; return the snapshot after that."""
+        snapshot, pod = self._snapshot(), self._last_seen
+        why = ending(snapshot)
+        if why is not None and self._ending_since is None:
+            self._ending_since = snapshot.now
+            if pod is not None and why.reason == "DeadlineExceeded" != pod.status.reason:
+                self._events.pod("Normal", why.reason, why.message)
+        if pod is not None:
+            pod_ip, running = self._pod_ip(pod), alive(self.runtime)
+            self._prober.reconcile(self._tasks, pod, self.runtime, pod_ip, stop=why is not None)
+            self._containers.keep_pre_stops({record.id for record in running})
+            for record in running if why is not None else ():  # of sidecars too, before their turn
+                self._containers.begin_pre_stop(pod, record.name, record.id, pod_ip)
+        snapshot = self._snapshot()
+        self._crash_loops.note(snapshot)
+        return snapshot
 
     def _snapshot(self) -> Snapshot:
         now = self._node.clock.now()
@@ -265,12 +276,24 @@ class PodWorker:
         errors: list[WherryError | OSError] = []
         async with asyncio.TaskGroup() as tasks:
             work = tasks.create_task(self._perform_all(plan.actions, errors))
-            interrupted = tasks.create_task(self._interrupt.wait())
+            interrupted = tasks.create_task(self._report_until_interrupt(plan))
             await asyncio.wait({work, interrupted}, return_when=asyncio.FIRST_COMPLETED)
             work.cancel()
             interrupted.cancel()
         if errors:
             raise errors[0]
+
+    async def _report_until_interrupt(self, plan: Plan) -> None:
+        """Keep the status true during a long action, such as a pull or a grace period."""
+        while not self._interrupt.is_set():
+            await self._wake.wait()
+            self._wake.clear()
+            with contextlib.suppress(*_ORDINARY):  # the next pass meets it again
+                # A container that is being started must not be seen before its postStart hook ends.
+                if all(isinstance(action, KillContainer) for action in plan.actions):
+                    await self._look()
+                if alive(self.runtime) and (snapshot := self._observe()).pod is not None:
+                    await self._reporter.report(snapshot, snapshot.pod, plan)
 
     async def _perform_all(
         self, actions: tuple[Action, ...], errors: list[WherryError | OSError]
@@ -322,19 +345,13 @@ class PodWorker:
         try:
             for plugin in self._node.plugins:
                 await plugin.prepare(pod)
-            config = await self._node.sandbox_config(pod, attempt)
             await self._prepare(pod)
-            async with self._node.slots:
-                await self._node.runtime.run_sandbox(config)
+            await self._containers.run_sandbox(pod, attempt, self.runtime.sandbox)
         except MountError as error:
             self._failures.add("", "FailedMount", str(error))
         except PrepareError as error:
             self._events.pod("Warning", error.reason, str(error))
             self._failures.add("", error.reason, str(error))
-        except RuntimeRefusedError as error:
-            message = f"Failed to create pod sandbox: {error}"
-            self._events.pod("Warning", "FailedCreatePodSandBox", message)
-            self._failures.add("", "FailedCreatePodSandBox", message)
         else:
             self._failures.end("")
         return False
@@ -399,15 +416,9 @@ class PodWorker:
         self._node.statuses.forget(self.ref.uid)
         self._removed = True
 
-    def _probe_failed(self, container: Container, kind: ProbeKind, message: str) -> None:
-        self._container_event(container, "Warning", "Unhealthy", f"{kind} probe failed: {message}")
-
     def _container_event(self, container: Container, type_: str, reason: str, message: str) -> None:
         if self._pod is not None:
             self._events.container(self._pod, container, type_, reason, message)
-
-
-_NOTHING: Final = Pod()
 
 
 def _sooner(old: Pod, new: Pod | None) -> bool:

@@ -2,7 +2,6 @@
 """Runs single probes: exec, HTTP, TCP and gRPC, with the kubelet's messages."""
 
 import asyncio
-import ssl
 from typing import Final, Protocol
 
 import grpc
@@ -11,13 +10,15 @@ import msgspec
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from wherry.agent.hollow_life import READY_AFTER, seconds
+from wherry.agent.lifecycle_views import HttpGetAction, Probe
+from wherry.agent.probe_http import host_port, http_get
 from wherry.agent.probes import ProbeResult, port_number
 from wherry.agent.runtime import ContainerRecord, Runtime, RuntimeRefusedError
-from wherry.agent.views import Container, HttpGetAction, Pod, Probe
+from wherry.agent.views import Container, Pod
 from wherry.api.clock import Clock
+from wherry.api.dialing import dial_failure
 from wherry.api.errors import UnavailableError
 
-MOST_BODY: Final = 10 * 1024
 MOST_OUTPUT: Final = 10 * 1024
 
 
@@ -52,7 +53,7 @@ class HollowProbeRunner:
         if probe is not container.readiness_probe:
             return ProbeResult(success=True)
         ready = self._clock.now() - record.started_at >= after_s
-        return ProbeResult(ready, "hollow container is not ready yet")
+        return ProbeResult(ready, "" if ready else "hollow container is not ready yet")
 
     def adapt(self, pod: Pod) -> Pod:
         """Give a pod that is to be ready late a readiness probe, and quicken the one it has."""
@@ -79,18 +80,21 @@ class LinuxProbeRunner:
         timeout_s = float(probe.timeout_seconds)
         if probe.exec is not None:
             return await self._exec(record, probe.exec.command, timeout_s)
+        if not pod_ip:  # an empty host would be the node itself
+            return ProbeResult(None, "the pod has no address")
         if probe.grpc is not None:
-            return await grpc_check(pod_ip, probe.grpc.port, probe.grpc.service, timeout_s)
+            return await _grpc_check(
+                host_port(pod_ip, probe.grpc.port), probe.grpc.service, timeout_s
+            )
         action = probe.http_get or probe.tcp_socket
-        if action is None:
-            return ProbeResult(success=True)
-        port = port_number(action.port, container)
-        if port is None:
-            return ProbeResult(False, f"couldn't find port: {action.port}")
+        named = action.port if action is not None else ""
+        port = port_number(named, container)
+        if action is None or port is None:
+            return ProbeResult(None, f"couldn't find port: {named}")
         host = action.host or pod_ip
         if isinstance(action, HttpGetAction):
-            return await http_get(action, host, port, timeout_s)
-        return await tcp_connect(host, port, timeout_s)
+            return await _http_check(action, host, port, timeout_s)
+        return await _tcp_check(host, port, timeout_s)
 
     def adapt(self, pod: Pod) -> Pod:
         """Return the pod as it is."""
@@ -104,82 +108,45 @@ class LinuxProbeRunner:
         except RuntimeRefusedError as error:
             if error.code == "DeadlineExceeded":
                 text = " ".join(command)
-                return ProbeResult(False, f'command "{text}" timed out')
-            return ProbeResult(False, str(error))
-        except UnavailableError:
-            # Without the runtime nothing is known: that is not the container's fault.
+                return ProbeResult(
+                    False, f'command timed out: "{text}" timed out after {timeout_s:g}s'
+                )
+            return ProbeResult(None, str(error))
+        except UnavailableError as error:
+            return ProbeResult(None, str(error))
+        if result.exit_code == 0:
             return ProbeResult(success=True)
-        output = (result.stdout + result.stderr)[:MOST_OUTPUT].decode(errors="replace")
-        return ProbeResult(result.exit_code == 0, output)
+        output = (result.stdout + result.stderr)[:MOST_OUTPUT]
+        return ProbeResult(False, output.decode(errors="replace"))
 
 
-async def tcp_connect(host: str, port: int, timeout_s: float) -> ProbeResult:
-    """Tell whether a connection opens."""
+async def _tcp_check(host: str, port: int, timeout_s: float) -> ProbeResult:
     try:
         async with asyncio.timeout(timeout_s):
             _, writer = await asyncio.open_connection(host, port)
-    except TimeoutError:
-        return ProbeResult(False, f"dial tcp {host}:{port}: i/o timeout")
     except OSError as error:
-        return ProbeResult(False, f"dial tcp {host}:{port}: connect: {_words(error)}")
+        return ProbeResult(False, f"dial tcp {host_port(host, port)}: {dial_failure(error)}")
     except ValueError:  # a name that DNS cannot carry
         return ProbeResult(False, f"dial tcp: lookup {host}: no such host")
     writer.close()
     return ProbeResult(success=True)
 
 
-async def http_get(action: HttpGetAction, host: str, port: int, timeout_s: float) -> ProbeResult:
-    """Tell whether the answer's status is 200..399."""
-    path = action.path if action.path.startswith("/") else f"/{action.path}"
-    secure = action.scheme.upper() == "HTTPS"
-    url = f'Get "{"https" if secure else "http"}://{host}:{port}{path}"'
+async def _http_check(action: HttpGetAction, host: str, port: int, timeout_s: float) -> ProbeResult:
     try:
-        async with asyncio.timeout(timeout_s):
-            code = await _status_of(action, host, port, path, secure=secure)
-    except TimeoutError:
-        return ProbeResult(
-            False,
-            f"{url}: context deadline exceeded (Client.Timeout exceeded while awaiting headers)",
-        )
-    except ssl.SSLError as error:
-        return ProbeResult(False, f"{url}: tls: {error.reason}")
-    except OSError as error:
-        return ProbeResult(False, f"{url}: dial tcp {host}:{port}: connect: {_words(error)}")
-    except (ValueError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-        return ProbeResult(False, f"{url}: net/http: HTTP/1.x transport connection broken")
-    if 200 <= code < 400:
-        return ProbeResult(success=True)
-    return ProbeResult(False, f"HTTP probe failed with statuscode: {code}")
+        status = await http_get(action, host, port, timeout_s, "probe")
+    except UnavailableError as error:
+        return ProbeResult(False, str(error))
+    if 200 <= status < 400:
+        return ProbeResult(True, "Probe terminated redirects" if status >= 300 else "")
+    return ProbeResult(False, f"HTTP probe failed with statuscode: {status}")
 
 
-async def _status_of(
-    action: HttpGetAction, host: str, port: int, path: str, *, secure: bool
-) -> int:
-    context = None
-    if secure:  # a probe asks whether it is up, not who it is
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    reader, writer = await asyncio.open_connection(host, port, ssl=context, limit=MOST_BODY)
+async def _grpc_check(address: str, service: str, timeout_s: float) -> ProbeResult:
+    # The node's HTTP proxy, which is there for image pulls, does not reach pods.
+    options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
     try:
-        headers = {"Host": f"{host}:{port}", "User-Agent": "kube-probe/1.32", "Accept": "*/*"}
-        headers |= {h.name: h.value for h in action.http_headers}
-        lines = [f"GET {path} HTTP/1.1", *(f"{k}: {v}" for k, v in headers.items())]
-        writer.write("\r\n".join([*lines, "Connection: close", "", ""]).encode())
-        await writer.drain()
-        status = await reader.readuntil(b"\r\n")
-    finally:
-        writer.close()
-    version, code, *_ = status.split(b" ", 2)
-    if not version.startswith(b"HTTP/"):
-        raise ValueError("not HTTP")
-    return int(code)
-
-
-async def grpc_check(host: str, port: int, service: str, timeout_s: float) -> ProbeResult:
-    """Ask the health service."""
-    try:
-        async with grpc.aio.insecure_channel(f"{host}:{port}") as channel:
+        async with grpc.aio.insecure_channel(address, options) as channel:
             stub = health_pb2_grpc.HealthStub(channel)
             reply = await stub.Check(
                 health_pb2.HealthCheckRequest(service=service), timeout=timeout_s
@@ -187,15 +154,10 @@ async def grpc_check(host: str, port: int, service: str, timeout_s: float) -> Pr
     except grpc.aio.AioRpcError as error:
         if error.code() is grpc.StatusCode.UNIMPLEMENTED:
             return ProbeResult(False, "this server does not implement the grpc health protocol")
-        return ProbeResult(False, f'failed to connect service "{host}:{port}": {error.details()}')
+        return ProbeResult(False, f'failed to connect service "{address}": {error.details()}')
     if reply.status == health_pb2.HealthCheckResponse.SERVING:
         return ProbeResult(success=True)
-    name = health_pb2.HealthCheckResponse.ServingStatus.Name(reply.status)
-    return ProbeResult(False, f'service unhealthy (responded with "{name}")')
-
-
-def _words(error: OSError) -> str:
-    """Return the errno's words as Go prints them."""
-    if isinstance(error, ConnectionRefusedError):
-        return "connection refused"
-    return (error.strerror or str(error)).lower()
+    names = {number: name for name, number in reply.ServingStatus.items()}
+    return ProbeResult(
+        False, f'service unhealthy (responded with "{names.get(reply.status, reply.status)}")'
+    )

@@ -8,7 +8,9 @@ stays in its Services.
 import asyncio
 from collections.abc import Callable
 from random import Random
+from typing import Final
 
+from wherry.agent.lifecycle_views import Probe
 from wherry.agent.pod_state import newest
 from wherry.agent.probe_runner import ProbeRunner
 from wherry.agent.probes import (
@@ -18,10 +20,13 @@ from wherry.agent.probes import (
     counter_of,
 )
 from wherry.agent.runtime import ContainerRecord, ContainerState, RuntimePod
-from wherry.agent.views import Container, Pod, Probe
+from wherry.agent.stats.probes import ProbeCounts
+from wherry.agent.views import Container, Pod
 from wherry.api.clock import Clock
 
-Report = Callable[[Container, ProbeKind, str], None]
+_RESULTS: Final = {True: "successful", False: "failed", None: "unknown"}
+
+Report = Callable[[Container, str, str, str], None]
 Key = tuple[str, ProbeKind]
 """A running container's id, and which of its probes."""
 
@@ -33,7 +38,7 @@ class Prober:
         runner: How a probe is run.
         clock: For delays since a container's start.
         rng: Spreads first probes of containers that an agent finds running.
-        report: Told of each failed probe (for an event).
+        report: Records an event about a container: type, reason, message.
         changed: Called when a verdict changes.
     """
 
@@ -56,6 +61,7 @@ class Prober:
         self._seen: set[str] = set()
         self._pod_ip = ""
         self.unhealthy: dict[str, str] = {}
+        self.counts = ProbeCounts()
 
     @property
     def started(self) -> frozenset[str]:
@@ -70,7 +76,7 @@ class Prober:
     def reconcile(
         self, tasks: asyncio.TaskGroup, pod: Pod, runtime: RuntimePod, pod_ip: str, *, stop: bool
     ) -> None:
-        """Start and stop probes to fit what runs now; with `stop`, run none any more."""
+        """Start and stop probes to fit what runs now; with `stop`, only readiness probes go on."""
         self._pod_ip = pod_ip
         pod = self._runner.adapt(pod)
         running: dict[str, tuple[Container, ContainerRecord]] = {}
@@ -83,7 +89,7 @@ class Prober:
             if container_id not in self._seen:
                 self._seen.add(container_id)
                 self._adopt(pod, container, container_id)
-        wanted = {} if stop else self._wanted(pod, runtime)
+        wanted = self._wanted(pod, runtime, stop=stop)
         for key in [k for k in self._tasks if k not in wanted]:
             self._tasks.pop(key).cancel()
         for key, (container, record, probe) in wanted.items():
@@ -108,12 +114,14 @@ class Prober:
         )
 
     def _wanted(
-        self, pod: Pod, runtime: RuntimePod
+        self, pod: Pod, runtime: RuntimePod, *, stop: bool
     ) -> dict[Key, tuple[Container, ContainerRecord, Probe]]:
         wanted = {}
         for container, kind, probe in all_probes(pod):
             record = newest(runtime, container.name)
-            if record is None or record.id not in self._seen or record.id in self.unhealthy:
+            if record is None or record.id not in self._seen:
+                continue
+            if kind is not ProbeKind.READINESS and (stop or record.id in self.unhealthy):
                 continue
             if (kind is ProbeKind.STARTUP) == (record.id in self._started):
                 continue
@@ -136,13 +144,17 @@ class Prober:
         await asyncio.sleep(max(first_s, 0.0))
         counter = counter_of(probe)
         while True:
+            began = self._clock.monotonic()
             result = await self._runner.run(pod, container, record, probe, self._pod_ip)
-            if not result.success:
-                self._report(container, kind, result.message)
-            counter, verdict = counter.step(result.success)
-            if verdict is not None and self._apply(container, record.id, kind, verdict):
-                self._changed()
-            await asyncio.sleep(period_s)
+            took_s = self._clock.monotonic() - began
+            self.counts.count(container.name, str(kind), _RESULTS[result.success], took_s)
+            if event := result.event(kind):
+                self._report(container, "Warning", *event)
+            if result.success is not None:
+                counter, verdict = counter.step(result.success)
+                if verdict is not None and self._apply(container, record.id, kind, verdict):
+                    self._changed()
+            await asyncio.sleep(max(period_s - took_s, 0.0))
 
     def _apply(self, container: Container, container_id: str, kind: ProbeKind, ok: bool) -> bool:  # noqa: FBT001
         """Take a verdict; tell whether it changed anything."""

@@ -3,7 +3,8 @@
 from dataclasses import dataclass
 from enum import StrEnum
 
-from wherry.agent.views import Container, Pod, Probe
+from wherry.agent.lifecycle_views import Probe
+from wherry.agent.views import Container, Pod
 
 
 class ProbeKind(StrEnum):
@@ -16,10 +17,24 @@ class ProbeKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ProbeResult:
-    """One answer; the message is for the event when it is no."""
+    """One answer; `success` None means that the probe could not be run, which changes no state.
 
-    success: bool
+    The message is for an event; that of a success is a warning.
+    """
+
+    success: bool | None
     message: str = ""
+
+    def event(self, kind: ProbeKind) -> tuple[str, str] | None:
+        """Return reason and message of the warning that users see, if there is one."""
+        if self.success is None:
+            return (
+                "Unhealthy",
+                f"{kind} probe errored and resulted in unknown state: {self.message}",
+            )
+        if not self.success:
+            return "Unhealthy", f"{kind} probe failed: {self.message}"
+        return ("ProbeWarning", f"{kind} probe warning: {self.message}") if self.message else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +87,7 @@ def condemned(name: str, kind: ProbeKind) -> str:
 
 def all_probes(pod: Pod) -> list[tuple[Container, ProbeKind, Probe]]:
     """Return the probes of every container that may have some."""
-    containers = (*(c for c in pod.spec.init_containers if c.sidecar), *pod.spec.containers)
+    containers = (*pod.spec.sidecars, *pod.spec.containers)
     return [
         (container, kind, probe)
         for container in containers

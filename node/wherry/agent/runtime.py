@@ -15,6 +15,7 @@ from typing import Protocol
 
 from wherry.agent.runtime_config import (
     BACKOFF_ANNOTATION,
+    ROUND_ANNOTATION,
     CgroupDriver,
     ContainerConfig,
     PodRef,
@@ -52,6 +53,7 @@ class Sandbox:
     created_at: float
     ip: str = ""
     runtime_handler: str = ""
+    root_id: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +81,11 @@ class ContainerRecord:
     def backoff_s(self) -> float:
         """Return how long the next attempt waits after this one's end."""
         return float(self.annotations.get(BACKOFF_ANNOTATION, "0"))
+
+    @property
+    def round(self) -> int:
+        """Return how often all containers of its pod had been restarted before it was created."""
+        return int(self.annotations.get(ROUND_ANNOTATION, "0"))
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,10 @@ IMAGE_ANNOTATION: Final = "wherry.io/image"
 """On a container: the image as the pod names it; the runtime may show another name."""
 INIT_ANNOTATION: Final = "wherry.io/init-container"
 """On init containers, which the hollow runtime ends at once."""
+ROUND_ANNOTATION: Final = "wherry.io/restart-round"
+"""On a container: how often all containers of its pod had been restarted (see `restart`)."""
+ROOT_ID_ANNOTATION: Final = "wherry.io/root-id"
+"""On a sandbox: `Namespaces.root_id`."""
 IDS_PER_POD: Final = 65536
 """How many user and group ids the user namespace of a pod has."""
 

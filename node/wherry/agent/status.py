@@ -12,21 +12,21 @@ from typing import Any, Final
 from wherry.agent.crash_loop import restart_at
 from wherry.agent.plan import Snapshot
 from wherry.agent.pod_state import (
-    changed,
+    ended_for_good,
     ending,
-    init_restarts,
     initialized,
     newest,
-    restarts,
     usable_sandbox,
 )
 from wherry.agent.resize import actual
 from wherry.agent.resize import wanted as resizes
 from wherry.agent.resources import qos_class
+from wherry.agent.restart import can_restart_all, current_round, superseded
 from wherry.agent.runtime import ContainerRecord, ContainerState
 from wherry.agent.sync import (
     resize_key,
 )
+from wherry.agent.termination import alive
 from wherry.agent.views import Container, ContainerStatus, Pod
 from wherry.api.times import format_time
 
@@ -40,6 +40,7 @@ OURS: Final = (
     "Ready",
     "ContainersReady",
     "PodScheduled",
+    "AllContainersRestarting",
     "PodResizePending",
     "PodResizeInProgress",
 )
@@ -70,12 +71,13 @@ def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
     phase = _phase(pod, snapshot, inits, apps, settled=observed.settled)
     why = ending(snapshot) if phase == "Failed" else None
     pod_ip = _pod_ip(pod, snapshot, observed)
+    began = min((s.created_at for s in snapshot.runtime.sandboxes), default=snapshot.now)
     status: Json = {
         "phase": phase,
         "conditions": _conditions(pod, snapshot, phase, inits, apps),
         "hostIP": observed.host_ip,
         "hostIPs": [{"ip": observed.host_ip}],
-        "startTime": pod.status.start_time or format_time(snapshot.now),
+        "startTime": pod.status.start_time or format_time(began),
         "containerStatuses": apps,
         "qosClass": qos_class(pod),
     }
@@ -89,6 +91,10 @@ def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
         status |= {"podIP": pod_ip, "podIPs": [{"ip": pod_ip}]}
     if why is not None and why.reason:
         status |= {"reason": why.reason, "message": why.message}
+        if not pod.status.container_statuses and not snapshot.runtime.sandboxes:
+            # It was not admitted. `kubectl get` would show a container's reason in place of this one.
+            del status["containerStatuses"]
+            status.pop("initContainerStatuses", None)
     return status
 
 
@@ -161,6 +167,9 @@ def _status(of: _Subject) -> Json:
     }
     if record is not None:
         status["containerID"] = f"{of.observed.runtime_name}://{record.id}"
+    if record is not None and record.user:
+        uid, gid, *groups = record.user
+        status["user"] = {"linux": {"uid": uid, "gid": gid, "supplementalGroups": groups}}
     return status | _resources(of)
 
 
@@ -189,26 +198,30 @@ def _state(of: _Subject) -> Json:
         return {"running": {"startedAt": format_time(record.started_at)}}
     if record is not None and record.state is ContainerState.EXITED:
         return _ended_state(of, record)
-    if of.observed.settled:
+    if of.observed.settled and _had_its_turn(of):
         return _lost(of.before)
     return {"waiting": _waiting(of)}
 
 
-def _ended_state(of: _Subject, record: ContainerRecord) -> Json:
-    if of.ephemeral:
-        return {"terminated": terminated(record, of.observed)}
-    policy = of.pod.spec.restart_policy
-    again = (
-        init_restarts(of.container, policy, record)
-        if of.init
-        else changed(of.container, record) or restarts(policy, record)
+def _had_its_turn(of: _Subject) -> bool:
+    """Tell whether a container may have run; behind an init container that failed, none has."""
+    return (
+        of.container in of.pod.spec.init_containers[:1]
+        or (of.before is not None and "waiting" not in of.before.state)
+        or initialized(of.pod, of.snapshot.runtime, of.snapshot.started)
     )
-    if again and ending(of.snapshot) is None:
+
+
+def _ended_state(of: _Subject, record: ContainerRecord) -> Json:
+    runtime = of.snapshot.runtime
+    if not ended_for_good(of.pod, runtime, of.container) and ending(of.snapshot) is None:
         if restart_at(record) > of.snapshot.now:
             message = crash_loop_message(of.container.name, of.pod, record.backoff_s)
             return {"waiting": {"reason": "CrashLoopBackOff", "message": message}}
         if of.container.name in of.snapshot.failures:
             return {"waiting": _waiting(of)}
+        if superseded(of.pod, runtime, record):
+            return {"waiting": {"reason": "RestartingAllContainers"}}
     return {"terminated": terminated(record, of.observed)}
 
 
@@ -279,6 +292,8 @@ def _phase(
     if why is not None and settled:
         succeeded = all(s["state"].get("terminated", {}).get("exitCode") == 0 for s in apps)
         return "Succeeded" if succeeded and not why.reason else "Failed"
+    if pod.status.phase == "Running" and current_round(pod, snapshot.runtime):
+        return "Running"
     plain = [s for s, c in zip(inits, pod.spec.init_containers, strict=True) if not c.sidecar]
     if why is None and not initialized(pod, snapshot.runtime, snapshot.started):
         return "Pending"
@@ -294,14 +309,17 @@ def _conditions(
     pod: Pod, snapshot: Snapshot, phase: str, inits: list[Json], apps: list[Json]
 ) -> list[Json]:
     sandboxed = usable_sandbox(pod, snapshot.runtime) is not None
+    serving = [s for s, c in zip(inits, pod.spec.init_containers, strict=True) if c.sidecar] + apps
     wanted = [
         ("PodReadyToStartContainers", sandboxed, "", ""),
         ("Initialized", *_initialized(pod, snapshot, phase, inits)),
-        ("Ready", *_ready(pod, phase, apps)),
-        ("ContainersReady", *_containers_ready(phase, apps)),
+        ("Ready", *_ready(pod, phase, serving)),
+        ("ContainersReady", *_containers_ready(phase, serving)),
         ("PodScheduled", True, "", ""),
     ]
     wanted += _resizing(pod, snapshot)
+    if can_restart_all(pod):
+        wanted.append(("AllContainersRestarting", *_restarting(pod, snapshot)))
     if snapshot.rejection is not None and snapshot.rejection.disruption:
         wanted.append(
             ("DisruptionTarget", True, "TerminationByKubelet", snapshot.rejection.message)
@@ -366,6 +384,12 @@ def _initialized(pod: Pod, snapshot: Snapshot, phase: str, inits: list[Json]) ->
         return True, "", ""
     names = [s["name"] for s in inits if not s["ready"]]
     return False, "ContainersNotInitialized", f"containers with incomplete status: {_go(names)}"
+
+
+def _restarting(pod: Pod, snapshot: Snapshot) -> Verdict:
+    if any(superseded(pod, snapshot.runtime, record) for record in alive(snapshot.runtime)):
+        return True, "RestartAllContainersStarted", "container exited with restart policy rule"
+    return False, "", ""
 
 
 def _containers_ready(phase: str, apps: list[Json]) -> Verdict:

@@ -9,7 +9,7 @@ pass. It recomputes everything each time, so a lost or repeated event is harmles
       deadline, rejected) -------> kill containers (see `termination`), stop sandboxes
     no ready sandbox ------------> kill what is left of the old one, run the next attempt
     ready sandbox ---------------> init containers in order, then app containers,
-                                   each restarted as the restart policy says
+                                   each restarted as `restart` says
 
 How long a crashed container waits (CrashLoopBackOff) is decided in `crash_loop`.
 """
@@ -19,6 +19,7 @@ from dataclasses import replace
 from typing import Final
 
 from wherry.agent.crash_loop import next_backoff_s, restart_at
+from wherry.agent.lifecycle_views import Probe
 from wherry.agent.plan import (
     Action,
     KillContainer,
@@ -35,18 +36,18 @@ from wherry.agent.pod_state import (
     changed,
     deadline,
     ended,
+    ended_for_good,
     ending,
     init_done,
-    init_restarts,
     initialized,
     newest,
-    restarts,
     usable_sandbox,
 )
 from wherry.agent.resize import wanted
+from wherry.agent.restart import current_round, rule_action, superseded
 from wherry.agent.runtime import ContainerRecord, ContainerState, RuntimePod, Sandbox
 from wherry.agent.termination import alive, next_kills
-from wherry.agent.views import Container, Pod, Probe
+from wherry.agent.views import Container, Pod
 
 DEFERRED_S: Final = 10.0
 """How often a resize for which there is no room is looked at again."""
@@ -72,7 +73,6 @@ def sync_pod(snapshot: Snapshot) -> Plan:
 def _remove_all(snapshot: Snapshot) -> Plan:
     if kills := next_kills(snapshot):
         return Plan(kills)
-    stops = [StopSandbox(s.id) for s in snapshot.runtime.sandboxes if s.ready]
     removals = [RemoveSandbox(s.id) for s in snapshot.runtime.sandboxes]
     loose = {s.id for s in snapshot.runtime.sandboxes}
     strays = [
@@ -80,7 +80,7 @@ def _remove_all(snapshot: Snapshot) -> Plan:
         for c in snapshot.runtime.containers
         if c.sandbox_id not in loose
     ]
-    actions: tuple[Action, ...] = (*stops, *removals, *strays)
+    actions: tuple[Action, ...] = (*_stops(snapshot), *removals, *strays)
     return Plan(actions, settled=not actions)
 
 
@@ -123,10 +123,13 @@ def _kill(
 
 
 def _run(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
+    if old := [r for r in alive(snapshot.runtime) if superseded(pod, snapshot.runtime, r)]:
+        return Plan(tuple(KillContainer(r.id, r.name, 0, "Restarting all containers") for r in old))
     steps = [_init_step(snapshot, pod, sandbox)]
     steps += [_ephemeral_step(snapshot, pod, sandbox, c) for c in pod.spec.ephemeral_containers]
     if initialized(pod, snapshot.runtime, snapshot.started):
-        steps += [_app_step(snapshot, pod, sandbox, c) for c in pod.spec.containers]
+        apps = [c for c in pod.spec.containers if not ended_for_good(pod, snapshot.runtime, c)]
+        steps += [_container_step(snapshot, pod, sandbox, c, init=False) for c in apps]
     steps.append(_resize_step(snapshot, pod))
     wakes = [s.wake_at for s in steps if s.wake_at is not None]
     return Plan(tuple(a for s in steps for a in s.actions), min(wakes, default=None))
@@ -162,40 +165,13 @@ def _init_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
     steps: list[Plan] = []
     past = initialized(pod, snapshot.runtime, snapshot.started)
     for container in pod.spec.init_containers:
-        done = init_done(container, snapshot.runtime, sandbox, snapshot.started)
+        done = init_done(pod, container, snapshot.runtime, sandbox, snapshot.started)
         if container.sidecar or not (done or past):
-            steps.append(_init_container_step(snapshot, pod, sandbox, container))
+            steps.append(_container_step(snapshot, pod, sandbox, container, init=True))
         if not (done or past):
             break
     wakes = [s.wake_at for s in steps if s.wake_at is not None]
     return Plan(tuple(a for s in steps for a in s.actions), min(wakes, default=None))
-
-
-def _init_container_step(
-    snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: Container
-) -> Plan:
-    record = newest(snapshot.runtime, container.name)
-    through = (
-        record is not None
-        and record.sandbox_id == sandbox.id
-        and ended(record)
-        and not init_restarts(container, pod.spec.restart_policy, record)
-    )
-    if through:
-        return Plan()
-    return _container_step(snapshot, pod, sandbox, container, init=True)
-
-
-def _app_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: Container) -> Plan:
-    record = newest(snapshot.runtime, container.name)
-    if (
-        record is not None
-        and ended(record)
-        and not changed(container, record)
-        and not restarts(pod.spec.restart_policy, record)
-    ):
-        return Plan()
-    return _container_step(snapshot, pod, sandbox, container, init=False)
 
 
 def _ephemeral_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: Container) -> Plan:
@@ -224,7 +200,7 @@ def _container_step(
     snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: Container, *, init: bool
 ) -> Plan:
     """Take the next step to start or restart one container."""
-    name = container.name
+    name, round_ = container.name, current_round(pod, snapshot.runtime)
     record = newest(snapshot.runtime, name)
     if record is not None and record.sandbox_id == sandbox.id:
         match record.state:
@@ -233,12 +209,14 @@ def _container_step(
                 probe = _failed_probe(snapshot, container, record)
                 return Plan((_kill(pod, record, message, probe),) if message else ())
             case ContainerState.CREATED:  # an agent died between create and start
-                again = StartContainer(name, record.attempt, record.backoff_s, init)
+                again = StartContainer(name, record.attempt, record.backoff_s, init, round=round_)
                 return Plan((RemoveContainer(record.id, name, record.attempt), again))
             case ContainerState.EXITED:
                 pass
     # A container that is replaced has not crashed: neither it nor its successor waits.
     crashed = record if record is not None and not changed(container, record) else None
+    if crashed is not None and crashed.round < round_ and not rule_action(container, crashed):
+        crashed = None
     not_before = restart_at(crashed) if crashed is not None else 0.0
     failure = snapshot.failures.get(name)
     if failure is not None:
@@ -246,7 +224,7 @@ def _container_step(
     if snapshot.now < not_before:
         return Plan(wake_at=not_before)
     attempt = record.attempt + 1 if record is not None else _first_attempt(pod, name)
-    return Plan((StartContainer(name, attempt, next_backoff_s(crashed), init),))
+    return Plan((StartContainer(name, attempt, next_backoff_s(crashed), init, round=round_),))
 
 
 def _why_killed(

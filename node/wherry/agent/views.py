@@ -1,13 +1,10 @@
-"""The agent's views of Pods, ConfigMaps and Secrets. Pure.
+"""The agent's views of Pods, ConfigMaps and Secrets. Pure."""
 
-The views are also what the checkpoint stores: encoding one gives the pod's JSON back, as
-far as the agent decides on it.
-"""
-
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
+from wherry.agent.lifecycle_views import Lifecycle, Probe, RestartRule
 from wherry.agent.security_views import PodSecurityContext, SecurityContext
 from wherry.agent.volume_views import FieldRef, ResourceFieldRef, Volume, VolumeDevice
 from wherry.api.objects import (
@@ -19,6 +16,9 @@ from wherry.api.objects import (
     Toleration,
     View,
 )
+
+CONFIG_SOURCE: Final = "kubernetes.io/config.source"
+CRITICAL_PRIORITY: Final = 2_000_000_000
 
 
 class LocalObjectReference(View, frozen=True, kw_only=True):
@@ -35,11 +35,21 @@ class KeySelector(View, frozen=True, kw_only=True):
     optional: bool = False
 
 
+class FileKeySelector(View, frozen=True, kw_only=True):
+    """`fileKeyRef`: a variable of a file in an emptyDir."""
+
+    volume_name: str = ""
+    path: str = ""
+    key: str = ""
+    optional: bool = False
+
+
 class EnvVarSource(View, frozen=True, kw_only=True):
     """Where an environment variable's value comes from; one is set."""
 
     config_map_key_ref: KeySelector | None = None
     secret_key_ref: KeySelector | None = None
+    file_key_ref: FileKeySelector | None = None
     field_ref: FieldRef | None = None
     resource_field_ref: ResourceFieldRef | None = None
 
@@ -65,79 +75,6 @@ class EnvFrom(View, frozen=True, kw_only=True):
     prefix: str = ""
     config_map_ref: EnvSource | None = None
     secret_ref: EnvSource | None = None
-
-
-class ExecAction(View, frozen=True, kw_only=True):
-    """A command to run in the container."""
-
-    command: list[str] = []
-
-
-class HttpHeader(View, frozen=True, kw_only=True):
-    """A header of an HTTP probe or hook."""
-
-    name: str = ""
-    value: str = ""
-
-
-class HttpGetAction(View, frozen=True, kw_only=True):
-    """A request; `port` is a number or a container port's name."""
-
-    path: str = "/"
-    port: int | str = 0
-    host: str = ""
-    scheme: str = "HTTP"
-    http_headers: list[HttpHeader] = []
-
-
-class TcpSocketAction(View, frozen=True, kw_only=True):
-    """A connection that has to open."""
-
-    port: int | str = 0
-    host: str = ""
-
-
-class GrpcAction(View, frozen=True, kw_only=True):
-    """A `grpc.health.v1` check."""
-
-    port: int = 0
-    service: str = ""
-
-
-class SleepAction(View, frozen=True, kw_only=True):
-    """A pause, as preStop hook."""
-
-    seconds: int = 0
-
-
-class Probe(View, frozen=True, kw_only=True):
-    """A liveness, readiness or startup probe, with the API's defaults."""
-
-    exec: ExecAction | None = None
-    http_get: HttpGetAction | None = None
-    tcp_socket: TcpSocketAction | None = None
-    grpc: GrpcAction | None = None
-    initial_delay_seconds: int = 0
-    timeout_seconds: int = 1
-    period_seconds: int = 10
-    success_threshold: int = 1
-    failure_threshold: int = 3
-    termination_grace_period_seconds: int | None = None
-
-
-class LifecycleHandler(View, frozen=True, kw_only=True):
-    """A postStart or preStop hook."""
-
-    exec: ExecAction | None = None
-    http_get: HttpGetAction | None = None
-    sleep: SleepAction | None = None
-
-
-class Lifecycle(View, frozen=True, kw_only=True):
-    """`.lifecycle`."""
-
-    post_start: LifecycleHandler | None = None
-    pre_stop: LifecycleHandler | None = None
 
 
 class VolumeMount(View, frozen=True, kw_only=True):
@@ -186,6 +123,7 @@ class Container(View, frozen=True, kw_only=True):
     stdin_once: bool = False
     tty: bool = False
     restart_policy: str | None = None
+    restart_policy_rules: list[RestartRule] = []
     target_container_name: str = ""
 
     @property
@@ -242,6 +180,7 @@ class PodSpec(View, frozen=True, kw_only=True):
     security_context: PodSecurityContext = PodSecurityContext()
     image_pull_secrets: list[LocalObjectReference] = []
     hostname: str = ""
+    hostname_override: str = ""
     subdomain: str = ""
     set_hostname_as_fqdn: bool = msgspec.field(name="setHostnameAsFQDN", default=False)
     host_aliases: list[HostAlias] = []
@@ -257,6 +196,7 @@ class PodSpec(View, frozen=True, kw_only=True):
     resources: ResourceRequirements | None = None
     runtime_class_name: str = ""
     host_users: bool = True
+    os: dict[str, str] = {}
 
     @property
     def sidecars(self) -> list[Container]:
@@ -297,6 +237,18 @@ class Pod(View, frozen=True, kw_only=True):
     metadata: ObjectMeta = ObjectMeta()
     spec: PodSpec = PodSpec()
     status: PodStatus = PodStatus()
+    raw: bytes = b""
+    """The JSON that it was decoded from: see `pod_json`."""
+
+    @property
+    def static(self) -> bool:
+        """Tell whether the pod comes from a file of the node; an annotation alone does not count."""
+        return not self.metadata.resource_version and CONFIG_SOURCE in self.metadata.annotations
+
+    @property
+    def critical(self) -> bool:
+        """Tell whether the pod is static, or has one of the two system priority classes."""
+        return self.static or self.spec.priority >= CRITICAL_PRIORITY
 
     @property
     def full_name(self) -> str:

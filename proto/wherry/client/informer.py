@@ -51,6 +51,7 @@ class Informer(Generic[T]):
         fields: Field selector, as text.
         rng: Jitter of the back-off.
         page: Objects a list call.
+        decode: Makes the view, where it has more than the object's fields.
     """
 
     def __init__(
@@ -64,10 +65,11 @@ class Informer(Generic[T]):
         fields: str = "",
         rng: Random,
         page: int = 500,
+        decode: Callable[[bytes], T] | None = None,
     ) -> None:
         self._api = api
         self.kind = kind
-        self._decode = msgspec.json.Decoder(view_type).decode
+        self._decode = decode or msgspec.json.Decoder(view_type).decode
         self._namespace = namespace
         self._labels = labels
         self._fields = fields

@@ -36,7 +36,8 @@ def test_the_checkpoint_gives_back_what_it_took(tmp_path: Path) -> None:
         await checkpoint.save_object(secret)
         (tmp_path / "checkpoints/pods/torn.json").write_bytes(b'{"metadata')
         fresh = DiskCheckpoint(tmp_path, FakeMounter())
-        assert await fresh.load_pods() == {"u": made}
+        ((saved, rejection),) = (await fresh.load_pods()).values()
+        assert (saved.metadata, saved.spec, rejection) == (made.metadata, made.spec, None)
         assert await fresh.load_config_map("ns", "m") == config_map
         assert await fresh.load_secret("ns", "s") == secret
         assert await fresh.load_secret("ns", "none") is None

@@ -14,7 +14,6 @@ from wherry.agent.configure import (
     dns_settings,
     hosts_file,
     sandbox_config,
-    security,
 )
 from wherry.agent.environment import (
     ContainerConfigError,
@@ -28,6 +27,7 @@ from wherry.agent.environment import (
 )
 from wherry.agent.garbage import images_to_remove
 from wherry.agent.images import pull_policy
+from wherry.agent.isolation.security import security
 from wherry.agent.machine import parse_resolv_conf
 from wherry.agent.node_object import NodeIdentity
 from wherry.agent.plan import StartContainer

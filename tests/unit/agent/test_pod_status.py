@@ -98,7 +98,7 @@ def test_a_running_pod_in_full() -> None:
     assert rendered["podIP"] == "10.0.0.9"
     assert rendered["podIPs"] == [{"ip": "10.0.0.9"}]
     assert rendered["hostIP"] == "192.0.2.1"
-    assert rendered["startTime"] == "2026-09-21T14:13:20Z"
+    assert rendered["startTime"] == "1970-01-01T00:01:40Z", "when its first sandbox was made"
     assert set(conditions(rendered).values()) == {"True"}
     (container,) = rendered["containerStatuses"]
     assert container == {

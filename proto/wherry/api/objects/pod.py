@@ -1,5 +1,6 @@
 """Views of Pods."""
 
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
@@ -41,6 +42,16 @@ class NodeSelectorTerm(View, frozen=True, kw_only=True):
 
     match_expressions: list[LabelSelectorRequirement] = []
     match_fields: list[LabelSelectorRequirement] = []
+
+    def compiled(self) -> Callable[[ObjectMeta], bool]:
+        """Return the matcher of a node's metadata; a term without conditions matches no node."""
+        labels = LabelSelector(match_expressions=self.match_expressions).compiled()
+        fields = LabelSelector(match_expressions=self.match_fields).compiled()
+        if not labels and not fields:
+            return lambda _: False
+        return lambda node: (
+            labels.matches(node.labels) and fields.matches({"metadata.name": node.name})
+        )
 
     def matches(self, node: ObjectMeta) -> bool:
         """Tell whether all requirements hold for a node; an empty term matches none."""
