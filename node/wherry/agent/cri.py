@@ -178,7 +178,7 @@ class CriRuntime:
         return [runtime_pod(*entry) for entry in found.values()]
 
     async def _sandbox(self, item: pb.PodSandbox) -> Sandbox:
-        address = ""
+        network = pb.PodSandboxNetworkStatus()
         if item.state == pb.SANDBOX_READY:
             try:
                 reply = await reply_of(
@@ -186,10 +186,10 @@ class CriRuntime:
                         pb.PodSandboxStatusRequest(pod_sandbox_id=item.id), timeout=QUICK_TIMEOUT_S
                     )
                 )
-                address = reply.status.network.ip
+                network = reply.status.network
             except RuntimeRefusedError as error:
                 pass_not_found(error)  # removed since it was listed
-        return values.sandbox(item, address)
+        return values.sandbox(item, network)
 
     async def _record(self, listed: pb.Container) -> ContainerRecord | None:
         try:

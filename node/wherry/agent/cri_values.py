@@ -78,7 +78,7 @@ def pod_of_labels(labels: Mapping[str, str]) -> PodRef:
     return PodRef(labels.get(POD_NAMESPACE, ""), labels.get(POD_NAME, ""), labels.get(POD_UID, ""))
 
 
-def sandbox(item: pb.PodSandbox, address: str) -> Sandbox:
+def sandbox(item: pb.PodSandbox, network: pb.PodSandboxNetworkStatus) -> Sandbox:
     """Read a sandbox."""
     meta, root_id = item.metadata, item.annotations.get(ROOT_ID_ANNOTATION, "")
     return Sandbox(
@@ -87,7 +87,11 @@ def sandbox(item: pb.PodSandbox, address: str) -> Sandbox:
         attempt=meta.attempt,
         ready=item.state == pb.SANDBOX_READY,
         created_at=item.created_at / _NS,
-        ip=address,
+        ip=network.ip,
+        # The API takes one address of each family; a CNI plugin may give more.
+        additional_ips=tuple(
+            each.ip for each in network.additional_ips if (":" in each.ip) != (":" in network.ip)
+        )[:1],
         runtime_handler=item.runtime_handler,
         root_id=int(root_id) if root_id.isdecimal() else 0,
     )

@@ -54,6 +54,12 @@ class Sandbox:
     ip: str = ""
     runtime_handler: str = ""
     root_id: int = 0
+    additional_ips: tuple[str, ...] = ()
+
+    @property
+    def ips(self) -> tuple[str, ...]:
+        """Return the address of each family, `ip` first."""
+        return (self.ip, *self.additional_ips) if self.ip else ()
 
 
 @dataclass(frozen=True, slots=True)

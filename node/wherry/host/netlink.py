@@ -13,6 +13,7 @@ from wherry.host.thread import HostThread
 _RTMGRP_LINK = 0x1
 _RTMGRP_IPV4_IFADDR = 0x10
 _RTMGRP_IPV4_ROUTE = 0x40
+_RTMGRP_IPV6_IFADDR = 0x100
 
 
 class HostEvents(Protocol):
@@ -32,7 +33,7 @@ class NoHostEvents:
 
 
 class NetlinkEvents:
-    """The kernel's multicast groups for links, IPv4 addresses and IPv4 routes."""
+    """The kernel's multicast groups for links, addresses and IPv4 routes."""
 
     def __init__(self, host: HostThread) -> None:
         self._host = host
@@ -64,5 +65,5 @@ class NetlinkEvents:
 def _open() -> socket.socket:
     kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
     opened = socket.socket(socket.AF_NETLINK, kind, 0)
-    opened.bind((0, _RTMGRP_LINK | _RTMGRP_IPV4_IFADDR | _RTMGRP_IPV4_ROUTE))
+    opened.bind((0, _RTMGRP_LINK | _RTMGRP_IPV4_IFADDR | _RTMGRP_IPV4_ROUTE | _RTMGRP_IPV6_IFADDR))
     return opened
