@@ -83,7 +83,9 @@ def reconcile(
         shares: Of the zones in the CPUs, for a Service whose topology mode is Auto.
     """
     wanted = _desired(service, pods, nodes)
-    placed = _place(wanted, [s for s in slices if not s.metadata.deleting])
+    living = [s for s in slices if not s.metadata.deleting]
+    placed = _place(wanted, living)
+    _reuse(placed, living)
     told = _add_hints(service, placed, shares)
     actions: list[Action] = []
     for item in placed:
@@ -244,6 +246,16 @@ def _place(
     return [item for item in placed if item.endpoints] or placed[:1] or [_Slice("IPv4", ())]
 
 
+def _reuse(placed: Sequence[_Slice], slices: Sequence[EndpointSlice]) -> None:
+    """Turn a creation and a deletion into one update, so that no reader sees both or neither."""
+    kept = {item.name for item in placed}
+    for spare in (s for s in slices if s.metadata.name not in kept):
+        for item in placed:
+            if item.old is None and item.family == spare.address_type:
+                item.old = spare
+                break
+
+
 def _unchanged_and_full(item: _Slice) -> tuple[bool, int]:
     unchanged = item.old is not None and len(item.old.endpoints) == len(item.endpoints)
     return unchanged, -len(item.endpoints)
@@ -256,6 +268,8 @@ def _ports_of_slice(slice_: EndpointSlice) -> PortSet:
 
 
 def _changed(service: Service, item: _Slice, old: EndpointSlice) -> bool:
+    if _ports_of_slice(old) != item.ports:
+        return True
     if old.endpoints != msgspec.convert(item.endpoints, list[SliceEndpoint]):
         return True
     return not _labels(service).items() <= old.metadata.labels.items()
@@ -295,7 +309,11 @@ def _create(service: Service, item: _Slice) -> Create:
 
 def _patch(service: Service, item: _Slice, old: EndpointSlice) -> Patch:
     """Replace the endpoints, only at the revision that was read: nobody else's may be undone."""
-    body = {"metadata": {"labels": _labels(service)}, "endpoints": item.endpoints}
+    body = {
+        "metadata": {"labels": _labels(service)},
+        "endpoints": item.endpoints,
+        "ports": ports_to_json(item.ports),
+    }
     meta = old.metadata
     return Patch(
         ENDPOINT_SLICE,

@@ -122,6 +122,15 @@ def test_a_service_without_pods_has_one_empty_slice() -> None:
     assert endpoints.reconcile(service(), [], {}, perform([], [create])) == []
 
 
+def test_the_first_and_the_last_pod_change_the_slice_in_one_write() -> None:
+    slices = perform([], endpoints.reconcile(service(), [], {}, []))
+    for pods in ([backend("a")], []):
+        [patch] = endpoints.reconcile(service(), pods, {}, slices)
+        assert isinstance(patch, Patch)
+        [changed] = slices = perform(slices, [patch])
+        assert len(changed.ports) == len(changed.endpoints) == len(pods)
+
+
 def perform(slices: list[EndpointSlice], actions: list[Action]) -> list[EndpointSlice]:
     """Be the API server."""
     by_name = {s.metadata.name: s for s in slices}
@@ -137,7 +146,7 @@ def perform(slices: list[EndpointSlice], actions: list[Action]) -> list[Endpoint
                     "metadata": {**meta(name), "labels": body["metadata"]["labels"]},
                     "addressType": old.address_type,
                     "endpoints": body["endpoints"],
-                    "ports": endpoints.ports_to_json(endpoints._ports_of_slice(old)),
+                    "ports": body["ports"],
                 }
                 by_name[name] = view(EndpointSlice, full)
             case Delete(name=name):
