@@ -143,7 +143,7 @@ class Calls:
         """Return what a request is about, None if there is no such resource."""
         asked = request.resource
         address = asked.group, asked.version, asked.plural
-        resource = self._catalogue.at(*address)
+        resource = self._catalogue.at(*address) or self._catalogue.at(*address, by="reviews")
         if resource is None and self._usage:
             resource = self._catalogue.at(*address, by="metrics")
             if resource is None and verb == "list":

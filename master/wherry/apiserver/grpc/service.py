@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, StatusError
 from wherry.apiserver.access.gate import Gate, authorize
+from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.aggregation.adapters import ADAPTER, list_metric
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.grpc.calls import Call, Caller, Calls, caller_of
@@ -42,6 +43,7 @@ from wherry.client.api import WatchEvent
 from wherry.client.grpc_batching import MOST_WRITES
 from wherry.client.grpc_failure import STATUS_KEY
 from wherry.kinds.catalogue import Catalogue
+from wherry.kinds.schema import normalize
 from wherry.process.memory import Turnover
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterServicer
@@ -75,6 +77,7 @@ class ClusterService(ClusterServicer):
         self._usage = usage
         self._aggregator = aggregator
         self._gate = gate
+        self._reviews = Reviews(gate, clock)
         self._metrics = metrics
         self._calls = Calls(
             gate,
@@ -285,6 +288,11 @@ class ClusterService(ClusterServicer):
 
     async def _write(self, ctx: Context, action: Action, request: Any) -> Written:
         match request:
+            case pb.CreateRequest() if action.resource.answered_by == "reviews":
+                kind = action.resource.kind
+                obj, _ = normalize(kind, object_of(ctx, action, request), "Ignore")
+                answered = await self._reviews.answer(kind.kind, obj, ctx.user, action.namespace)
+                return Written(orjson.dumps(answered))
             case pb.CreateRequest():
                 return await self._verbs.create(ctx, action, object_of(ctx, action, request))
             case pb.UpdateRequest():

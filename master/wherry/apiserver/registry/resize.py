@@ -1,7 +1,7 @@
 """The resize subresource of pods: changes requests and limits of running containers. Pure.
 
 Only cpu and memory can change, no request or limit can be removed, and the pod keeps its QoS class.
-Source: core `ValidatePodResize` of 1.33.
+Source: core `ValidatePodResize`, without its beta features (pod-level resources, init containers).
 """
 
 from collections.abc import Iterator
@@ -13,7 +13,6 @@ from wherry.apiserver.registry import prepare
 from wherry.apiserver.verbs import Action
 from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.rules import fields
-from wherry.kinds.rules.formats import amount_of
 from wherry.kinds.strategy import keep
 
 Object = dict[str, Any]
@@ -30,6 +29,7 @@ def resized(action: Action, sent: Object, old: Object) -> Object:
     spec: Object = copy_json(old["spec"])
     asked = copy_json(sent.get("spec", {}))
     order = _order(asked, spec)
+    keep(spec, asked, "resources")
     if not order:
         for container, new in _pairs(spec, asked):
             keep(container, new, "resources")
@@ -77,6 +77,8 @@ def _causes(new: Object, old: Object) -> list[Cause]:
                     wrong.append(fields.forbidden(path, why))
                 continue
             wrong += _container(path, container, was)
+    if new.get("resources") != old.get("resources"):
+        wrong.append(fields.forbidden("spec.resources", "pod-level resources cannot be resized"))
     if any(_fixed(a) != _fixed(b) for a, b in _pairs(new, old)):
         wrong.append(fields.forbidden("spec", "only cpu and memory resources are mutable"))
     return wrong
@@ -89,19 +91,7 @@ def _container(path: str, container: Object, was: Object) -> list[Cause]:
         had = {name for name in _MUTABLE if name in old.get(part, {})}
         if had - new.get(part, {}).keys():
             wrong.append(fields.forbidden(f"{path}.{part}", f"resource {part} cannot be removed"))
-    before, now = (r.get("limits", {}).get("memory") for r in (old, new))
-    shrinks = before is not None and now is not None and amount_of(now) < amount_of(before)
-    if shrinks and not _restarts_for_memory(container):
-        why = "memory limits cannot be decreased unless resizePolicy is RestartContainer"
-        wrong.append(fields.forbidden(f"{path}.limits[memory]", why))
     return wrong
-
-
-def _restarts_for_memory(container: Object) -> bool:
-    return any(
-        p.get("resourceName") == "memory" and p.get("restartPolicy") == "RestartContainer"
-        for p in container.get("resizePolicy", ())
-    )
 
 
 def _fixed(container: Object) -> Object:
