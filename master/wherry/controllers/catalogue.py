@@ -26,6 +26,7 @@ from wherry.controllers.node_lifecycle import NodeLifecycleController
 from wherry.controllers.on_demand import OnDemand
 from wherry.controllers.podgc import PodGC
 from wherry.controllers.policy_status import PolicyStatusController
+from wherry.controllers.provisioning.local_path import local_path_controllers
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
 from wherry.controllers.resource_quota import ResourceQuotaController
 from wherry.controllers.role_aggregation import ClusterRoleAggregationController
@@ -115,6 +116,14 @@ def _cleaning(_config: Config, _clock: Clock) -> Sequence[Controller]:
     return (OnDemand("wherry.controllers.csr_cleaner", lambda m: m.CSRCleanerController()),)
 
 
+def _csi(config: Config, _clock: Clock) -> Sequence[Controller]:
+    if not config.csi_drivers:
+        return ()
+    from wherry.controllers.provisioning.attacher import csi_controllers  # loads CSI's messages
+
+    return [each for driver in config.csi_drivers.items() for each in csi_controllers(*driver)]
+
+
 def _plain(*kinds: Callable[[], Controller]) -> Make:
     """Return how to make controllers that no flag concerns."""
     return lambda _config, _clock: tuple(kind() for kind in kinds)
@@ -145,6 +154,7 @@ CONTROLLERS: Final = (
         "clusterrole-aggregation",
     ),
     Row("cronjob-controller", _plain(CronJobController), "cronjob"),
+    Row("csi-controller", _csi, source="csi-controller"),
     Row(
         "daemonset-controller",
         _plain(DaemonSetController),
@@ -187,6 +197,12 @@ CONTROLLERS: Final = (
         source="horizontal-pod-autoscaler",
     ),
     Row("job-controller", _plain(JobController, JobOrphanController), "job"),
+    Row(
+        "local-path-provisioner",
+        lambda *_: local_path_controllers(),
+        workers=2,
+        source="local-path-provisioner",
+    ),
     Row("namespace-controller", _plain(NamespaceController), "namespace"),
     Row(
         "node-lifecycle-controller",

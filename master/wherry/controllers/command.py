@@ -154,6 +154,12 @@ class Flags:
         "The API server's --service-account-signing-key-file. Without it, Secrets of type "
         "kubernetes.io/service-account-token get no token.",
     ] = None
+    csi_driver: Annotated[
+        tuple[str, ...],
+        "A CSI driver on this machine, whose volumes are created, attached, expanded and deleted "
+        "without sidecars; repeat for each.",
+        Flag(metavar="NAME=SOCKET"),
+    ] = ()
     cluster_signing_cert_file: Annotated[
         Path | None, FILE, "Authority that signs approved certificate requests."
     ] = None
@@ -186,6 +192,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         token_key=_token_key(flags.service_account_private_key_file),
         signing_ca=_authority(flags.cluster_signing_cert_file, flags.cluster_signing_key_file),
         signing_s=flags.cluster_signing_duration,
+        csi_drivers=dict(map(_csi_driver, flags.csi_driver)),
         autoscaler=flags.autoscaler.config(),
         **asdict(flags.election),
     )
@@ -202,6 +209,13 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             await api.close()
 
     run(main, process)
+
+
+def _csi_driver(text: str) -> tuple[str, str]:
+    name, _, socket = text.partition("=")
+    if not name or not socket.removeprefix("unix://").startswith("/"):
+        raise click.UsageError(f"--csi-driver: expected NAME=/PATH/OF/SOCKET, got {text!r}")
+    return name, socket
 
 
 def _authority(certificate: Path | None, key: Path | None) -> KeyPair | None:

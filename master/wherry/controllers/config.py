@@ -32,6 +32,7 @@ class ControllerManagerConfig:
         token_key: Signs the tokens in Secrets, PEM; without, such Secrets stay empty.
         signing_ca: The authority that signs nodes' certificates; without, none are.
         signing_s: The longest life of a certificate that it signs.
+        csi_drivers: The sockets of CSI drivers whose Controller service it calls, by name.
         autoscaler: How HorizontalPodAutoscalers act.
     """
 
@@ -50,4 +51,5 @@ class ControllerManagerConfig:
     token_key: str = field(default="", repr=False)
     signing_ca: KeyPair | None = None
     signing_s: float = SIGNING_S
+    csi_drivers: dict[str, str] = field(default_factory=dict)
     autoscaler: AutoscalerConfig = field(default_factory=AutoscalerConfig)

@@ -92,7 +92,30 @@ _CONTROLLERS_ALSO: Final = {
     ],
 }
 
+_PROVISIONS: Final = (
+    _rule("list create patch delete", "persistentvolumes"),
+    _rule("patch", "persistentvolumeclaims"),
+    _rule("patch", "persistentvolumeclaims/status"),
+)
+
 _OWN_ROLES: Final = {
+    "wherry:local-path-provisioner": (
+        [_account("local-path-provisioner")],
+        [
+            *_PROVISIONS,
+            _rule("get patch", "nodes"),
+            _rule("list create", "storageclasses.storage.k8s.io"),
+        ],
+    ),
+    "wherry:csi-controller": (
+        [_account("csi-controller")],
+        [
+            *_PROVISIONS,
+            _rule("get", "secrets"),
+            _rule("patch", "volumeattachments.storage.k8s.io"),
+            _rule("patch", "volumeattachments/status.storage.k8s.io"),
+        ],
+    ),
     OVERLAY_ROLE: (
         [_user(HELPERS["overlay"].user)],
         [

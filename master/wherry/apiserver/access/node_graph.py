@@ -2,6 +2,7 @@
 
     node <- pod -> Secret, ConfigMap, ServiceAccount, ResourceClaim
                 -> PersistentVolumeClaim <-> PersistentVolume -> Secret
+    node <- PersistentVolume of the local-path provisioner
     node <- VolumeAttachment
 
 Only the pods of each node are indexed. A pod is decoded when its node asks for something.
@@ -13,7 +14,7 @@ from typing import Any
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import kinds, local_path
 from wherry.apiserver.access.references import CLAIMS, Reference, of_pod, of_volume
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.cursor import Cursor
@@ -46,6 +47,10 @@ class NodeGraph:
         if wanted[0] == kinds.VOLUME_ATTACHMENT.plural:
             attachment = self._get(kinds.VOLUME_ATTACHMENT, "", wanted[2])
             return attachment is not None and attachment["spec"].get("nodeName") == node
+        if wanted[0] == kinds.PERSISTENT_VOLUME.plural:
+            volume = self._get(kinds.PERSISTENT_VOLUME, "", wanted[2])
+            if volume and local_path.owner(volume["metadata"].get("annotations", {})) == node:
+                return True
         self._cursor.advance()
         pods = self._pods.get(node, {}).values()
         if any(wanted in pod.references for pod in reversed(pods)):  # mostly it is a new pod's

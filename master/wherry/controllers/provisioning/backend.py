@@ -1,0 +1,71 @@
+"""The interface of a system that stores volumes. Pure."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from wherry.api.errors import WherryError
+from wherry.api.objects import ObjectMeta
+from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim, StorageClass
+from wherry.controllers.framework import Environment, Index, Json, Result, Source
+
+
+class BackendError(WherryError):
+    """A backend failed or refused; the message becomes an event, and the call is repeated."""
+
+
+class WrongNodeError(BackendError):
+    """The selected node cannot have the volume; the scheduler shall choose again."""
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """A volume to create; `node` is the one that the scheduler has selected, if any."""
+
+    name: str
+    claim: PersistentVolumeClaim
+    storage_class: StorageClass
+    node: ObjectMeta | None
+
+
+@dataclass(frozen=True, slots=True)
+class Created:
+    """A new volume: its source in `.spec`, and the label sets of the nodes that can reach it."""
+
+    source: Json
+    capacity_bytes: int
+    topologies: Sequence[Mapping[str, str]]
+    annotations: Mapping[str, str]
+
+
+class Backend(Protocol):
+    """Calls are idempotent, and raise `BackendError`."""
+
+    @property
+    def name(self) -> str:
+        """The `provisioner` of its StorageClasses."""
+        ...
+
+    @property
+    def sources(self) -> Sequence[Source]:
+        """The kinds that it reads, with the volumes whose deletion a change may let go on."""
+        ...
+
+    @property
+    def indices(self) -> Sequence[Index]:
+        """The indices that it reads."""
+        ...
+
+    async def create(self, order: Order, env: Environment) -> Created:
+        """Create the volume."""
+        ...
+
+    async def delete(self, volume: PersistentVolume, env: Environment) -> Result | None:
+        """Delete the data; return None once it is gone, and until then the next step."""
+        ...
+
+    async def expand(
+        self, volume: PersistentVolume, size_bytes: int, env: Environment
+    ) -> tuple[int, bool]:
+        """Grow the volume; return its size, and whether a node must grow the file system."""
+        ...

@@ -1,0 +1,215 @@
+"""The `Backend` that calls the Controller service of a CSI driver."""
+
+from collections.abc import AsyncIterator, Collection, Iterable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Any, Final
+
+from wherry.api.errors import ForbiddenError, NotFoundError
+from wherry.api.kinds import CSI_NODE, NODE, SECRET, VOLUME_ATTACHMENT
+from wherry.api.objects.storage import CSISource, PersistentVolume, SecretReference
+from wherry.client.csi import CALL_TIMEOUT_S, capability, credentials
+from wherry.client.plugin import PluginError, connect
+from wherry.controllers.framework import NOTHING, Caches, Environment, Index, Json, Result, Source
+from wherry.controllers.on_demand import nobody
+from wherry.controllers.provisioning import csi_parameters as parameters
+from wherry.controllers.provisioning.backend import BackendError, Created, Order, WrongNodeError
+from wherry.wire.csi import csi_pb2 as pb
+from wherry.wire.csi import csi_pb2_grpc as rpc
+
+_Can: Final = pb.ControllerServiceCapability.RPC
+_DELETION_NAME: Final = "volume.kubernetes.io/provisioner-deletion-secret-name"
+_DELETION_NAMESPACE: Final = "volume.kubernetes.io/provisioner-deletion-secret-namespace"
+BY_VOLUME: Final = Index(
+    VOLUME_ATTACHMENT, "persistentVolumeName", lambda a: (a.spec.source.persistent_volume_name,)
+)
+
+
+def attached_volume(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    """Wake the volume of a VolumeAttachment."""
+    return BY_VOLUME.keys_of(new or old)
+
+
+@dataclass(frozen=True, slots=True)
+class _Connection:
+    stub: "rpc.ControllerAsyncStub"
+    can: Collection[int]
+    has_topology: bool
+
+    def capability(self, volume: PersistentVolume) -> pb.VolumeCapability:
+        return capability(
+            volume.spec.access_modes,
+            block=volume.spec.volume_mode == "Block",
+            fs_type=_source(volume).fs_type,
+            mount_options=volume.spec.mount_options,
+            counts_writers=_Can.SINGLE_NODE_MULTI_WRITER in self.can,
+        )
+
+
+class CSIBackend:
+    """The driver `name`, which listens at `endpoint`."""
+
+    indices = (BY_VOLUME,)
+    sources = (
+        Source(VOLUME_ATTACHMENT, attached_volume),
+        Source(NODE, nobody),
+        Source(CSI_NODE, nobody),
+    )
+
+    def __init__(self, name: str, endpoint: str) -> None:
+        self.name = name
+        self._endpoint = endpoint
+
+    @asynccontextmanager
+    async def _connect(self) -> AsyncIterator[_Connection]:
+        """Ask the driver what it is, each time: it may have been replaced."""
+        try:
+            async with connect(self._endpoint) as channel:
+                identity, stub = rpc.IdentityStub(channel), rpc.ControllerStub(channel)
+                info = await identity.GetPluginInfo(pb.Empty(), timeout=CALL_TIMEOUT_S)
+                if info.name != self.name:
+                    raise BackendError(f'the driver at {self._endpoint} is "{info.name}"')
+                plugin = await identity.GetPluginCapabilities(pb.Empty(), timeout=CALL_TIMEOUT_S)
+                own = await stub.ControllerGetCapabilities(pb.Empty(), timeout=CALL_TIMEOUT_S)
+                services = {each.service.type for each in plugin.capabilities}
+                topology = pb.PluginCapability.Service.VOLUME_ACCESSIBILITY_CONSTRAINTS in services
+                yield _Connection(stub, {each.rpc.type for each in own.capabilities}, topology)
+        except PluginError as error:
+            kind = WrongNodeError if error.code == "ResourceExhausted" else BackendError
+            raise kind(str(error)) from error
+
+    async def create(self, order: Order, env: Environment) -> Created:
+        """Call CreateVolume."""
+        claim, chosen = order.claim, order.storage_class
+        source: Json = {
+            field: {"name": ref.name, "namespace": ref.namespace}
+            for use, field in parameters.SECRET_FIELDS.items()
+            if (ref := parameters.secret(order, use)) is not None
+        }
+        own = parameters.secret(order, "provisioner")
+        block = claim.spec.volume_mode == "Block"
+        fs_type = "" if block else chosen.parameters.get(parameters.FS_TYPE, "")
+        request = pb.CreateVolumeRequest(
+            name=order.name,
+            capacity_range=_at_least(claim.requested_bytes),
+            parameters=parameters.driver_parameters(order),
+            secrets=await _secrets(own, env),
+        )
+        async with self._connect() as driver:
+            request.volume_capabilities.extend(
+                capability(
+                    [mode],
+                    block=block,
+                    fs_type=fs_type,
+                    mount_options=chosen.mount_options,
+                    counts_writers=_Can.SINGLE_NODE_MULTI_WRITER in driver.can,
+                )
+                for mode in claim.spec.access_modes
+            )
+            for segments in parameters.topologies(order, env.caches) if driver.has_topology else ():
+                request.accessibility_requirements.requisite.add(segments=segments)
+                request.accessibility_requirements.preferred.add(segments=segments)
+            made = (await driver.stub.CreateVolume(request, timeout=CALL_TIMEOUT_S)).volume
+        source |= {
+            "driver": self.name,
+            "volumeHandle": made.volume_id,
+            "volumeAttributes": dict(made.volume_context),
+            "fsType": fs_type,
+        }
+        return Created(
+            {"csi": {field: value for field, value in source.items() if value}},
+            _granted(made.capacity_bytes, claim.requested_bytes),
+            [dict(each.segments) for each in made.accessible_topology if each.segments],
+            {} if own is None else {_DELETION_NAME: own.name, _DELETION_NAMESPACE: own.namespace},
+        )
+
+    async def delete(self, volume: PersistentVolume, env: Environment) -> Result | None:
+        """Call DeleteVolume, once the volume is attached nowhere."""
+        if env.caches[VOLUME_ATTACHMENT].by_index(BY_VOLUME.name, volume.metadata.name):
+            return NOTHING
+        noted = volume.metadata.annotations
+        ref = SecretReference(
+            name=noted.get(_DELETION_NAME, ""), namespace=noted.get(_DELETION_NAMESPACE, "")
+        )
+        request = pb.DeleteVolumeRequest(
+            volume_id=_source(volume).volume_handle, secrets=await _secrets(ref, env)
+        )
+        async with self._connect() as driver:
+            await driver.stub.DeleteVolume(request, timeout=CALL_TIMEOUT_S)
+        return None
+
+    async def expand(
+        self, volume: PersistentVolume, size_bytes: int, env: Environment
+    ) -> tuple[int, bool]:
+        """Call ControllerExpandVolume; a driver without it expands on the node alone."""
+        async with self._connect() as driver:
+            if _Can.EXPAND_VOLUME not in driver.can:
+                return size_bytes, True
+            request = pb.ControllerExpandVolumeRequest(
+                volume_id=_source(volume).volume_handle,
+                capacity_range=_at_least(size_bytes),
+                secrets=await _secrets(_source(volume).controller_expand_secret_ref, env),
+                volume_capability=driver.capability(volume),
+            )
+            reply = await driver.stub.ControllerExpandVolume(request, timeout=CALL_TIMEOUT_S)
+        return _granted(reply.capacity_bytes, size_bytes), reply.node_expansion_required
+
+    async def attach(self, volume: PersistentVolume, node_id: str, env: Environment) -> Json:
+        """Call ControllerPublishVolume, if the driver has it; return the publish context."""
+        source = _source(volume)
+        async with self._connect() as driver:
+            if _Can.PUBLISH_UNPUBLISH_VOLUME not in driver.can:
+                return {}
+            request = pb.ControllerPublishVolumeRequest(
+                volume_id=source.volume_handle,
+                node_id=node_id,
+                volume_capability=driver.capability(volume),
+                readonly=source.read_only and _Can.PUBLISH_READONLY in driver.can,
+                secrets=await _secrets(source.controller_publish_secret_ref, env),
+                volume_context=source.volume_attributes,
+            )
+            reply = await driver.stub.ControllerPublishVolume(request, timeout=CALL_TIMEOUT_S)
+        return dict(reply.publish_context)
+
+    async def detach(self, volume: PersistentVolume, node_id: str, env: Environment) -> None:
+        """Call ControllerUnpublishVolume, if the driver has it."""
+        async with self._connect() as driver:
+            if _Can.PUBLISH_UNPUBLISH_VOLUME in driver.can:
+                request = pb.ControllerUnpublishVolumeRequest(
+                    volume_id=_source(volume).volume_handle,
+                    node_id=node_id,
+                    secrets=await _secrets(_source(volume).controller_publish_secret_ref, env),
+                )
+                await driver.stub.ControllerUnpublishVolume(request, timeout=CALL_TIMEOUT_S)
+
+
+def _source(volume: PersistentVolume) -> CSISource:
+    if volume.spec.csi is None:
+        raise BackendError(f"volume {volume.metadata.name} has no CSI source")
+    return volume.spec.csi
+
+
+def _at_least(size_bytes: int) -> pb.CapacityRange:
+    if size_bytes >= 2**63:
+        raise BackendError("the requested capacity is more than CSI can express")
+    return pb.CapacityRange(required_bytes=size_bytes)
+
+
+def _granted(size_bytes: int, wanted_bytes: int) -> int:
+    """Return the size that a driver has answered; 0 means that it does not know."""
+    if size_bytes and size_bytes < wanted_bytes:
+        raise BackendError(
+            f"volume capacity {size_bytes} less than requested capacity {wanted_bytes}"
+        )
+    return size_bytes or wanted_bytes
+
+
+async def _secrets(ref: SecretReference | None, env: Environment) -> dict[str, str]:
+    if ref is None or not ref.name:
+        return {}
+    try:
+        return credentials(await env.fetch_object(SECRET, ref.name, ref.namespace))
+    except (NotFoundError, ForbiddenError) as error:
+        raise BackendError(
+            f"error getting secret {ref.name} in namespace {ref.namespace}: {error}"
+        ) from error

@@ -1,0 +1,89 @@
+"""What a StorageClass and the nodes say about a new CSI volume. Pure.
+
+Source: the documentation of kubernetes-csi's `external-provisioner`.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from wherry.api.kinds import CSI_NODE, NODE
+from wherry.api.objects import ObjectMeta
+from wherry.api.objects.storage import SecretReference, StorageClass
+from wherry.controllers.framework import Caches
+from wherry.controllers.provisioning.backend import BackendError, Order, WrongNodeError
+
+_PREFIX: Final = "csi.storage.k8s.io/"
+FS_TYPE: Final = f"{_PREFIX}fstype"
+SECRET_FIELDS: Final = {
+    "controller-publish": "controllerPublishSecretRef",
+    "controller-expand": "controllerExpandSecretRef",
+    "node-stage": "nodeStageSecretRef",
+    "node-publish": "nodePublishSecretRef",
+    "node-expand": "nodeExpandSecretRef",
+}
+_RESERVED: Final = {FS_TYPE} | {
+    f"{_PREFIX}{use}-secret-{part}"
+    for use in ("provisioner", *SECRET_FIELDS)
+    for part in ("name", "namespace")
+}
+
+
+def driver_parameters(order: Order) -> dict[str, str]:
+    """Return the parameters of the class that are meant for the driver."""
+    given = {k: v for k, v in order.storage_class.parameters.items() if k not in _RESERVED}
+    for key in given:
+        if key.startswith(_PREFIX):
+            raise BackendError(
+                f'found unknown parameter key "{key}" with reserved namespace {_PREFIX}'
+            )
+    return given
+
+
+def secret(order: Order, use: str) -> SecretReference | None:
+    """Return the Secret that the class names for a use; a claim's author cannot choose its namespace."""
+    given, claim = order.storage_class.parameters, order.claim.metadata
+    name, namespace = (given.get(f"{_PREFIX}{use}-secret-{part}") for part in ("name", "namespace"))
+    if not name and not namespace:
+        return None
+    if not name or not namespace:
+        raise BackendError(f"the {use} secret needs both a name and a namespace")
+    fixed = {"pv.name": order.name, "pvc.namespace": claim.namespace}
+    chosen = {f"pvc.annotations['{key}']": value for key, value in claim.annotations.items()}
+    return SecretReference(
+        name=_filled(name, {**fixed, **chosen, "pvc.name": claim.name}),
+        namespace=_filled(namespace, fixed),
+    )
+
+
+def _filled(template: str, values: Mapping[str, str]) -> str:
+    text = re.sub(r"\$\{([^}]*)\}", lambda found: values.get(found[1], found[0]), template)
+    if not re.fullmatch("[a-z0-9]([-.a-z0-9]*[a-z0-9])?", text):
+        raise BackendError(f'"{template}" resolved to "{text}", which is not a valid name')
+    return text
+
+
+def topologies(order: Order, caches: Caches) -> list[dict[str, str]]:
+    """Return where the volume may be: at the selected node, else at any node that the class allows."""
+    driver = order.storage_class.provisioner
+    nodes = [order.node] if order.node else [node.metadata for node in caches[NODE].values()]
+    allowed = (node for node in nodes if _allows(order.storage_class, node))
+    found = sorted({_segments(driver, node, caches) for node in allowed} - {()})
+    if not found:
+        raise WrongNodeError(f"no available topology found for driver {driver}")
+    first = sum(order.name.encode()) % len(found)  # spreads volumes, alike in each attempt
+    return [dict(each) for each in (*found[first:], *found[:first])]
+
+
+def _allows(storage_class: StorageClass, node: ObjectMeta) -> bool:
+    return not storage_class.allowed_topologies or any(
+        all(node.labels.get(each.key) in each.values for each in term.match_label_expressions)
+        for term in storage_class.allowed_topologies
+    )
+
+
+def _segments(driver: str, node: ObjectMeta, caches: Caches) -> tuple[tuple[str, str], ...]:
+    listed = caches[CSI_NODE].get(node.name)
+    entry = listed.driver(driver) if listed is not None else None
+    keys = sorted(entry.topology_keys or ()) if entry is not None else []
+    return tuple((key, node.labels[key]) for key in keys) if node.labels.keys() >= set(keys) else ()

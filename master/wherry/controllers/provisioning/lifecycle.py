@@ -1,0 +1,266 @@
+"""The controllers that create, delete and expand the volumes of one backend. Pure.
+
+A volume is named after its claim's uid, so a pass that is repeated creates no second one.
+Source of annotations and messages: `external-provisioner` and `external-resizer` of kubernetes-csi.
+"""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from wherry.api.kinds import NODE, STORAGE_CLASS
+from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
+from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
+from wherry.api.objects import Condition
+from wherry.api.objects.storage import (
+    PROVISIONED_BY,
+    RESIZE_PENDING,
+    SELECTED_NODE,
+    STORAGE_PROVISIONER,
+    PersistentVolume,
+    PersistentVolumeClaim,
+    StorageClass,
+    expansion_status,
+    storage_bytes,
+)
+from wherry.api.times import format_time
+from wherry.controllers.framework import (
+    NOTHING,
+    Action,
+    Caches,
+    Controller,
+    Create,
+    Delete,
+    Environment,
+    Json,
+    Result,
+    Source,
+    Telling,
+    own_key,
+    reference,
+)
+from wherry.controllers.guarded import normal, patch, patch_status, remove_finalizer, warning
+from wherry.controllers.provisioning.backend import (
+    Backend,
+    BackendError,
+    Created,
+    Order,
+    WrongNodeError,
+)
+
+RETRY_S: Final = 15.0
+FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"
+"""Keeps a volume that is deleted before its claim until the reclaim policy has been applied."""
+
+
+def lifecycle(backend: Backend) -> tuple[Controller, ...]:
+    """Return the three controllers."""
+    return Provisioner(backend), Deleter(backend), Resizer(backend)
+
+
+def _unbound_claims(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
+    return [claim.metadata.key for claim in caches[CLAIM].values() if not claim.spec.volume_name]
+
+
+def _claim_of(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    return filter(None, [(new or old).claim_key])
+
+
+_OF_CLAIMS: Final = (Source(CLAIM, own_key), Source(VOLUME, _claim_of))
+
+
+class Provisioner:
+    """Creates a volume for each claim that the binder hands to the backend."""
+
+    indices = ()
+    sources = (*_OF_CLAIMS, Source(STORAGE_CLASS, _unbound_claims))
+
+    def __init__(self, backend: Backend) -> None:
+        self.name = f"{backend.name}-provisioner"
+        self._backend = backend
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Create the volume of the claim `key`."""
+        claim: PersistentVolumeClaim | None = env.caches[CLAIM].get(key)
+        if claim is None or claim.spec.volume_name or claim.metadata.deleting or not env.current:
+            return NOTHING
+        meta, name = claim.metadata, f"pvc-{claim.metadata.uid}"
+        chosen: StorageClass | None = env.caches[STORAGE_CLASS].get(claim.class_name)
+        selected = meta.annotations.get(SELECTED_NODE, "")
+        if (
+            chosen is None
+            or {chosen.provisioner, meta.annotations.get(STORAGE_PROVISIONER)}
+            != {self._backend.name}
+            or (chosen.waits_for_consumer and not selected)
+            or env.caches[VOLUME].get(name) is not None
+        ):
+            return NOTHING
+        failed = f'failed to provision volume with StorageClass "{claim.class_name}"'
+        try:
+            order = _order(name, claim, chosen, env.caches)
+            body = _volume(order, await self._backend.create(order, env))
+        except BackendError as error:
+            actions: list[Action] = [
+                warning(CLAIM, meta, "ProvisioningFailed", f"{failed}: {error}")
+            ]
+            if selected and isinstance(error, WrongNodeError):
+                actions.append(
+                    patch(CLAIM, meta, {"metadata": {"annotations": {SELECTED_NODE: None}}})
+                )
+            return Result(actions, RETRY_S)
+        telling = Telling(
+            reference(CLAIM, meta),
+            ("ProvisioningSucceeded", "Successfully provisioned volume {name}"),
+            ("ProvisioningFailed", f"{failed}: {{error}}"),
+        )
+        return Result([Create(VOLUME, "", body, exists_ok=True, telling=telling)])
+
+
+def _order(name: str, claim: PersistentVolumeClaim, chosen: StorageClass, caches: Caches) -> Order:
+    spec = claim.spec
+    for field, value in (
+        ("selector", spec.selector),
+        ("dataSource", spec.data_source or spec.data_source_ref),
+        ("volumeAttributesClassName", spec.volume_attributes_class_name),
+    ):
+        if value:
+            raise BackendError(f"claim.spec.{field} is not supported")
+    selected = claim.metadata.annotations.get(SELECTED_NODE, "")
+    node = caches[NODE].get(selected)
+    if selected and node is None:
+        raise WrongNodeError(f'node "{selected}" not found')
+    return Order(name, claim, chosen, node.metadata if node is not None else None)
+
+
+def _volume(order: Order, created: Created) -> Json:
+    claim, chosen = order.claim, order.storage_class
+    terms = [
+        {
+            "matchExpressions": [
+                {"key": k, "operator": "In", "values": [v]} for k, v in sorted(labels.items())
+            ]
+        }
+        for labels in created.topologies
+    ]
+    spec = {
+        "capacity": _capacity(claim, created.capacity_bytes),
+        "accessModes": claim.spec.access_modes,
+        "volumeMode": claim.spec.volume_mode,
+        "claimRef": reference(CLAIM, claim.metadata),
+        "storageClassName": chosen.metadata.name,
+        "persistentVolumeReclaimPolicy": chosen.reclaim_policy,
+        "mountOptions": chosen.mount_options,
+        "nodeAffinity": terms and {"required": {"nodeSelectorTerms": terms}},
+    }
+    annotations = {PROVISIONED_BY: chosen.provisioner, **created.annotations}
+    return {
+        "metadata": {"name": order.name, "annotations": annotations, "finalizers": [FINALIZER]},
+        "spec": {field: value for field, value in spec.items() if value} | created.source,
+    }
+
+
+def _capacity(claim: PersistentVolumeClaim, size_bytes: int) -> Json:
+    """Return a size as the claim writes it; one that the backend has rounded, in binary units."""
+    if size_bytes == claim.requested_bytes:
+        return {"storage": claim.spec.resources.requests["storage"]}
+    units = (("Gi", 1 << 30), ("Mi", 1 << 20), ("", 1))
+    return {"storage": next(f"{size_bytes // n}{unit}" for unit, n in units if size_bytes % n == 0)}
+
+
+class Deleter:
+    """Deletes released volumes whose reclaim policy is Delete: the data first, then the object."""
+
+    def __init__(self, backend: Backend) -> None:
+        self.name = f"{backend.name}-deleter"
+        self.sources = (Source(VOLUME, own_key), *backend.sources)
+        self.indices = backend.indices
+        self._backend = backend
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Take the next step for the volume `key`."""
+        volume: PersistentVolume | None = env.caches[VOLUME].get(key)
+        if volume is None or not env.current:
+            return NOTHING
+        meta = volume.metadata
+        if meta.annotations.get(PROVISIONED_BY) != self._backend.name:
+            return NOTHING
+        let_go = [remove_finalizer(VOLUME, meta, FINALIZER)] if FINALIZER in meta.finalizers else []
+        if not volume.reclaimable:
+            deletes = volume.spec.persistent_volume_reclaim_policy == "Delete"
+            will_be = deletes and volume.status.phase not in ("Available", "Failed")
+            return Result(let_go) if meta.deleting and not will_be else NOTHING
+        try:
+            step = None if meta.deleting and not let_go else await self._backend.delete(volume, env)
+        except BackendError as error:
+            return Result([warning(VOLUME, meta, "VolumeFailedDelete", str(error))], RETRY_S)
+        return step or Result(let_go if meta.deleting else [Delete(VOLUME, "", key, meta.uid)])
+
+
+class Resizer:
+    """Grows a volume whose claim asks for more than it has."""
+
+    indices = ()
+    sources = _OF_CLAIMS
+
+    def __init__(self, backend: Backend) -> None:
+        self.name = f"{backend.name}-resizer"
+        self._backend = backend
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Take the next step for the claim `key`."""
+        claim: PersistentVolumeClaim | None = env.caches[CLAIM].get(key)
+        if claim is None or claim.status.phase != "Bound" or not env.current:
+            return NOTHING
+        volume: PersistentVolume | None = env.caches[VOLUME].get(claim.spec.volume_name)
+        if (
+            volume is None
+            or not volume.names(claim.metadata)
+            or _keeper(volume) != self._backend.name
+        ):
+            return NOTHING
+        has = (
+            volume.capacity_bytes if claim.waits_for_node else storage_bytes(claim.status.capacity)
+        )
+        if claim.requested_bytes > has:
+            return await self._expand(claim, volume, env)
+        if claim.spec.volume_attributes_class_name != volume.spec.volume_attributes_class_name:
+            text = "claim.spec.volumeAttributesClassName is not supported"
+            return Result([warning(CLAIM, claim.metadata, "VolumeModifyFailed", text)])
+        return NOTHING
+
+    async def _expand(
+        self, claim: PersistentVolumeClaim, volume: PersistentVolume, env: Environment
+    ) -> Result:
+        meta, wanted = claim.metadata, max(claim.requested_bytes, volume.capacity_bytes)
+        try:
+            size_bytes, on_node = await self._backend.expand(volume, wanted, env)
+        except BackendError as error:
+            what = f'resize volume "{volume.metadata.name}" by resizer "{self._backend.name}"'
+            return Result(
+                [warning(CLAIM, meta, "VolumeResizeFailed", f"{what} failed: {error}")], RETRY_S
+            )
+        capacity = _capacity(claim, size_bytes)
+        if on_node:
+            pending = Condition(
+                type=RESIZE_PENDING,
+                status="True",
+                last_transition_time=format_time(env.now),
+                message="Waiting for user to (re-)start a pod to finish file system resize of volume on node.",
+            )
+            status = expansion_status(claim, "NodeResizePending", pending)
+            event = ("FileSystemResizeRequired", "Require file system resize of volume on node")
+        else:
+            status = expansion_status(claim) | {"capacity": capacity}
+            event = ("VolumeResizeSuccessful", "Resize volume succeeded")
+        return Result(
+            [
+                patch(VOLUME, volume.metadata, {"spec": {"capacity": capacity}}),
+                patch_status(CLAIM, meta, status | {"allocatedResources": capacity}),
+                normal(CLAIM, meta, *event),
+            ]
+        )
+
+
+def _keeper(volume: PersistentVolume) -> str:
+    """Return the backend of a volume, also of a CSI volume that an administrator has written."""
+    source = volume.spec.csi
+    return volume.metadata.annotations.get(PROVISIONED_BY, "") if source is None else source.driver

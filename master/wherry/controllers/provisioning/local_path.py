@@ -1,0 +1,154 @@
+# ruff: noqa: ARG002 - LocalPath's arguments are those of the protocol
+"""The local-path provisioner: a volume is a directory on the node of its first pod. Pure.
+
+`wherry.api.local_path` has the protocol with the agents.
+"""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from wherry.api import local_path
+from wherry.api.kinds import NAMESPACE, NODE, STORAGE_CLASS
+from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
+from wherry.api.objects.storage import IS_DEFAULT_CLASS, PersistentVolume, default_class
+from wherry.controllers.framework import (
+    NOTHING,
+    Caches,
+    Controller,
+    Create,
+    Environment,
+    Patch,
+    Result,
+    Source,
+)
+from wherry.controllers.guarded import warning
+from wherry.controllers.provisioning.backend import BackendError, Created, Order, WrongNodeError
+from wherry.controllers.provisioning.lifecycle import RETRY_S, lifecycle
+
+CLASS_NAME: Final = "local-path"
+_HOSTNAME: Final = "kubernetes.io/hostname"
+
+
+def local_path_controllers() -> tuple[Controller, ...]:
+    """Return all parts of the provisioner."""
+    return *lifecycle(LocalPath()), RequestCleaner(), ClassPublisher()
+
+
+def _reclaims(node: Any) -> dict[str, str]:
+    return {} if node is None else local_path.reclaims(node.metadata.annotations)
+
+
+def _annotate(node: str, volumes: Iterable[str], state: str | None) -> Patch:
+    annotations = {local_path.RECLAIM + volume: state for volume in volumes}
+    return Patch(NODE, "", node, {"metadata": {"annotations": annotations}})
+
+
+def _answered(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    return sorted(volume for volume, _ in _reclaims(old).items() ^ _reclaims(new).items())
+
+
+class LocalPath:
+    """The `Backend`."""
+
+    name = local_path.PROVISIONER
+    indices = ()
+    sources = (Source(NODE, _answered),)
+
+    async def create(self, order: Order, env: Environment) -> Created:
+        """Name the directory; the agent makes it at the first mount."""
+        spec, node = order.claim.spec, order.node
+        if spec.volume_mode == "Block":
+            raise BackendError("a directory cannot be a block volume")
+        if not set(spec.access_modes) <= {"ReadWriteOnce", "ReadWriteOncePod"}:
+            raise BackendError(
+                "only the access modes ReadWriteOnce and ReadWriteOncePod are supported"
+            )
+        if order.storage_class.parameters:
+            raise BackendError("the provisioner takes no parameters")
+        if node is None:
+            raise BackendError("the class needs volumeBindingMode: WaitForFirstConsumer")
+        directory = node.annotations.get(local_path.DIRECTORY, "")
+        if not directory.startswith("/") or _HOSTNAME not in node.labels:
+            raise WrongNodeError(f'the agent of node "{node.name}" offers no local-path volumes')
+        return Created(
+            {"local": {"path": f"{directory.rstrip('/')}/{order.name}"}},
+            order.claim.requested_bytes,
+            [{_HOSTNAME: node.labels[_HOSTNAME]}],
+            {local_path.OWNER: node.name},
+        )
+
+    async def delete(self, volume: PersistentVolume, env: Environment) -> Result | None:
+        """Ask the node, and wait for it as long as its Node exists."""
+        meta, owner = volume.metadata, local_path.owner(volume.metadata.annotations)
+        node = env.caches[NODE].get(owner)
+        if node is None:
+            return Result(again_s=RETRY_S) if owner and await env.fetch(NODE, owner) else None
+        ask = _annotate(owner, [meta.name], local_path.REQUESTED)
+        match _reclaims(node).get(meta.name):
+            case None:
+                return Result([ask])
+            case local_path.REQUESTED:
+                return NOTHING
+            case local_path.DONE:
+                return None
+            case failure:
+                event = warning(VOLUME, meta, "VolumeFailedDelete", f'node "{owner}": {failure}')
+                return Result([event, ask], pause_s=4 * RETRY_S)
+
+    async def expand(
+        self, volume: PersistentVolume, size_bytes: int, env: Environment
+    ) -> tuple[int, bool]:
+        """Agree: only its file system bounds a directory."""
+        return size_bytes, False
+
+
+def _node_with_requests(_caches: Caches, _old: Any, new: Any) -> Iterable[str]:
+    return (new.metadata.name,) if _reclaims(new) else ()
+
+
+def _owner(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    return filter(None, [local_path.owner((new or old).metadata.annotations)])
+
+
+class RequestCleaner:
+    """Removes the annotations of volumes that are gone, or are to be kept after all."""
+
+    name = f"{local_path.PROVISIONER}-cleaner"
+    indices = ()
+    sources = (Source(NODE, _node_with_requests), Source(VOLUME, _owner))
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Clean the Node `key`."""
+        found = {
+            name: env.caches[VOLUME].get(name) for name in _reclaims(env.caches[NODE].get(key))
+        }
+        stale = [name for name, volume in found.items() if volume is None or not volume.reclaimable]
+        return Result([_annotate(key, stale, None)]) if stale else NOTHING
+
+
+def _the_class(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    """Wake at each start, for which the namespace kube-system stands, and when the class changes."""
+    return (CLASS_NAME,) if (new or old).metadata.name in ("kube-system", CLASS_NAME) else ()
+
+
+class ClassPublisher:
+    """Creates the StorageClass where it is missing; as the default, unless there is one."""
+
+    name = f"{local_path.PROVISIONER}-class"
+    indices = ()
+    sources = (Source(NAMESPACE, _the_class), Source(STORAGE_CLASS, _the_class))
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Create the class `key`; one that exists stays as its administrator has left it."""
+        classes = env.caches[STORAGE_CLASS]
+        if classes.get(key) is not None:
+            return NOTHING
+        default = "false" if default_class(classes.values()) else "true"
+        body = {
+            "metadata": {"name": key, "annotations": {IS_DEFAULT_CLASS[0]: default}},
+            "provisioner": local_path.PROVISIONER,
+            "reclaimPolicy": "Delete",
+            "volumeBindingMode": "WaitForFirstConsumer",
+            "allowVolumeExpansion": True,
+        }
+        return Result([Create(STORAGE_CLASS, "", body, exists_ok=True)])
