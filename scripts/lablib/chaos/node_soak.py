@@ -57,7 +57,7 @@ async def _step(experiment: Experiment, victim: str, rng: Random) -> float:
     """Change the load and kill in the middle of it; return the seconds until the status is true."""
     replicas, host = rng.randint(2, 5), rng.choice(experiment.layout.of(Role.NODE))
     await _scale(experiment, replicas + 2)
-    await asyncio.sleep(rng.uniform(0, 1.5))
+    await asyncio.sleep(rng.expovariate(4))  # mostly while sandboxes are being made
     if victim in ("agent", "containerd"):
         await experiment.kill(host, victim)
         await _scale(experiment, replicas)
