@@ -1,18 +1,22 @@
 """Cluster IPs and IP families of a Service: core `ValidateServiceClusterIPsRelatedFields`.
 
-Wherry has one family, IPv4, and refuses IPv6 as a single-stack cluster of upstream's does. Only a
-headless Service without selector may have both families: its owner writes the endpoints.
+IPv4 is the primary family of every cluster. What depends on whether the cluster also has IPv6 is in
+`fit_families`, which the allocator calls. Source of that: service REST storage, `initIPFamilyFields`.
 """
 
+from collections.abc import Collection
 from typing import Any
 
 from wherry.api.errors import Cause
+from wherry.api.families import IPV4, IPV6, family_of
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_ip, option, parse_ip
 from wherry.kinds.strategy import keep
 
 Object = dict[str, Any]
-_FAMILIES = ("IPv4", "IPv6")
+_FAMILIES = (IPV4, IPV6)
+_PER_FAMILY = {"clusterIPs": "cluster IP", "ipFamilies": "IP family"}
+_POLICY = "spec.ipFamilyPolicy"
 _FAMILY_POLICIES = ("PreferDualStack", "RequireDualStack", "SingleStack")
 _IPS = "spec.clusterIPs"
 _ONCE = "may not change once set"
@@ -28,8 +32,22 @@ def _is_manual(spec: Object) -> bool:
     return spec.get("clusterIP") == "None" and not spec.get("selector")
 
 
+def _canonical(text: str) -> str:
+    address = parse_ip(text)
+    return str(address) if address is not None and address.version == 6 else text
+
+
+def _respell(spec: Object) -> None:
+    """Write IPv6 addresses in their canonical form: the allocator and the nodes compare texts."""
+    if "clusterIP" in spec:
+        spec["clusterIP"] = _canonical(spec["clusterIP"])
+    if "clusterIPs" in spec:
+        spec["clusterIPs"] = list(map(_canonical, spec["clusterIPs"]))
+
+
 def follow_address(spec: Object, was: Object) -> None:
     """Copy `clusterIP` to `clusterIPs` if a client changed only the former."""
+    _respell(spec)
     one, many = spec.get("clusterIP", ""), spec.get("clusterIPs", [])
     if many == was.get("clusterIPs", []) and one != was.get("clusterIP", ""):
         spec.pop("clusterIPs", None)
@@ -38,7 +56,7 @@ def follow_address(spec: Object, was: Object) -> None:
 
 
 def keep_addresses(spec: Object, was: Object) -> None:
-    """Keep the address that an update does not mention."""
+    """Keep the addresses that an update does not mention; SingleStack releases the second one."""
     if "ExternalName" in (spec.get("type"), was.get("type")):
         return
     for field in ("clusterIP", "ipFamilyPolicy", "ipFamilies"):
@@ -46,16 +64,21 @@ def keep_addresses(spec: Object, was: Object) -> None:
             keep(spec, was, field)
     if not spec.get("clusterIPs") and spec.get("clusterIP") == was.get("clusterIP"):
         keep(spec, was, "clusterIPs")
+    for field in _PER_FAMILY if spec.get("ipFamilyPolicy") == "SingleStack" else ():
+        if field in spec and spec[field] == was.get(field):
+            spec[field] = spec[field][:1]
 
 
 def default_addresses(spec: Object) -> None:
     """Fill in the new field from the old one, and the families that there are."""
+    _respell(spec)
     if spec.get("clusterIP") and not spec.get("clusterIPs"):
         spec["clusterIPs"] = [spec["clusterIP"]]
     manual = _is_manual(spec)
     spec.setdefault("ipFamilyPolicy", "RequireDualStack" if manual else "SingleStack")
     if not spec.get("ipFamilies"):
-        spec["ipFamilies"] = ["IPv4"]
+        first = spec.get("clusterIP", "")
+        spec["ipFamilies"] = [family_of(first) if parse_ip(first) else IPV4]
     single = spec["ipFamilyPolicy"] == "SingleStack"
     if manual and not single and len(spec["ipFamilies"]) == 1:
         other = {"IPv4": "IPv6", "IPv6": "IPv4"}.get(spec["ipFamilies"][0])
@@ -64,7 +87,7 @@ def default_addresses(spec: Object) -> None:
 
 
 def validate_addresses(spec: Object) -> list[Cause]:
-    """Return what is wrong with addresses and families, alone and in this cluster."""
+    """Return what is wrong with addresses and families, in any cluster."""
     if spec["type"] == "ExternalName":
         return []
     wrong = _pair(spec) + _families(spec)
@@ -72,7 +95,7 @@ def validate_addresses(spec: Object) -> list[Cause]:
     wrong += listed
     if not listed:
         wrong += _matching(spec)
-    return wrong or _in_this_cluster(spec)
+    return wrong or _single_stack(spec)
 
 
 def _pair(spec: Object) -> list[Cause]:
@@ -130,48 +153,59 @@ def _matching(spec: Object) -> list[Cause]:
     return wrong
 
 
-def _in_this_cluster(spec: Object) -> list[Cause]:
-    ips, families = spec.get("clusterIPs", []), spec.get("ipFamilies", [])
-    policy, at = spec.get("ipFamilyPolicy"), "spec.ipFamilyPolicy"
+def _single_stack(spec: Object) -> list[Cause]:
+    detail = "must be 'RequireDualStack' or 'PreferDualStack' when multiple {} are specified"
+    return [
+        fields.invalid(_POLICY, "SingleStack", detail.format(what))
+        for what, field in (("cluster IPs", "clusterIPs"), ("IP families", "ipFamilies"))
+        if spec.get("ipFamilyPolicy") == "SingleStack" and len(spec.get(field, ())) == 2
+    ]
+
+
+def fit_families(spec: Object, configured: Collection[str]) -> list[Cause]:
+    """Add the second family that a valid Service's policy asks for; return what the cluster lacks.
+
+    A headless Service without selector may have any families: its owner writes the endpoints.
+    """
+    if _is_manual(spec):
+        return []
+    ips, families = spec.get("clusterIPs", []), spec.get("ipFamilies", [IPV4])
+    policy = spec.get("ipFamilyPolicy", "SingleStack")
     wrong: list[Cause] = []
-    if policy == "SingleStack":
-        wrong += [
-            fields.invalid(
-                at,
-                policy,
-                f"must be 'RequireDualStack' or 'PreferDualStack' when multiple {what} are specified",
-            )
-            for what, values in (("cluster IPs", ips), ("IP families", families))
-            if len(values) == 2
-        ]
-    if wrong or _is_manual(spec):
-        return wrong
-    if policy == "RequireDualStack":
+    if policy == "RequireDualStack" and len(configured) < 2:
         detail = "this cluster is not configured for dual-stack services"
-        wrong.append(fields.invalid(at, policy, detail))
+        wrong.append(fields.invalid(_POLICY, policy, detail))
     wrong += [
         fields.invalid(f"spec.ipFamilies[{index}]", family, "not configured on this cluster")
         for index, family in enumerate(families)
-        if family != "IPv4"
+        if family not in configured
     ]
-    if not wrong and len(ips) > 1:
-        detail = "IPv6 is not configured on this cluster"
-        wrong.append(fields.invalid(f"{_IPS}[1]", ips, detail))
+    if not wrong and len(ips) > len(configured):
+        wrong.append(fields.invalid(f"{_IPS}[1]", ips, "IPv6 is not configured on this cluster"))
+    more = [f for f in configured if f not in families and policy != "SingleStack"]
+    spec["ipFamilies"] = [*families, *more]
     return wrong
 
 
 def validate_addresses_update(new: Object, old: Object) -> list[Cause]:
-    """Keep the first address and family, for as long as there are any."""
+    """Keep addresses and families; only SingleStack may release the second ones."""
     if "ExternalName" in (new.get("type"), old.get("type")):
         return []
     if is_headless(new) and is_headless(old):
         return []
-    wrong: list[Cause] = []
+    policy = new.get("ipFamilyPolicy")
+    wrong = [
+        fields.invalid(_POLICY, policy, f"must be 'SingleStack' to release the secondary {what}")
+        for field, what in _PER_FAMILY.items()
+        if policy != "SingleStack"
+        and not is_headless(old)
+        and 0 < len(new.get(field, ())) < len(old.get(field, ()))
+    ]
     now, was = new.get("clusterIPs", []), old.get("clusterIPs", [])
     if was and not now:
         wrong.append(fields.invalid(f"{_IPS}[0]", now, "primary clusterIP can not be unset"))
-    elif was and now[0] != was[0]:
-        wrong.append(fields.invalid(f"{_IPS}[0]", now, _ONCE))
+    changed = [index for index in range(min(len(now), len(was))) if now[index] != was[index]]
+    wrong += [fields.invalid(f"{_IPS}[{index}]", now, _ONCE) for index in changed]
     if is_headless(new) != is_headless(old):
         return wrong
     families, before = new.get("ipFamilies", []), old.get("ipFamilies", [])

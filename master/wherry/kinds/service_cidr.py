@@ -1,5 +1,7 @@
 """ServiceCIDR and IPAddress: networking's validation."""
 
+from collections.abc import Sequence
+
 from wherry.api import kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import NONE, Obj, columns
@@ -9,6 +11,8 @@ from wherry.kinds.rules.address import canonical_cidr, canonical_ip
 from wherry.kinds.rules.formats import parse_cidr
 from wherry.kinds.rules.table import PRESENT, REQUIRED, SEGMENT, STRUCT, SUBDOMAIN, Rules
 from wherry.kinds.strategy import Object, Strategy
+
+DEFAULT_SERVICE_CIDR = "kubernetes"
 
 
 def _ranges(path: str, spec: Object) -> list[Cause]:
@@ -35,6 +39,28 @@ class ServiceCIDRStrategy(Strategy):
     status_metadata = ()
     rules = Rules(("spec", STRUCT, _ranges))
     fixed = ("spec.cidrs",)
+
+    def prepare_create(self, obj: Object) -> None:
+        """Mark the default one as Ready: it shows the ranges of the API server's flag."""
+        super().prepare_create(obj)
+        if _is_default(obj):
+            ready = {
+                "type": "Ready",
+                "status": "True",
+                "reason": "",
+                "message": "Kubernetes default Service CIDR is ready",
+                "lastTransitionTime": obj["metadata"]["creationTimestamp"],
+            }
+            obj["status"] = {"conditions": [ready]}
+
+    def warnings(self, obj: Object) -> Sequence[str]:
+        """Say that a further range has no effect."""
+        unused = "this ServiceCIDR will not become Ready: cluster IPs come only from --service-cluster-ip-range"
+        return () if _is_default(obj) else [unused]
+
+
+def _is_default(obj: Object) -> bool:
+    return bool(obj.get("metadata", {}).get("name") == DEFAULT_SERVICE_CIDR)
 
 
 class IPAddressStrategy(Strategy):

@@ -28,6 +28,6 @@ def parse_ranges(text: str, flag: str) -> tuple[IpNetwork, ...]:
         raise ConfigError(f"{flag}: {error}") from error
     if "%" in text or [each.version for each in ranges] not in ([4], [4, 6]):
         raise ConfigError(
-            f"{flag} {text}: expected an IPv4 range and, for dual stack, an IPv6 range after a comma"
+            f"{flag}: expected an IPv4 range and, for dual stack, an IPv6 range after a comma"
         )
     return ranges

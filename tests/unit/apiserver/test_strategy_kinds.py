@@ -233,7 +233,7 @@ def said(kind: Kind, obj: dict[str, Any]) -> list[str]:
             {"BackendType": "udp"},
             [
                 "PublicIP: Required value",
-                'BackendType: Unsupported value: "udp": supported values: "host-gw", "vxlan"',
+                'BackendType: Unsupported value: "udp": supported values: "host-gw", "vxlan", "wireguard"',
             ],
         ),
         (kinds.NETWORK_CONFIG, {"Network": "10.244.0.0/16"}, []),

@@ -17,10 +17,12 @@ import msgspec
 import orjson
 
 from wherry.api.errors import BadRequestError, InternalError
-from wherry.api.kinds import EVENT
+from wherry.api.kinds import EVENT, SUBNET_LEASE
 from wherry.kinds.resource import Resource
 
 HEAD = b'{"metadata":{'
+_FLANNELD = HEAD + b'"name":%b},"apiVersion":"wherry.io/v1","kind":"SubnetLease",%b'
+"""Makes an object of a lease that flanneld has written into the store."""
 _NEVER_STORED = ("resourceVersion", "selfLink")
 _FIELD_AT = {"source": "source.component", "status.successful": "status.succeeded"}
 """Field selectors whose name is not the path (core/v1 Event, batch/v1 Job)."""
@@ -136,7 +138,10 @@ class Codec:
             InternalError: the value is not an object of this kind.
         """
         if not value.startswith(HEAD):
-            raise InternalError(f"{key.decode(errors='replace')} does not hold a Wherry object")
+            text = key.decode(errors="replace")
+            if self.resource.kind != SUBNET_LEASE or not value.startswith(b'{"PublicIP":'):
+                raise InternalError(f"{text} does not hold a Wherry object")
+            value = _FLANNELD % (orjson.dumps(text.rpartition("/")[2]), value[1:])
         try:
             index = self._decode(value)
         except msgspec.MsgspecError as error:

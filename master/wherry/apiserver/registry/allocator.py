@@ -20,17 +20,19 @@ import random
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import chain
+from itertools import chain, zip_longest
 from typing import Any
 
 from wherry.api import kinds
 from wherry.api.errors import Cause, StatusError
+from wherry.api.families import IpNetwork, family_of
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.plan import Guard, Lost
 from wherry.apiserver.registry.read import Reader
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.service import is_checked, repeated_node_ports
+from wherry.kinds.service_address import fit_families
 from wherry.store.kv import Compare, DeleteRange, Event, KeyValue, Op, Put, Target
 
 IP_PREFIX = b"/registry/ranges/serviceips/"
@@ -101,13 +103,13 @@ class ServiceAllocator:
 
         Args:
             resource: The row of Service, for messages.
-            cidr: The range of ClusterIPs; its first and last address are never used.
+            cidr: The ClusterIPs of each family, with a comma; a range's ends are never used.
             node_ports: First and last node port.
             reserved: Addresses that are only given to who asks for them by name.
             rng: Chooses among what is free.
         """
         self._resource = resource
-        self._network = ipaddress.ip_network(cidr)
+        self._networks = {family_of(each): ipaddress.ip_network(each) for each in cidr.split(",")}
         self._node_ports = node_ports
         self._reserved = frozenset(reserved)
         self._rng = rng
@@ -126,7 +128,7 @@ class ServiceAllocator:
         was = old["spec"] if old is not None else {}
         spec = new["spec"]
         if spec.get("type") != "ExternalName":
-            self._cluster_ip(new, had_ips, allocation)
+            self._cluster_ips(new, had_ips, allocation)
         if spec.get("type") in ("NodePort", "LoadBalancer"):
             self._ports(new, old, allocation)
         if is_checked(spec) and not (is_checked(was) and was.get("healthCheckNodePort")):
@@ -147,41 +149,42 @@ class ServiceAllocator:
 
     # -- addresses --------------------------------------------------------------------------
 
-    def _cluster_ip(self, new: Object, had: set[str], allocation: Allocation) -> None:
+    def _cluster_ips(self, new: Object, had: set[str], allocation: Allocation) -> None:
         spec = new["spec"]
-        asked = spec.get("clusterIP", "")
-        if asked == "None" or asked in had:
+        if causes := fit_families(spec, self._networks):
+            raise refusal.invalid(self._resource, new["metadata"]["name"], causes)
+        if spec.get("clusterIP") == "None":
             return
-        if asked:
-            self._check_ip(new, asked)
-            address = asked
-            lost: Lost | None = partial(self._ip_taken, new, asked)
-        else:
-            address, lost = self._free_ip(), None
-        spec["clusterIP"], spec["clusterIPs"] = address, [address]
-        self._claim(new, IP_PREFIX + address.encode(), lost, allocation)
+        addresses = []
+        for family, asked in zip_longest(spec["ipFamilies"], spec.get("clusterIPs", ())):
+            network = self._networks[family]
+            addresses.append(asked or self._free_ip(network))
+            if asked in had:
+                continue
+            if asked and ipaddress.ip_address(asked) not in network:
+                why = f"the provided IP ({asked}) is not in the valid range. The range of valid IPs is {network}"
+                raise self._no_ip(new, asked, why)
+            taken = partial(self._no_ip, new, asked, "provided IP is already allocated")
+            self._claim(
+                new, IP_PREFIX + addresses[-1].encode(), taken if asked else None, allocation
+            )
+        spec["clusterIP"], spec["clusterIPs"] = addresses[0], addresses
 
-    def _check_ip(self, new: Object, asked: str) -> None:
-        if ipaddress.ip_address(asked) in self._network:
-            return
-        detail = f"failed to allocate IP {asked}: the provided IP ({asked}) is not in the valid range. The range of valid IPs is {self._network}"
-        raise self._invalid(new, fields.invalid("spec.clusterIPs", [asked], detail))
-
-    def _ip_taken(self, new: Object, asked: str) -> StatusError:
-        detail = f"failed to allocate IP {asked}: provided IP is already allocated"
+    def _no_ip(self, new: Object, asked: str, why: str) -> StatusError:
+        detail = f"failed to allocate IP {asked}: {why}"
         return self._invalid(new, fields.invalid("spec.clusterIPs", [asked], detail))
 
-    def _free_ip(self) -> str:
-        end = self._network.num_addresses - 1
+    def _free_ip(self, network: IpNetwork) -> str:
+        end = network.num_addresses - 1
         first = 1 + band(end - 1, least=16, part=16, most=256)
         for _ in range(_GUESSES):
-            address = str(self._network[self._rng.randrange(first, end)])
+            address = str(network[self._rng.randrange(first, end)])
             if self._is_free(address):
                 return address
         start = self._rng.randrange(end - first)
         upper = (first + (start + offset) % (end - first) for offset in range(end - first))
         for number in chain(upper, range(1, first)):
-            address = str(self._network[number])
+            address = str(network[number])
             if self._is_free(address):
                 return address
         raise _full("serviceIP")
@@ -332,4 +335,4 @@ class ServiceAddresses:
 
 def first_address(cidr: str) -> str:
     """Return the first usable address of the Service range: Service default/kubernetes has it."""
-    return str(ipaddress.ip_network(cidr)[1])
+    return str(ipaddress.ip_network(cidr.partition(",")[0])[1])

@@ -151,12 +151,6 @@ def parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
         return None
 
 
-def is_ipv4(text: str) -> bool:
-    """Tell whether `text` is an IPv4 address."""
-    found = parse_ip(text)
-    return found is not None and found.version == 4
-
-
 def check_ip(path: str, text: str) -> list[Cause]:
     """Check an IP address."""
     return [fields.invalid(path, text, IP_TEXT)] if parse_ip(text) is None else []

@@ -60,10 +60,15 @@ DEFINITIONS: dict[str, dict[str, Any]] = {
         "A pod subnet leased to a node; the name is the subnet with '-' for '/'.",
         {
             "PublicIP": _described(_STRING, "The node's address on the underlay."),
-            "BackendType": _described(_STRING, "vxlan or host-gw."),
+            "PublicIPv6": _described(_STRING, "The same for IPv6."),
+            "BackendType": _described(_STRING, "vxlan, host-gw or wireguard."),
             "BackendData": {
                 "$ref": "io.wherry.v1.BackendData",
                 "description": "What peers need to reach the node.",
+            },
+            "BackendV6Data": {
+                "$ref": "io.wherry.v1.BackendData",
+                "description": "The same for IPv6.",
             },
             "Expiration": {
                 "$ref": f"{_META}Time",
@@ -74,10 +79,12 @@ DEFINITIONS: dict[str, dict[str, Any]] = {
     ),
     "io.wherry.v1.BackendData": {
         "type": "object",
-        "description": "Data of the vxlan backend.",
+        "description": "Data of the vxlan or the wireguard backend.",
         "properties": {
             "VNI": _described(_INT32, "VXLAN network identifier."),
             "VtepMAC": _described(_STRING, "MAC address of the node's VXLAN device."),
+            "PublicKey": _described(_STRING, "The node's WireGuard key."),
+            "Port": _described(_INT32, "The node's WireGuard port."),
         },
     },
     "io.wherry.v1.NetworkConfig": _kind(
@@ -88,6 +95,13 @@ DEFINITIONS: dict[str, dict[str, Any]] = {
             "SubnetLen": _described(_INT32, "Prefix length of a node's subnet."),
             "SubnetMin": _described(_STRING, "The first subnet that may be leased."),
             "SubnetMax": _described(_STRING, "The last subnet that may be leased."),
+            "EnableIPv4": _described(_BOOL, "Must not be false."),
+            "EnableIPv6": _described(_BOOL, "Dual stack; cannot be changed."),
+            "IPv6Network": _described(_STRING, "CIDR of the pods' IPv6 addresses."),
+            "IPv6SubnetLen": _described(_INT32, "Prefix length of a node's IPv6 subnet."),
+            "IPv6SubnetMin": _described(_STRING, "The first IPv6 subnet that may be leased."),
+            "IPv6SubnetMax": _described(_STRING, "The last IPv6 subnet that may be leased."),
+            "EnableNFTables": _described(_BOOL, "Must not be true."),
             "Backend": {
                 "$ref": "io.wherry.v1.NetworkBackend",
                 "description": "How packets travel between nodes.",
@@ -98,14 +112,20 @@ DEFINITIONS: dict[str, dict[str, Any]] = {
         "type": "object",
         "description": "Backend and its options.",
         "properties": {
-            "Type": _described(_STRING, "vxlan or host-gw."),
+            "Type": _described(_STRING, "vxlan, host-gw or wireguard."),
             "VNI": _described(_INT32, "VXLAN network identifier."),
             "Port": _described(_INT32, "UDP port of VXLAN packets."),
             "MTU": _described(_INT32, "MTU of the underlay; 0 takes the interface's."),
             "DirectRouting": _described(_BOOL, "Route directly where nodes share a link."),
             "GBP": _described(_BOOL, "Group based policy."),
             "Learning": _described(_BOOL, "Learn MAC addresses from traffic."),
-            "MacPrefix": _described(_STRING, "Prefix of generated MAC addresses."),
+            "MacPrefix": _described(_STRING, "For Windows; refused."),
+            "Name": _described(_STRING, "For Windows; refused."),
+            "PSK": _described(_STRING, "WireGuard's preshared key."),
+            "ListenPort": _described(_INT32, "WireGuard's UDP port; 51820 by default."),
+            "ListenPortV6": _described(_INT32, "The same for IPv6; 51821 by default."),
+            "Mode": _described(_STRING, "separate: a WireGuard device for each family."),
+            "PersistentKeepaliveInterval": _described(_INT32, "Seconds; 0 sends no keepalives."),
         },
     },
     "io.wherry.v1.SubnetLeaseList": _list("SubnetLease"),

@@ -1,0 +1,212 @@
+"""SubnetLease and NetworkConfig: flannel's `LeaseAttrs` and net-conf.json.
+
+An option of flannel's that the overlay does not implement is refused here, with the reason.
+"""
+
+import re
+from collections.abc import Sequence
+from functools import partial
+from ipaddress import ip_network
+
+from wherry.api import kinds
+from wherry.api.errors import Cause, ConfigError
+from wherry.api.families import IpNetwork, parse_ranges
+from wherry.kinds.columns import NONE, columns
+from wherry.kinds.resource import Resource
+from wherry.kinds.rules import fields
+from wherry.kinds.rules.formats import check_port, parse_ip
+from wherry.kinds.rules.table import NOT_NEGATIVE, REQUIRED, Check, Rules, at_most, one_of
+from wherry.kinds.strategy import Object, Strategy
+
+_OPTIONS = {
+    "host-gw": (),
+    "vxlan": ("DirectRouting", "GBP", "Learning"),
+    "wireguard": ("PSK", "ListenPort", "ListenPortV6", "Mode", "PersistentKeepaliveInterval"),
+}
+"""The backends, and those of their own options that have no default."""
+_BACKEND = one_of(*_OPTIONS)
+_PREFIX = {4: "", 6: "IPv6"}
+_SUBNET_LEN = {4: 24, 6: 64}
+_KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
+
+
+def network_config(cluster_cidr: str) -> Object:
+    """Return the configuration of a new cluster.
+
+    Raises:
+        ConfigError: the value of `--cluster-cidr` cannot be used.
+    """
+    ipv4, *ipv6 = parse_ranges(cluster_cidr, "--cluster-cidr")
+    dual: Object = {"EnableIPv6": True, "IPv6Network": str(ipv6[0])} if ipv6 else {}
+    if any(each.num_addresses < 16 for each in (ipv4, *ipv6)):
+        raise ConfigError(f"--cluster-cidr {cluster_cidr} is too small for four subnets")
+    return {"Network": str(ipv4), **dual}
+
+
+def _network(text: str, version: int) -> IpNetwork | None:
+    try:
+        found = ip_network(text)
+    except ValueError:
+        return None
+    return found if found.version == version and "%" not in text else None
+
+
+def _address(version: int, path: str, text: str) -> list[Cause]:
+    found = parse_ip(text)
+    good = found is not None and found.version == version
+    return [] if good else [fields.invalid(path, text, f"must be an IPv{version} address")]
+
+
+class SubnetLeaseStrategy(Strategy):
+    """A node's pod subnet. Two nodes cannot have one: the subnet is the name."""
+
+    unconditional_update = False
+    rules = Rules(
+        ("PublicIP", REQUIRED, partial(_address, 4)),
+        ("PublicIPv6", partial(_address, 6)),
+        ("BackendType", _BACKEND),
+    )
+
+    @staticmethod
+    def check_name(name: str, /) -> Sequence[str]:
+        """Be the subnets, as flannel writes them in its keys."""
+        parts = zip(name.replace("-", "/").split("&"), (4, 6), strict=False)
+        subnets = [found for text, version in parts if (found := _network(text, version))]
+        if name == "&".join(map(str, subnets)).replace("/", "-"):
+            return ()
+        return [
+            "must be an IPv4 subnet with '-' for '/' and no host bits set (e.g. '10.244.1.0-24'), "
+            "for dual stack followed by '&' and an IPv6 subnet"
+        ]
+
+
+def _range(version: int, _: str, config: Object) -> list[Cause]:
+    """Check the network of one family, and how it is divided."""
+    prefix = _PREFIX[version]
+    text = config.get(f"{prefix}Network")
+    if version == 6 and not config.get("EnableIPv6"):
+        return [fields.forbidden(f, "needs EnableIPv6") for f in config if f.startswith(prefix)]
+    if not text:
+        return [fields.required(f"{prefix}Network")]
+    network = _network(text, version)
+    if network is None:
+        detail = f"must be an IPv{version} network in CIDR form"
+        return [fields.invalid(f"{prefix}Network", text, detail)]
+    length, most = config[f"{prefix}SubnetLen"], network.max_prefixlen - 2
+    if not network.prefixlen < length <= most:
+        detail = f"must be larger than the network's {network.prefixlen} and at most {most}"
+        return [fields.invalid(f"{prefix}SubnetLen", length, detail)]
+    return _bounds(config, network, length)
+
+
+def _bounds(config: Object, network: IpNetwork, length: int) -> list[Cause]:
+    prefix, lowest = _PREFIX[network.version], 0
+    for field in filter(config.get, (f"{prefix}SubnetMin", f"{prefix}SubnetMax")):
+        subnet = _network(f"{config[field]}/{length}", network.version)
+        if subnet is None or subnet[0] not in network:
+            detail = f"must be the first address of a /{length} in {network}"
+            return [fields.invalid(field, config[field], detail)]
+        if int(subnet[0]) < lowest:
+            return [fields.invalid(field, config[field], f"must not be below {prefix}SubnetMin")]
+        lowest = int(subnet[0])
+    return []
+
+
+def _refused(why: str) -> Check:
+    return lambda path, _: [fields.forbidden(path, why)]
+
+
+def _key(path: str, text: str) -> list[Cause]:
+    detail = "must be 32 bytes in base64, as 'wg genpsk' prints them"
+    return [] if _KEY.fullmatch(text) else [fields.invalid(path, "<secret>", detail)]
+
+
+def _by_families(_: str, config: Object) -> list[Cause]:
+    backend, dual = config["Backend"], config.get("EnableIPv6")
+    wrong = []
+    if not config.get("EnableIPv4", True):
+        wrong.append(fields.forbidden("EnableIPv4", "IPv6-only clusters are not supported"))
+    if backend.get("VNI", 0) > (most := 9999 if dual else 9_999_999):
+        detail = f"must be at most {most}: it is part of a device's name"
+        wrong.append(fields.invalid("Backend.VNI", backend["VNI"], detail))
+    if (backend.get("MTU") or 65535) < (least := 1360 if dual else 576):
+        wrong.append(fields.invalid("Backend.MTU", backend["MTU"], f"must be at least {least}"))
+    if dual and backend.get("ListenPort", 51820) == backend.get("ListenPortV6", 51821):
+        wrong.append(fields.forbidden("Backend.ListenPortV6", "must differ from ListenPort"))
+    return wrong
+
+
+class NetworkConfigStrategy(Strategy):
+    """flannel's net-conf.json. There is one: `config`."""
+
+    rules = Rules(
+        ("", partial(_range, 4)),
+        ("", partial(_range, 6)),
+        ("EnableNFTables?", _refused("the overlay uses iptables, which works beside nftables")),
+        ("Backend.Type", _BACKEND),
+        ("Backend.VNI", NOT_NEGATIVE),
+        ("Backend.Port?", check_port),
+        ("Backend.ListenPort", check_port),
+        ("Backend.ListenPortV6", check_port),
+        ("Backend.PSK?", _key),
+        ("Backend.Mode?", one_of("separate")),
+        (
+            "Backend.PersistentKeepaliveInterval",
+            NOT_NEGATIVE,
+            at_most(65535, "must be at most 65535"),
+        ),
+        ("Backend.MacPrefix?", _refused("is an option for Windows")),
+        ("Backend.Name?", _refused("is an option for Windows")),
+        ("", _by_families),
+    )
+    fixed = ("IPv6Network", "IPv6SubnetLen")
+
+    def default(self, obj: Object) -> None:
+        """Fill in flannel's defaults: a small network is divided into four subnets."""
+        for version, prefix in _PREFIX.items():
+            network = _network(obj.get(f"{prefix}Network", ""), version)
+            if network is not None and not obj.get(f"{prefix}SubnetLen"):
+                obj[f"{prefix}SubnetLen"] = max(_SUBNET_LEN[version], network.prefixlen + 2)
+        backend = obj.setdefault("Backend", {})
+        if backend.setdefault("Type", "vxlan") == "vxlan":
+            backend.setdefault("VNI", 1)
+            backend.setdefault("Port", 8472)
+
+    def warnings(self, obj: Object) -> Sequence[str]:
+        """Name the options that belong to another backend."""
+        backend = obj.get("Backend", {})
+        return [
+            f"Backend.{option} is ignored unless the backend is {kind}"
+            for kind, options in _OPTIONS.items()
+            if kind != backend.get("Type", "vxlan")
+            for option in filter(backend.get, options)
+        ]
+
+    @staticmethod
+    def check_name(name: str, /) -> Sequence[str]:
+        """Be `config`: the key is /coreos.com/network/config."""
+        return () if name == "config" else ["must be 'config': a cluster has one network"]
+
+
+ROWS = (
+    Resource(
+        kinds.SUBNET_LEASE,
+        SubnetLeaseStrategy(),
+        columns(
+            "Name",
+            ("Node", "node", NONE),
+            ("Public-IP", "PublicIP", NONE),
+            ("Backend", "BackendType", NONE),
+            "Age",
+            ("Expiration+", "Expiration", NONE),
+            ("Vtep-MAC+", "BackendData.VtepMAC", NONE),
+        ),
+        storage_prefix="/coreos.com/network/subnets/",
+    ),
+    Resource(
+        kinds.NETWORK_CONFIG,
+        NetworkConfigStrategy(),
+        columns("Name", ("Network", "Network", ""), ("Backend", "Backend.Type", ""), "Age"),
+        storage_prefix="/coreos.com/network/",
+    ),
+)
