@@ -27,6 +27,7 @@ from wherry.controllers.provisioning.backend import BackendError
 from wherry.controllers.provisioning.csi import BY_VOLUME, CSIBackend, attached_volume
 from wherry.controllers.provisioning.lifecycle import lifecycle
 
+NAME: Final = "csi-controller"
 RETRY_S: Final = 5.0
 _NODE_ID: Final = "csi.alpha.kubernetes.io/node-id"
 _MOST_MESSAGE: Final = 1024
@@ -35,7 +36,7 @@ _MOST_MESSAGE: Final = 1024
 def csi_controllers(name: str, endpoint: str) -> tuple[Controller, ...]:
     """Return all controllers of a driver."""
     driver = CSIBackend(name, endpoint)
-    return *lifecycle(driver), Attacher(driver), VolumeReleaser(name)
+    return *lifecycle(NAME, driver), Attacher(driver), VolumeReleaser(name)
 
 
 def _finalizer(driver: str) -> str:
@@ -49,7 +50,7 @@ class Attacher:
     sources = (Source(ATTACHMENT, own_key),)
 
     def __init__(self, driver: CSIBackend) -> None:
-        self.name = f"{driver.name}-attacher"
+        self.name = f"{NAME}-attacher"
         self._driver = driver
         self._finalizer = _finalizer(driver.name)
 
@@ -120,7 +121,7 @@ class VolumeReleaser:
     sources = (Source(VOLUME, own_key), Source(ATTACHMENT, attached_volume))
 
     def __init__(self, driver: str) -> None:
-        self.name = f"{driver}-releaser"
+        self.name = f"{NAME}-releaser"
         self._finalizer = _finalizer(driver)
 
     async def reconcile(self, key: str, env: Environment) -> Result:

@@ -52,9 +52,9 @@ FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"
 """Keeps a volume that is deleted before its claim until the reclaim policy has been applied."""
 
 
-def lifecycle(backend: Backend) -> tuple[Controller, ...]:
-    """Return the three controllers."""
-    return Provisioner(backend), Deleter(backend), Resizer(backend)
+def lifecycle(name: str, backend: Backend) -> tuple[Controller, ...]:
+    """Return the three controllers; `name` is that of their row in the catalogue."""
+    return Provisioner(name, backend), Deleter(name, backend), Resizer(name, backend)
 
 
 def _unbound_claims(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
@@ -74,8 +74,8 @@ class Provisioner:
     indices = ()
     sources = (*_OF_CLAIMS, Source(STORAGE_CLASS, _unbound_claims))
 
-    def __init__(self, backend: Backend) -> None:
-        self.name = f"{backend.name}-provisioner"
+    def __init__(self, name: str, backend: Backend) -> None:
+        self.name = name
         self._backend = backend
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -169,8 +169,8 @@ def _capacity(claim: PersistentVolumeClaim, size_bytes: int) -> Json:
 class Deleter:
     """Deletes released volumes whose reclaim policy is Delete: the data first, then the object."""
 
-    def __init__(self, backend: Backend) -> None:
-        self.name = f"{backend.name}-deleter"
+    def __init__(self, name: str, backend: Backend) -> None:
+        self.name = f"{name}-deleter"
         self.sources = (Source(VOLUME, own_key), *backend.sources)
         self.indices = backend.indices
         self._backend = backend
@@ -201,8 +201,8 @@ class Resizer:
     indices = ()
     sources = _OF_CLAIMS
 
-    def __init__(self, backend: Backend) -> None:
-        self.name = f"{backend.name}-resizer"
+    def __init__(self, name: str, backend: Backend) -> None:
+        self.name = f"{name}-resizer"
         self._backend = backend
 
     async def reconcile(self, key: str, env: Environment) -> Result:

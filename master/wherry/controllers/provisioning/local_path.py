@@ -25,13 +25,14 @@ from wherry.controllers.guarded import warning
 from wherry.controllers.provisioning.backend import BackendError, Created, Order, WrongNodeError
 from wherry.controllers.provisioning.lifecycle import RETRY_S, lifecycle
 
+NAME: Final = "local-path-provisioner"
 CLASS_NAME: Final = "local-path"
 _HOSTNAME: Final = "kubernetes.io/hostname"
 
 
 def local_path_controllers() -> tuple[Controller, ...]:
     """Return all parts of the provisioner."""
-    return *lifecycle(LocalPath()), RequestCleaner(), ClassPublisher()
+    return *lifecycle(NAME, LocalPath()), RequestCleaner(), ClassPublisher()
 
 
 def _reclaims(node: Any) -> dict[str, str]:
@@ -113,7 +114,7 @@ def _owner(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
 class RequestCleaner:
     """Removes the annotations of volumes that are gone, or are to be kept after all."""
 
-    name = f"{local_path.PROVISIONER}-cleaner"
+    name = f"{NAME}-cleaner"
     indices = ()
     sources = (Source(NODE, _node_with_requests), Source(VOLUME, _owner))
 
@@ -134,7 +135,7 @@ def _the_class(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
 class ClassPublisher:
     """Creates the StorageClass where it is missing; as the default, unless there is one."""
 
-    name = f"{local_path.PROVISIONER}-class"
+    name = f"{NAME}-class"
     indices = ()
     sources = (Source(NAMESPACE, _the_class), Source(STORAGE_CLASS, _the_class))
 

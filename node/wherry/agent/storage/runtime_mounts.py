@@ -2,13 +2,16 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
+from typing import Final
 
 import msgspec
 
 from wherry.agent.environment import ContainerConfigError
-from wherry.agent.runtime import Image, RuntimeFeatures
+from wherry.agent.runtime import ContainerRecord, Image, RuntimeFeatures
 from wherry.agent.runtime_config import Mount
 from wherry.agent.views import Container, Pod, VolumeMount
+
+_RECURSIVE: Final = "wherry.io/recursive-read-only"
 
 
 async def for_runtime(
@@ -55,3 +58,20 @@ async def for_runtime(
 
 def _recursive(mount: VolumeMount) -> bool:
     return mount.recursive_read_only in ("Enabled", "IfPossible")
+
+
+def mount_annotations(mounts: Sequence[Mount]) -> dict[str, str]:
+    """Return the annotations from which `mount_statuses` reads what became of `IfPossible`."""
+    return {_RECURSIVE: "true"} if any(mount.recursive_readonly for mount in mounts) else {}
+
+
+def mount_statuses(container: Container, record: ContainerRecord | None) -> dict[str, object]:
+    """Return `volumeMounts` for the status of a container that asks for recursive mounts."""
+    if record is None or not any(map(_recursive, container.volume_mounts)):
+        return {}
+    statuses = []
+    for mount in container.volume_mounts:
+        mode = "Enabled" if _recursive(mount) and _RECURSIVE in record.annotations else "Disabled"
+        more = {"readOnly": True, "recursiveReadOnly": mode} if mount.read_only else {}
+        statuses.append({"name": mount.name, "mountPath": mount.mount_path, **more})
+    return {"volumeMounts": statuses}
