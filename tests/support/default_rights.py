@@ -42,6 +42,7 @@ class Rights:
         self._api = api
         self._user = user_named(user)
         self.lacking = lacking
+        self.related: node.Related = lambda *_: False
 
     def acting_as(self, user: str) -> "Rights":
         return Rights(self._api, user, self.lacking)
@@ -59,6 +60,6 @@ class Rights:
 
     def _check(self, asked: Attributes) -> None:
         name = node.node_of(self._user)
-        as_node = name and node.decide(name, asked, lambda *_: False).allowed
+        as_node = name and node.decide(name, asked, self.related).allowed
         if not as_node and not default_rbac().decide(self._user, asked).allowed:
             self.lacking.add((self._user.name, asked))

@@ -56,7 +56,11 @@ def test_unknown_names_are_refused(word: str) -> None:
 
 def test_rows_have_the_names_of_their_controllers() -> None:
     config = ControllerManagerConfig(
-        "m", root_ca="ca", token_key="key", signing_ca=KeyPair(b"", b"")
+        "m",
+        root_ca="ca",
+        token_key="key",
+        signing_ca=KeyPair(b"", b""),
+        csi_drivers={"d": "/d.sock"},
     )
     made = {row.name: row.make(config, SystemClock()) for row in CONTROLLERS}
     assert {name: parts[0].name for name, parts in made.items()} == {name: name for name in ALL}

@@ -22,7 +22,7 @@ from wherry.api.errors import (
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
 from wherry.apiserver.access.node import node_of
-from wherry.apiserver.access.references import values_at
+from wherry.apiserver.access.references import CLAIMS, of_pod, values_at
 from wherry.apiserver.access.tokens import EXTENDED_S, BoundObject, TokenConfig, TokenIssuer
 from wherry.apiserver.admission.chain import Lookup
 from wherry.apiserver.admission.service_account import LIFETIME_S
@@ -169,18 +169,37 @@ async def _check_node(user: User, meta: Object, spec: Object, lookup: Lookup) ->
         if pod.index.metadata.uid != ref["uid"]:
             why = _other_uid(ref["uid"])
         else:
-            why = _why_not_mounted(user, orjson.loads(pod.object), spec.get("audiences") or [""])
+            audiences = spec.get("audiences") or [""]
+            why = await _why_not_mounted(user, orjson.loads(pod.object), audiences, lookup)
     if why:
         raise refusal.forbidden(_ACCOUNT, meta["name"], why)
 
 
-def _why_not_mounted(user: User, pod: Object, audiences: list[str]) -> str:
+async def _csi_audiences(pod: Object, lookup: Lookup) -> list[str]:
+    """Return the audiences that the CSI drivers of a pod's volumes ask for."""
+
+    async def read(kind: kinds.Kind, names: list[str], path: str, namespace: str = "") -> list[Any]:
+        found = [await lookup.find(BUILT_IN[kind], namespace, name) for name in names]
+        return [v for each in found if each for v in values_at(orjson.loads(each.object), path)]
+
+    claims = [name for resource, _, name in of_pod(pod) if resource == CLAIMS]
+    home = pod["metadata"]["namespace"]
+    volumes = await read(kinds.PERSISTENT_VOLUME_CLAIM, claims, "spec.volumeName", home)
+    drivers = await read(kinds.PERSISTENT_VOLUME, volumes, "spec.csi.driver")
+    drivers += values_at(pod, "spec.volumes.csi.driver")
+    requests = await read(kinds.CSI_DRIVER, drivers, "spec.tokenRequests")
+    return [request.get("audience", "") for request in requests]
+
+
+async def _why_not_mounted(user: User, pod: Object, audiences: list[str], lookup: Lookup) -> str:
     if pod["spec"].get("nodeName") != node_of(user):
         return "node requested token bound to a pod scheduled on a different node"
     if len(audiences) > 1:
         return "node may only request 0 or 1 audiences"
     mounted = values_at(pod, "spec.volumes.projected.sources.serviceAccountToken")
     if any(token.get("audience", "") == audiences[0] for token in mounted):
+        return ""
+    if audiences[0] in await _csi_audiences(pod, lookup):
         return ""
     return (
         f'audience "{audiences[0]}" not found in pod spec volume, {user.name} is not authorized to '
