@@ -99,5 +99,5 @@ def _agent_flags(layout: Layout, host: Host) -> list[str]:
     flags = ["--cgroup-root", layout.cgroup(host)]
     if not mounts.has_own(layout, host):  # an older version made the lab
         root = layout.data_of(host) / "agent"
-        flags += ["--log-dir", str(root / "logs")]
+        flags += ["--log-dir", str(root / "logs"), "--kubelet-dir", str(root)]
     return [*flags, *given]

@@ -57,6 +57,9 @@ class NoCgroups:
     def remove(self, path: str) -> None:
         """There is nothing to remove."""
 
+    def kill(self, path: str) -> None:
+        pass
+
     def children(self, path: str) -> list[str]:
         return []
 

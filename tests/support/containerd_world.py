@@ -52,6 +52,8 @@ class MortalApi(FakeApi):
         self, kind: Kind, body: bytes, namespace: str = "", *, name: str = "", subresource: str = ""
     ) -> bytes:
         self._living()
+        if kind.kind == "SubjectAccessReview":
+            return b'{"status": {"allowed": false}}'
         if subresource == "token":
             expires = format_time(self._clock.now() + 3600)
             status = {"token": f"token-of-{name}", "expirationTimestamp": expires}

@@ -12,12 +12,13 @@
 import asyncio
 import contextlib
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, Protocol
 
 from wherry.agent.admission import admit
+from wherry.agent.allocatable import Fit, Offer
 from wherry.agent.checkpoint import Checkpoint, SavedPod
 from wherry.agent.configure import PodSettings, pod_ref
 from wherry.agent.container_actions import Event, NodeServices, PodEvents
@@ -77,6 +78,7 @@ class AgentParts:
     host: PodHost
     probes: ProbeRunner
     machine: Machine
+    offer: Callable[[], Offer]
     checkpoint: Checkpoint
     statuses: StatusWriter
     event: Event
@@ -118,7 +120,7 @@ class Agent:
         pods: PodSource,
         nodes: Informer[Node],
     ) -> None:
-        self._config = config
+        self.config = config
         self._clock = clock
         self._rng = rng
         self._parts = parts
@@ -131,21 +133,21 @@ class Agent:
         self._relist = asyncio.Event()
         self._node_state: NodeState | None = None
         self._isolation = Isolation(api, parts.runtime, config.settings)
-        self.plugins: list[PodPlugin] = [self._isolation]
+        self.plugins: list[PodPlugin] = [self._isolation, Fit(parts.offer, self._node)]
         self.shutting_down = False
         self.heartbeat = Heartbeat(
-            config.identity, api, clock, self._observe, self._node_event, self._node
+            config.identity, api, clock, self._observe, self.node_event, self._node
         )
 
     @property
     def name(self) -> str:
         """Return the node's name."""
-        return self._config.identity.name
+        return self.config.identity.name
 
     @property
     def ip(self) -> str:
         """Return the node's address."""
-        return self._config.identity.ip
+        return self.config.identity.ip
 
     @property
     def runtime(self) -> Runtime:
@@ -163,6 +165,10 @@ class Agent:
         return self._parts.machine
 
     # -- for the server and the other tasks --------------------------------------------------
+
+    def workers(self) -> list[PodWorker]:
+        """Return the workers of all pods, also of those that have ended."""
+        return list(self._workers.values())
 
     def pods(self) -> list[Pod]:
         """Return the pods that are to run here."""
@@ -216,8 +222,8 @@ class Agent:
             runtime=self._parts.runtime,
             runtime_name=version.name,
             host=self._parts.host,
-            host_ip=self._config.identity.ip,
-            settings=self._config.settings,
+            host_ip=self.config.identity.ip,
+            settings=self.config.settings,
             images=ImagePuller(self._parts.runtime, self._clock),
             probes=self._parts.probes,
             statuses=self._parts.statuses,
@@ -289,7 +295,7 @@ class Agent:
 
     def _admit(self, pod: Pod) -> Rejection | None:
         others = self.active_pods()
-        rejection = admit(pod, others, self._config.identity, self._node())
+        rejection = admit(pod, others, self.config.identity, self._node())
         for plugin in self.plugins:
             rejection = rejection or plugin.admit(pod, others)
         return rejection
@@ -326,6 +332,7 @@ class Agent:
 
     def _seen(self, runtime: RuntimePod) -> None:
         uid = runtime.pod.uid
+        self._parts.host.link_logs(runtime)
         self._prints[uid] = _fingerprint(runtime)
         for sandbox in runtime.sandboxes:
             self._homes[sandbox.id] = runtime.pod
@@ -333,7 +340,7 @@ class Agent:
             self._homes[container.id] = runtime.pod
 
     async def _follow_events(self) -> None:
-        if not self._config.runtime_events:
+        if not self.config.runtime_events:
             return
         while True:
             try:
@@ -396,7 +403,7 @@ class Agent:
                 version, images = self._node_state.version, list(self._node_state.images)
         state = NodeState(
             machine.info(),
-            machine.pressure(),
+            self._parts.offer(),
             version,
             health,
             images,
@@ -406,7 +413,8 @@ class Agent:
         self._node_state = state
         return state
 
-    def _node_event(self, type_: str, reason: str, message: str) -> None:
+    def node_event(self, type_: str, reason: str, message: str) -> None:
+        """Record an event about the Node."""
         ref: dict[str, Any] = {"kind": "Node", "name": self.name, "uid": self.name}
         self._parts.event(ref, type_, reason, message)
 

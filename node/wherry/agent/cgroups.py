@@ -7,14 +7,19 @@ no permission in a nested machine) is logged once; the containers' own limits st
 
 import logging
 import os
+import signal
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, Protocol
 
+from wherry.agent.machine import read_text
 from wherry.agent.resources import PERIOD_US, PodCgroup, cpu_weight
 from wherry.agent.systemd import Call, Slices, SystemdError
 
 log = logging.getLogger(__name__)
+_KILL_ROUNDS: Final = 60
 _V1: Final = ("cpu", "cpuacct", "memory", "pids")
 
 
@@ -27,6 +32,10 @@ class Cgroups(Protocol):
 
     def remove(self, path: str) -> None:
         """Remove the cgroup and what is left below it."""
+        ...
+
+    def kill(self, path: str) -> None:
+        """Kill the processes in the cgroup and below."""
         ...
 
     def children(self, path: str) -> list[str]:
@@ -45,6 +54,7 @@ class LinuxCgroups:
     def __init__(self, base: Path = Path("/sys/fs/cgroup"), call: Call | None = None) -> None:
         self._base = base
         self._unified = (base / "cgroup.controllers").exists()
+        self._tops = [str(top) for top in ([base] if self._unified else base.glob("*"))]
         self._slices = Slices(unified=self._unified, call=call)
         self._made: dict[str, PodCgroup] = {}
         self._complained: set[str] = set()
@@ -57,6 +67,19 @@ class LinuxCgroups:
             self._ensure_v2(cgroup)
         else:
             self._ensure_v1(cgroup)
+        if cgroup.hugepage_limits:
+            self._limit_hugepages(cgroup)
+
+    def _limit_hugepages(self, cgroup: PodCgroup) -> None:
+        """Write the files, also those of a slice: systemd does not know this controller."""
+        if self._unified:
+            path, file = self._make_v2(cgroup.path, "+hugetlb"), "max"
+        else:
+            path, file = self._base / "hugetlb" / cgroup.path.lstrip("/"), "limit_in_bytes"
+            if (self._base / "hugetlb").is_dir():
+                self._mkdir(path)
+        for size, limit in cgroup.hugepage_limits:
+            self._write(path / f"hugetlb.{size}.{file}", limit)
 
     def _ensure_slice(self, cgroup: PodCgroup) -> None:
         """Create the slice by systemd, unless it exists with the same limits."""
@@ -73,15 +96,20 @@ class LinuxCgroups:
         cpu, memory = self._base / "cpu" / relative, self._base / "memory" / relative
         self._write(cpu / "cpu.shares", cgroup.cpu_shares)
         self._write(cpu / "cpu.cfs_quota_us", cgroup.cpu_quota_us or -1)
-        if cgroup.memory_limit_bytes:
-            self._write(memory / "memory.limit_in_bytes", cgroup.memory_limit_bytes)
+        self._write(memory / "memory.limit_in_bytes", cgroup.memory_limit_bytes or -1)
+        self._write(self._base / "pids" / relative / "pids.max", cgroup.pids or "max")
 
-    def _ensure_v2(self, cgroup: PodCgroup) -> None:
+    def _make_v2(self, cgroup: str, controllers: str) -> Path:
         path = self._base
-        for part in cgroup.path.strip("/").split("/"):
-            self._write(path / "cgroup.subtree_control", "+cpu +memory +pids")
+        for part in cgroup.strip("/").split("/"):
+            self._write(path / "cgroup.subtree_control", controllers)
             path /= part
             self._mkdir(path)
+        return path
+
+    def _ensure_v2(self, cgroup: PodCgroup) -> None:
+        path = self._make_v2(cgroup.path, "+cpu +memory +pids")
+        self._write(path / "pids.max", cgroup.pids or "max")
         self._write(path / "cpu.weight", cpu_weight(cgroup.cpu_shares))
         quota = str(cgroup.cpu_quota_us) if cgroup.cpu_quota_us else "max"
         self._write(path / "cpu.max", f"{quota} {PERIOD_US}")
@@ -107,10 +135,22 @@ class LinuxCgroups:
         found = (child for top in self._directories(path) for child in top.iterdir())
         return sorted({f"{path}/{child.name}" for child in found if child.is_dir()})
 
+    def kill(self, path: str) -> None:
+        """Kill until none is left, for a few seconds; what survives keeps `remove` from succeeding."""
+        directories = [d for top in self._directories(path) for d, _, _ in os.walk(top)]
+        for _ in range(_KILL_ROUNDS):
+            listed = {pid for d in directories for pid in read_text(f"{d}/cgroup.procs").split()}
+            pids = listed - {"0"}  # a process of another pid namespace
+            if not pids:
+                return
+            for pid in pids:
+                with suppress(ProcessLookupError):
+                    os.kill(int(pid), signal.SIGKILL)
+            time.sleep(0.05)
+
     def _directories(self, path: str) -> list[Path]:
         """Return where the cgroup is: one place on cgroup v2, one a hierarchy on v1."""
-        tops = [self._base] if self._unified else [p for p in self._base.iterdir() if p.is_dir()]
-        return [place for top in tops if (place := top / path.lstrip("/")).is_dir()]
+        return [Path(top + path) for top in self._tops if os.access(top + path, os.F_OK)]
 
     def _mkdir(self, path: Path) -> None:
         self._attempt(lambda: path.mkdir(parents=True, exist_ok=True))

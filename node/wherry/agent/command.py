@@ -14,6 +14,7 @@ from wherry.agent.cri import CriRuntime
 from wherry.agent.fleet import FleetConfig, HollowFleet
 from wherry.agent.node_agent import ANY_ADDRESS, NodeAgent, NodeConfig
 from wherry.agent.node_object import NodeIdentity
+from wherry.agent.resource_flags import ResourceFlags
 from wherry.agent.runtime_config import CgroupDriver
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.api.errors import ConfigError
@@ -31,12 +32,13 @@ class Flags:
 
     client: ClientFlags
     storage: StorageFlags
+    resources: ResourceFlags
     node_name: Annotated[str, "Name of the Node object.", Flag("--node-name", "--name")] = ""
     node_ip: Annotated[str, "Address that the API server reaches us at."] = "127.0.0.1"
     runtime: Literal["cri", "hollow"] = "cri"
     runtime_endpoint: str = "unix:///run/containerd/containerd.sock"
     root_dir: Path = Path("/var/lib/wherry/agent")
-    log_dir: Annotated[Path | None, "Default: ROOT-DIR/logs."] = None
+    log_dir: Annotated[Path, "Logs of pods; links are in ../containers."] = Path("/var/log/pods")
     cluster_dns: tuple[str, ...] = ("10.96.0.10",)
     cluster_domain: str = "cluster.local"
     resolv_conf: Annotated[
@@ -80,13 +82,14 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     def identity(name: str) -> NodeIdentity:
         return NodeIdentity(name, ip, flags.port, flags.max_pods, labels, taints)
 
-    client = flags.client
+    client, resources = flags.client, flags.resources.settings()
     files = TlsFiles(
         flags.tls_cert_file or client.cert_file,
         flags.tls_key_file or client.key_file,
         client.ca_file,
     )
-    context = server_context(files) if flags.port or flags.runtime == "cri" else None
+    serves = flags.port or flags.runtime == "cri"
+    context = server_context(files, require_client=False) if serves else None
 
     async def hollow(runtime: Runtime) -> None:
         fleet = HollowFleet(
@@ -110,7 +113,8 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         config = NodeConfig(
             identity=identity(flags.node_name),
             root=flags.root_dir,
-            log_root=flags.log_dir or flags.root_dir / "logs",
+            log_root=flags.log_dir.absolute(),
+            resources=resources,
             cluster_dns=flags.cluster_dns,
             cluster_domain=flags.cluster_domain,
             cgroup_root=flags.cgroup_root,

@@ -9,8 +9,8 @@ from wherry.agent.isolation.security import security, selinux_label
 from wherry.agent.isolation.sysctls import dotted
 from wherry.agent.plan import StartContainer
 from wherry.agent.pod_plugin import SandboxError
-from wherry.agent.resize import RESOURCES_ANNOTATION, written
-from wherry.agent.resources import container_resources, pod_cgroup
+from wherry.agent.resize import RESOURCES_ANNOTATION, NodeSize, written
+from wherry.agent.resources import container_resources, pod_cgroup, sandbox_resources
 from wherry.agent.runtime import Image
 from wherry.agent.runtime_config import (
     BACKOFF_ANNOTATION,
@@ -57,7 +57,8 @@ class PodSettings:
     host_dns: DnsSettings = field(default_factory=DnsSettings)
     cgroup_root: str = ""
     node_memory_bytes: int = 0
-    node_cpu_millicores: int = 0
+    allocatable: NodeSize = field(default_factory=NodeSize)
+    oom_group: bool = False
     seccomp_default: str = "RuntimeDefault"
     seccomp_root: str = ""
     apparmor: bool = True
@@ -110,6 +111,7 @@ def sandbox_config(
                 f"long ({MOST_NODENAME} characters is the max, {len(full)} characters requested)"
             )
         name = full
+    resources, overhead = sandbox_resources(pod)
     return SandboxConfig(
         pod=pod_ref(pod),
         attempt=attempt,
@@ -117,6 +119,8 @@ def sandbox_config(
         hostname="" if spec.host_network else name,
         log_directory=log_directory(pod_ref(pod), settings.log_root),
         cgroup_parent=pod_cgroup(pod, settings.cgroup_root, driver).path,
+        resources=resources,
+        overhead=overhead,
         dns=dns_settings(pod, settings),
         ports=() if spec.host_network else _port_mappings(pod),
         labels={**pod.metadata.labels, **labels_of(pod_ref(pod))},
@@ -245,6 +249,8 @@ def container_config(
         stdin=container.stdin,
         stdin_once=container.stdin_once,
         tty=container.tty,
-        resources=container_resources(pod, container, settings.node_memory_bytes),
+        resources=container_resources(
+            pod, container, settings.node_memory_bytes, oom_group=settings.oom_group
+        ),
         security=security(pod, container, image, settings.seccomp_default, settings.seccomp_root),
     )

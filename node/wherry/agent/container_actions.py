@@ -23,7 +23,6 @@ from wherry.agent.pod_plugin import PodPlugin, SandboxError
 from wherry.agent.probe_runner import ProbeRunner
 from wherry.agent.projection import MountError
 from wherry.agent.resize import NodeSize
-from wherry.agent.resources import container_resources
 from wherry.agent.runtime import Image, Runtime, RuntimeRefusedError, Sandbox
 from wherry.agent.runtime_config import ContainerConfig, DnsSettings, PodRef, SandboxConfig
 from wherry.agent.status_writer import StatusWriter
@@ -206,19 +205,6 @@ class ContainerActions:
             grace_s = pod.spec.termination_grace_period_seconds
             kill = KillContainer(container_id, container.name, grace_s, "FailedPostStartHook")
             await self.kill(pod, kill, pod_ip)
-
-    async def resize(self, pod: Pod, container: Container, container_id: str) -> None:
-        """Give a running container the resources that it should have now.
-
-        Raises:
-            RuntimeRefusedError: the runtime refused.
-            UnavailableError: it does not answer.
-        """
-        node = self._node
-        resources = container_resources(pod, container, node.settings.node_memory_bytes)
-        await node.runtime.update_resources(container_id, resources)
-        text = f"Container {container.name} was resized"
-        self._events.container(pod, container, "Normal", "Resized", text)
 
     async def kill(self, pod: Pod | None, action: KillContainer, pod_ip: str) -> None:
         """Run preStop and stop the container, both within the grace period; None: without hooks.

@@ -327,12 +327,17 @@ class CriRuntime:
             self._images.ListImages(pb.ListImagesRequest(), timeout=QUICK_TIMEOUT_S)
         )
         images = [values.image(i) for i in reply.images]
-        return [replace(i, pinned=i.pinned or pause in i.tags) for i in images]
+        return [replace(i, pinned=i.pinned or pause in i.tags + i.digests) for i in images]
 
     async def remove_image(self, image_id: str) -> None:
         """Delete an image."""
         request = pb.RemoveImageRequest(image=pb.ImageSpec(image=image_id))
         await gone_is_fine(self._images.RemoveImage(request, timeout=CALL_TIMEOUT_S))
+
+    async def image_directory(self) -> str:
+        """Return that of the snapshotter."""
+        reply = await reply_of(self._images.ImageFsInfo(pb.Empty(), timeout=QUICK_TIMEOUT_S))
+        return next((fs.fs_id.mountpoint for fs in reply.image_filesystems), "")
 
     async def stats(self) -> list[ContainerStats]:
         """Return the use of every running container."""

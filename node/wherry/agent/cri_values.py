@@ -207,6 +207,7 @@ def stats(message: pb.ContainerStats) -> ContainerStats:
         cpu_usage_ns=message.cpu.usage_core_nano_seconds.value,
         memory_working_set_bytes=message.memory.working_set_bytes.value,
         rootfs_used_bytes=message.writable_layer.used_bytes.value,
+        rootfs_inodes=message.writable_layer.inodes_used.value,
     )
 
 

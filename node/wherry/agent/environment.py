@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.agent.resources import memory_bytes, millicores
+from wherry.agent.resources import STORAGE, amount, container_limits
 from wherry.agent.views import ConfigMap, Container, EnvVarSource, KeySelector, Pod, Secret
 from wherry.api.errors import WherryError
 from wherry.api.objects import Service
@@ -33,6 +33,7 @@ class NodeFacts:
     ip: str
     cpu_millicores: int = 0
     memory_bytes: int = 0
+    storage_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +115,7 @@ def _sourced(
     if source.resource_field_ref is not None:
         ref = source.resource_field_ref
         target = pod.container(ref.container_name) if ref.container_name else container
-        return resource_value(target or container, ref.resource, str(ref.divisor), node)
+        return resource_value(target or container, ref.resource, str(ref.divisor), node, pod)
     return ""
 
 
@@ -187,22 +188,20 @@ def _escaped(text: str) -> str:
     return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 
-def resource_value(container: Container, resource: str, divisor: str, node: NodeFacts) -> str:
+def resource_value(
+    container: Container, resource: str, divisor: str, node: NodeFacts, pod: Pod | None = None
+) -> str:
     """Return `limits.memory` and the like in units of `divisor` (0: one), rounded up.
 
-    A limit that is not set is the node's allocatable amount.
+    A limit that is not set is the pod's, else the node's allocatable amount.
     """
     which, _, name = resource.partition(".")
-    amounts = container.resources.limits if which == "limits" else container.resources.requests
+    limits = container_limits(pod or Pod(), container)
+    amounts = limits if which == "limits" else container.resources.requests
     unit = parse_quantity(divisor) or parse_quantity("1")
-    if name == "cpu":
-        amount = millicores(amounts) or (node.cpu_millicores if which == "limits" else 0)
-        scaled = parse_quantity(str(amount)) / 1000 / unit
-    elif name == "memory":
-        amount = memory_bytes(amounts) or (node.memory_bytes if which == "limits" else 0)
-        scaled = parse_quantity(str(amount)) / unit
-    else:
-        scaled = parse_quantity(str(amounts.get(name, "0"))) / unit
+    of_node = {"cpu": node.cpu_millicores, "memory": node.memory_bytes, STORAGE: node.storage_bytes}
+    value = amount(name, amounts.get(name, 0)) or (of_node.get(name, 0) if which == "limits" else 0)
+    scaled = value / unit / (1000 if name == "cpu" else 1)
     return str(-(-scaled.numerator // scaled.denominator))
 
 

@@ -15,6 +15,7 @@ from random import Random
 from typing import Any, Protocol
 
 from wherry.agent.agent import Agent, AgentConfig, AgentParts
+from wherry.agent.allocatable import machine_offer
 from wherry.agent.checkpoint import NoCheckpoint
 from wherry.agent.configure import PodSettings
 from wherry.agent.container_actions import Event
@@ -87,10 +88,11 @@ class HollowFleet:
         self.runtimes = dict(runtimes or {})
         self.agents: dict[str, Agent] = {}
         machine = HollowMachine()
+        offer = machine_offer(machine.info(), {"memory": 100 << 20})
         settings = PodSettings(
             log_root="/var/log/pods",
             node_memory_bytes=machine.info().memory_bytes,
-            node_cpu_millicores=machine.info().cpu_millicores,
+            allocatable=offer.size,
             refreshes_volumes=False,
         )
         load = SharedLoad()
@@ -106,6 +108,7 @@ class HollowFleet:
                 host=HollowPodHost(),
                 probes=HollowProbeRunner(clock),
                 machine=machine,
+                offer=lambda: offer,
                 checkpoint=NoCheckpoint(),
                 statuses=self._statuses,
                 event=_filtered(self._recorder.event) if config.quiet else self._recorder.event,
@@ -122,7 +125,7 @@ class HollowFleet:
         self._heartbeats = Heartbeats([a.heartbeat for a in self.agents.values()], rng)
         agents = list(self.agents.values())
         self.server = (
-            listen(agents, clock, host=config.host, port=config.port, tls=config.tls)
+            listen(agents, api, clock, host=config.host, port=config.port, tls=config.tls)
             if config.tls is not None
             else None
         )

@@ -1,32 +1,41 @@
-"""Removes directories of deleted pods, unused images and old logs.
+"""Removes unused images and dead containers.
 
-Dead containers are the pod workers' own garbage (`sync`), images wait until the disk is 85 %
-full and are then removed, least recently used first, until it is 80 %.
+                          each minute                            under disk pressure
+    images                from 85 % of their disk down to 80 %   all that are unused
+    dead containers       those of evicted pods                  all that no decision needs
+
+Of other pods, the workers keep the last two attempts of each container (`sync`). An image is in use if
+a container, dead or alive, was made from it or an active pod names it. The pause image is pinned.
 """
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from typing import Final
 
-from wherry.agent.configure import log_directory
-from wherry.agent.logs import logs_to_mend, restore, rotate
-from wherry.agent.machine import Machine
-from wherry.agent.node_cgroups import NodeCgroups
-from wherry.agent.runtime import ContainerState, Image, Runtime, RuntimePod
-from wherry.agent.runtime_config import PodRef
-from wherry.agent.volumes import Volumes
+from wherry.agent.agent import Agent
+from wherry.agent.eviction.victims import EVICTED
+from wherry.agent.machine import Filesystem
+from wherry.agent.pod_state import ended, newest
+from wherry.agent.runtime import Image, RuntimeRefusedError
+from wherry.agent.stats.inspector import Inspector
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
-from wherry.api.times import format_time
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 60.0
-LOG_PERIOD_S: Final = 10.0
-HIGH_SHARE: Final = 0.85
-LOW_SHARE: Final = 0.80
-YOUNG_S: Final = 120.0
+
+
+@dataclass(frozen=True, slots=True)
+class ImagePolicy:
+    """Percentages as `df` shows them; ages count from the last use, and `most_age_s` 0 is never."""
+
+    high_percent: int = 85
+    low_percent: int = 80
+    least_age_s: float = 120.0
+    most_age_s: float = 0.0
 
 
 def images_to_remove(
@@ -35,34 +44,25 @@ def images_to_remove(
     used_at: Mapping[str, float],
     *,
     now: float,
-    disk_bytes: int,
-    used_share: float,
+    disk: Filesystem,
+    policy: ImagePolicy,
 ) -> list[Image]:
-    """Return the images to delete now, least recently used first; none below the high mark.
+    """Return the images to delete now, least recently used first.
 
-    Args:
-        images: All images on the node.
-        in_use: Images that some container was made from, by id, digest or tag: the runtime names the
-            image of a container by its digest, if it has one.
-        used_at: When an image was last seen in use, or first seen; unknown ones count as oldest.
-        now: An image of the last two minutes may be about to be used, and is kept.
-        disk_bytes: Size of the disk.
-        used_share: How full it is, 0.0 to 1.0.
+    `in_use` has ids, digests and tags: the runtime names the image of a container by its digest, if
+    it has one. `used_at` is when an image was last seen in use, or first seen.
     """
-    if used_share < HIGH_SHARE:
-        return []
-    excess = int((used_share - LOW_SHARE) * disk_bytes)
-    free = [
-        i
-        for i in images
-        if not _used(i, in_use) and not i.pinned and now - used_at.get(i.id, 0.0) >= YOUNG_S
-    ]
+    size = disk.used_bytes + disk.bytes.available
+    full = disk.used_bytes * 100 >= policy.high_percent * size
+    excess = disk.used_bytes - size * policy.low_percent // 100 if full else 0
     chosen = []
-    for image in sorted(free, key=lambda i: (used_at.get(i.id, 0.0), i.id)):
-        if excess <= 0:
-            break
-        chosen.append(image)
-        excess -= image.size_bytes
+    for image in sorted(images, key=lambda i: (used_at.get(i.id, 0.0), i.id)):
+        age_s = now - used_at.get(image.id, 0.0)
+        if image.pinned or _used(image, in_use) or age_s < policy.least_age_s:
+            continue
+        if excess > 0 or 0 < policy.most_age_s <= age_s:
+            chosen.append(image)
+            excess -= image.size_bytes
     return chosen
 
 
@@ -71,34 +71,14 @@ def _used(image: Image, in_use: Collection[str]) -> bool:
 
 
 class GarbageCollector:
-    """Collects garbage once a minute.
-
-    Args:
-        runtime: For images and containers.
-        machine: For the disk.
-        volumes: For pod directories.
-        cgroups: For those of pods.
-        alive: The uids of pods that are known, in the API or on the node.
-        synced: Tells whether pods were listed from the API: before that, none is an orphan.
-        clock: Time.
-    """
+    """See the module."""
 
     def __init__(
-        self,
-        runtime: Runtime,
-        machine: Machine,
-        volumes: Volumes,
-        cgroups: NodeCgroups,
-        alive: Callable[[], Collection[str]],
-        synced: Callable[[], bool],
-        clock: Clock,
+        self, policy: ImagePolicy, agent: Agent, inspector: Inspector, clock: Clock
     ) -> None:
-        self._runtime = runtime
-        self._machine = machine
-        self._volumes = volumes
-        self._cgroups = cgroups
-        self._alive = alive
-        self._synced = synced
+        self._policy = policy
+        self._agent = agent
+        self._inspector = inspector
         self._clock = clock
         self._used_at: dict[str, float] = {}
 
@@ -107,84 +87,68 @@ class GarbageCollector:
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
-                await self.collect()
+                await self.remove_containers()
+                await self._remove_images(self._policy)
             except (WherryError, OSError) as error:
                 log.warning("garbage collection: %s; again in %.0f s", error, PERIOD_S)
 
-    async def collect(self) -> None:
-        """Remove orphaned directories and cgroups and, where the disk is full, images."""
-        pods = await self._runtime.list_pods()
-        if self._synced():
-            known = {*self._alive(), *(p.pod.uid for p in pods)}
-            for uid in await asyncio.to_thread(self._volumes.pods):
-                if uid not in known:
-                    log.info("removing the directory of pod %s, which is gone", uid)
-                    await self._volumes.remove(uid)
-            await self._cgroups.sweep(lambda: {*self._alive(), *(p.pod.uid for p in pods)})
-        await self._collect_images(pods)
-
-    async def _collect_images(self, pods: Sequence[RuntimePod]) -> None:
-        images = await self._runtime.list_images()
-        in_use = {name for p in pods for c in p.containers for name in (c.image_ref, c.image)}
-        now = self._clock.now()
-        for image in images:
-            if _used(image, in_use) or image.id not in self._used_at:
-                self._used_at[image.id] = now
-        chosen = images_to_remove(
-            images,
-            in_use,
-            self._used_at,
-            now=now,
-            disk_bytes=self._machine.info().disk_bytes,
-            used_share=self._machine.pressure().disk_used_share,
-        )
-        for image in chosen:
-            log.info("removing image %s: the disk is full", image.tags or image.id)
-            await self._runtime.remove_image(image.id)
-            self._used_at.pop(image.id, None)
-
-
-class LogRotator:
-    """Keeps the logs of running containers within bounds."""
-
-    def __init__(self, runtime: Runtime, log_root: str, clock: Clock) -> None:
-        self._runtime = runtime
-        self._log_root = log_root
-        self._clock = clock
-
-    async def run(self) -> None:
-        """Rotate until cancelled."""
-        while True:
-            await asyncio.sleep(LOG_PERIOD_S)
-            try:
-                await self.rotate_all()
-            except (WherryError, OSError) as error:
-                log.warning("log rotation: %s; again in %.0f s", error, LOG_PERIOD_S)
-
-    async def rotate_all(self) -> None:
-        """Rotate every log that is too large, and complete rotations that were interrupted."""
-        long, lost = await asyncio.to_thread(logs_to_mend, Path(self._log_root))
-        if not long and not lost:
-            return
-        for pod in await self._runtime.list_pods():
-            for record in pod.containers:
-                path = self._path(pod.pod, record.name, record.attempt)
-                if record.state is not ContainerState.RUNNING:
-                    continue
-                if path in long:
-                    await self._rotate(path, record.id)
-                elif path in lost:
-                    await self._runtime.reopen_log(record.id)
-
-    async def _rotate(self, path: Path, container_id: str) -> None:
-        """Rename a log and let the runtime open a new one; if that fails, undo it."""
-        stamp = format_time(self._clock.now()).replace(":", "").replace("-", "")
-        moved = await asyncio.to_thread(rotate, path, stamp)
+    async def reclaim(self) -> bool:
+        """Remove all that can go, and tell whether there was anything."""
         try:
-            await self._runtime.reopen_log(container_id)
-        except WherryError:
-            await asyncio.to_thread(restore, moved, path)
-            raise
+            containers = await self.remove_containers(pressure=True)
+            everything = replace(self._policy, high_percent=0, low_percent=0)
+            return await self._remove_images(everything) or containers
+        except (RuntimeRefusedError, OSError) as error:  # eviction must go on
+            log.warning("garbage collection: %s", error)
+            return False
 
-    def _path(self, pod: PodRef, container: str, attempt: int) -> Path:
-        return Path(log_directory(pod, self._log_root)) / container / f"{attempt}.log"
+    async def remove_containers(self, *, pressure: bool = False) -> bool:
+        """Remove dead containers with their logs, and tell whether there were any.
+
+        A container's last attempt decides whether it runs again, so it stays until the pod's end is
+        known without it.
+        """
+        removed = False
+        for worker in self._agent.workers():
+            if worker.pod is None:
+                continue
+            status, runtime = worker.pod.status, worker.runtime
+            evicted = worker.released.is_set() and (worker.rejection or status).reason == EVICTED
+            over = evicted or status.phase in ("Succeeded", "Failed")
+            for record in runtime.containers if evicted or pressure else ():
+                if ended(record) and (over or record is not newest(runtime, record.name)):
+                    await self._agent.host.remove_log(worker.ref, record.name, record.attempt)
+                    await self._agent.runtime.remove_container(record.id)
+                    worker.wake()
+                    removed = True
+        return removed
+
+    async def _remove_images(self, policy: ImagePolicy) -> bool:
+        runtime = self._agent.runtime
+        disk = await self._inspector.image_filesystem() or self._agent.machine.disk()
+        images, in_use, now = await runtime.list_images(), await self._in_use(), self._clock.now()
+        self._used_at = {
+            i.id: now if _used(i, in_use) else self._used_at.get(i.id, now) for i in images
+        }
+        chosen = images_to_remove(images, in_use, self._used_at, now=now, disk=disk, policy=policy)
+        for image in chosen:
+            log.info("removing the unused image %s", image.tags or image.id)
+            await runtime.remove_image(image.id)
+        return bool(chosen)
+
+    async def _in_use(self) -> set[str]:
+        runtime, named = self._agent.runtime, set[str]()
+        for pod in self._agent.active_pods():
+            named |= {c.image for c in (*pod.spec.init_containers, *pod.spec.containers)}
+            named |= {v.image.reference for v in pod.spec.volumes if v.image is not None}
+        in_use = {
+            n
+            for p in await runtime.list_pods()
+            for c in p.containers
+            for n in (c.image_ref, c.image)
+        }
+        for name in named - in_use:
+            with suppress(RuntimeRefusedError):  # not the name of any image
+                if image := await runtime.image(name):
+                    in_use.add(image.id)
+        return in_use

@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 import orjson
 
+from wherry.agent.allocatable import advertised
 from wherry.agent.node_object import (
     LEASE_NAMESPACE,
     NodeIdentity,
@@ -127,6 +128,8 @@ class Heartbeat:
         node = _newer(self._current(), self._node)
         before = node.status.conditions if node is not None else []
         status = node_status(self.identity, state, before, now)
+        if node is not None:
+            status["allocatable"] = advertised(node) | status["allocatable"]
         changed = meaning(status) != self._written
         overruled = not same_conditions(status["conditions"], before)
         if not (changed or overruled) and now - self._written_at < REPORT_S:

@@ -351,6 +351,10 @@ class HollowRuntime(HollowImages):
         """Refuse: a hollow pod's address leads nowhere."""
         raise _no_processes()
 
+    async def image_directory(self) -> str:
+        """Return none."""
+        return ""
+
     async def stats(self) -> list[ContainerStats]:
         """Return a tenth of the cpu request, or a part of the load, and a quarter of the memory limit."""
         now = self._clock.now()

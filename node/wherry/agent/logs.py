@@ -1,24 +1,24 @@
-"""Container log files as containerd writes them: read, follow, rotate.
+"""Container log files as containerd writes them: read and follow.
 
 A line is `2026-01-01T00:00:00.000000000Z stdout F text`; tag P marks a part of a line that goes
 on in the next record. One file an attempt, `<container>/<attempt>.log`; a rotated one is
-renamed to `<attempt>.log.<date>`, the runtime opens a new file, and five are kept.
+renamed to `<attempt>.log.<date>`, and the runtime opens a new file. A reader keeps its files open, so
+it reaches the end of each one whatever becomes of its name.
 """
 
 import asyncio
 import os
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from wherry.api.times import parse_time
 
 POLL_S: Final = 0.2
 """How often a followed file is looked at; an inode that changed means: rotated."""
 CHUNK: Final = 64 * 1024
-MOST_LOG_BYTES: Final = 10 * 1024 * 1024
-MOST_LOG_FILES: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,39 +57,29 @@ def format_record(record: LogRecord, *, timestamps: bool, begins: bool = True) -
     return stamp + record.text + (b"\n" if record.full else b"")
 
 
-def tail_offset(path: Path, lines: int) -> int:
-    """Return where the last `lines` lines of a file begin, reading it from its end.
+def tail_offset(file: BinaryIO, lines: int) -> tuple[int, int]:
+    """Return where the last `lines` lines of a file begin, and how many it lacks.
 
-    Parts of one line (tag P) count as one.
+    The file is read from its end. Parts of one line (tag P) count as one.
     """
-    if lines < 0:
-        return 0
-    with path.open("rb") as file:
-        file.seek(0, os.SEEK_END)
-        end = position = file.tell()
-        if lines == 0:
-            return end
-        found = 0
-        rest = b""
-        while position > 0:
-            step = min(CHUNK, position)
-            position -= step
-            file.seek(position)
-            block = file.read(step) + rest
-            pieces = block.split(b"\n")
-            rest = pieces[0]
-            offset = position + len(block)
-            for piece in reversed(pieces[1:]):
-                offset -= len(piece)
-                if piece and (record := parse_record(piece)) is not None and record.full:
-                    found += 1
-                    if found > lines:
-                        return offset + len(piece) + 1
-                offset -= 1
-        first = parse_record(rest)
-        if first is not None and first.full and found >= lines:
-            return len(rest) + 1
-        return 0
+    position = file.seek(0, os.SEEK_END)
+    if lines == 0:
+        return position, 0
+    found, rest = 0, b""
+    while position > 0:
+        step = min(CHUNK, position)
+        position = file.seek(position - step)
+        block = file.read(step) + rest
+        pieces = block.split(b"\n")
+        rest = pieces.pop(0) if position else b""
+        end = position + len(block) + 1
+        for piece in reversed(pieces):
+            if (record := parse_record(piece)) is not None and record.full:
+                found += 1
+                if found > lines:
+                    return end, 0
+            end -= len(piece) + 1
+    return 0, lines - found
 
 
 def rotated(path: Path) -> list[Path]:
@@ -97,31 +87,22 @@ def rotated(path: Path) -> list[Path]:
     return sorted(path.parent.glob(f"{path.name}.*"))
 
 
-def read_lines(path: Path, offset: int) -> tuple[list[bytes], int]:
-    """Return the whole lines from `offset`, at most a chunk's worth, and where they end."""
-    with path.open("rb") as file:
-        file.seek(offset)
-        block = file.read(CHUNK)
-        end = block.rfind(b"\n")
-        if end < 0 and len(block) == CHUNK:
-            block += file.readline()
-            end = len(block) - 1
-    whole = block[: end + 1]
+def _read_lines(file: BinaryIO) -> list[bytes]:
+    """Return about a chunk of whole lines; one that is being written is left for the next call."""
     # Not by splitlines(): a carriage return (a progress bar) is a part of the text.
-    return [line + b"\n" for line in whole.split(b"\n")[:-1]], offset + end + 1
+    *lines, unfinished = (file.read(CHUNK) + file.readline()).split(b"\n")
+    file.seek(-len(unfinished), os.SEEK_CUR)
+    return lines
 
 
 def tail_of_log(path: Path, lines: int, limit_bytes: int) -> str:
     """Return the end of a log as text: at most so many lines and bytes."""
-    try:
-        offset = tail_offset(path, lines)
-        found, offset = read_lines(path, offset)
-        text = b"".join(
-            format_record(r, timestamps=False) for line in found if (r := parse_record(line))
-        )
-    except OSError:
-        return ""
-    return text[-limit_bytes:].decode(errors="replace")
+    text = b""
+    with suppress(OSError), path.open("rb") as file:
+        file.seek(tail_offset(file, lines)[0])
+        while found := _read_lines(file):
+            text = (text + select(found, LogOptions())[0])[-limit_bytes:]
+    return text.decode(errors="replace")
 
 
 class _Selection:
@@ -184,72 +165,54 @@ async def read_log(
         FileNotFoundError: there is no such log.
     """
     selection = _Selection(options)
-    files = [path] if options.tail_lines >= 0 else [*rotated(path), path]
-    offset = await asyncio.to_thread(tail_offset, path, options.tail_lines)
-    for file in files[:-1]:
-        position = 0
-        while True:
-            lines, after = await asyncio.to_thread(read_lines, file, position)
-            if after == position:
-                break
-            position = after
-            for text in selection.take(lines):
-                yield text
-    inode = _inode(path)
-    while not selection.full:
-        alive = await running() if options.follow else False
-        lines, offset = await asyncio.to_thread(read_lines, path, offset)
-        block = b"".join(selection.take(lines))
-        if block:
-            yield block
-        if lines:
-            continue
-        current = _inode(path)
-        if current not in (0, inode):  # rotated: go on at the start of the new file
-            inode, offset = current, 0
-        elif not alive:
-            return
-        else:
-            await asyncio.sleep(POLL_S)
-
-
-def _inode(path: Path) -> int:
+    files = _open_after(path, None)
+    if not files:
+        raise FileNotFoundError(f"no log file {path}")
     try:
-        return path.stat().st_ino
-    except FileNotFoundError:  # between rename and reopen
-        return 0
+        if options.tail_lines >= 0:
+            await asyncio.to_thread(_seek_tail, files, options.tail_lines)
+        while not selection.full:
+            alive = options.follow and await running()
+            if lines := await asyncio.to_thread(_read_lines, files[0]):
+                if block := b"".join(selection.take(lines)):
+                    yield block
+            elif len(files) > 1:
+                files.pop(0).close()
+            else:
+                files += _open_after(path, files[0]) if options.follow else ()
+                if len(files) == 1 and not alive:
+                    return
+                # Also after a rotation: the runtime opens the new file before it flushes the old.
+                await asyncio.sleep(POLL_S)
+    finally:
+        for file in files:
+            file.close()
 
 
-def due_for_rotation(path: Path) -> bool:
-    """Tell whether a log has outgrown its bound."""
-    try:
-        return path.stat().st_size > MOST_LOG_BYTES
-    except OSError:
-        return False
+def _seek_tail(files: list[BinaryIO], lines: int) -> None:
+    for file in reversed(files):
+        offset, lines = tail_offset(file, lines)
+        file.seek(offset)
 
 
-def logs_to_mend(root: Path) -> tuple[set[Path], set[Path]]:
-    """Return the logs that are due for rotation, and those that were renamed and not reopened.
-
-    The latter are left by an agent or a containerd that died in between.
-    """
-    long = {path for path in root.glob("*/*/*.log") if due_for_rotation(path)}
-    renamed = {path.with_suffix("") for path in root.glob("*/*/*.log.*")}
-    return long, {path for path in renamed if not path.exists()}
-
-
-def rotate(path: Path, stamp: str) -> Path:
-    """Rename a log away, delete the oldest beyond what is kept, return its new name.
-
-    The runtime is to reopen the log after that.
-    """
-    moved = path.rename(path.with_name(f"{path.name}.{stamp}"))
-    for old in rotated(path)[: -(MOST_LOG_FILES - 1)]:
-        old.unlink(missing_ok=True)
-    return moved
+def _open_after(path: Path, last: BinaryIO | None) -> list[BinaryIO]:
+    """Open the files of a log that are newer than `last`, oldest first."""
+    known = os.fstat(last.fileno()).st_ino if last is not None else None
+    # The current file is opened before the listing: a rotation in between shows it twice, not never.
+    current = _open([path])
+    opened = current if known in dict(current) else [*_open(rotated(path)), *current]
+    files = dict(opened)
+    newer = list(files.values())[list(files).index(known) + 1 if known in files else 0 :]
+    for _, file in opened:
+        if file not in newer:
+            file.close()
+    return newer
 
 
-def restore(moved: Path, path: Path) -> None:
-    """Undo `rotate`, unless the runtime did begin a new log."""
-    if not path.exists():
-        moved.rename(path)
+def _open(paths: list[Path]) -> list[tuple[int | None, BinaryIO]]:
+    """Return those that exist, with their inodes."""
+    files: list[BinaryIO] = []
+    for path in paths:
+        with suppress(FileNotFoundError):
+            files.append(path.open("rb"))
+    return [(os.fstat(file.fileno()).st_ino, file) for file in files]

@@ -4,10 +4,10 @@
 """
 
 import os
-import shutil
+import re
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from wherry.agent.runtime_config import DnsSettings
 from wherry.host.resolver import ResolvConf
@@ -15,7 +15,7 @@ from wherry.host.resolver import ResolvConf
 
 @dataclass(frozen=True, slots=True)
 class MachineInfo:
-    """What does not change while the machine is up."""
+    """What rarely changes while the machine is up."""
 
     cpu_millicores: int
     memory_bytes: int
@@ -27,15 +27,34 @@ class MachineInfo:
     os_image: str
     architecture: str
     operating_system: str = "linux"
+    booted_at: float = 0.0
+    hugepages: tuple[tuple[int, int], ...] = ()
+    """For each page size in bytes, how many pages the kernel has set aside."""
+
+
+class Supply(NamedTuple):
+    """How much there is of something, and how much of it is left."""
+
+    capacity: int
+    available: int
 
 
 @dataclass(frozen=True, slots=True)
-class Pressure:
-    """How much memory, disk and pids are free; shares are 0.0 to 1.0."""
+class Filesystem:
+    """A file system; blocks that are reserved for root are neither used nor available."""
 
-    memory_available_bytes: int
-    disk_used_share: float
-    pids_available: int
+    bytes: Supply
+    inodes: Supply
+    used_bytes: int = 0
+    device: int = 0
+
+
+def filesystem(path: Path) -> Filesystem:
+    """Read the file system that `path` is on."""
+    fs = os.statvfs(path)
+    size = Supply(fs.f_blocks * fs.f_frsize, fs.f_bavail * fs.f_frsize)
+    used = (fs.f_blocks - fs.f_bfree) * fs.f_frsize
+    return Filesystem(size, Supply(fs.f_files, fs.f_ffree), used, path.stat().st_dev)
 
 
 class Machine(Protocol):
@@ -45,8 +64,16 @@ class Machine(Protocol):
         """Return its facts."""
         ...
 
-    def pressure(self) -> Pressure:
-        """Return what is left now."""
+    def memory(self) -> Supply:
+        """Return its memory in bytes."""
+        ...
+
+    def disk(self) -> Filesystem:
+        """Return the file system of the agent's directory."""
+        ...
+
+    def pids(self) -> Supply:
+        """Return its process ids; each thread takes one."""
         ...
 
     def cpu_usage_ns(self) -> int | None:
@@ -78,9 +105,18 @@ class HollowMachine:
         """Return its facts."""
         return self._info
 
-    def pressure(self) -> Pressure:
-        """Return that everything is free."""
-        return Pressure(self._info.memory_bytes, 0.0, 1 << 15)
+    def memory(self) -> Supply:
+        """Return that all is free."""
+        return Supply(self._info.memory_bytes, self._info.memory_bytes)
+
+    def disk(self) -> Filesystem:
+        """Return an empty disk."""
+        size = self._info.disk_bytes
+        return Filesystem(Supply(size, size), Supply(1 << 26, 1 << 26))
+
+    def pids(self) -> Supply:
+        """Return that all are free."""
+        return Supply(1 << 22, 1 << 22)
 
     def cpu_usage_ns(self) -> int | None:
         """Return None: only containers use the cpu."""
@@ -112,25 +148,34 @@ class LinuxMachine:
         return MachineInfo(
             cpu_millicores=(os.cpu_count() or 1) * 1000,
             memory_bytes=_meminfo("MemTotal"),
-            disk_bytes=shutil.disk_usage(self._root).total,
-            machine_id=_text("/etc/machine-id"),
-            system_uuid=_text("/sys/class/dmi/id/product_uuid") or _text("/etc/machine-id"),
-            boot_id=_text("/proc/sys/kernel/random/boot_id"),
+            disk_bytes=self.disk().bytes.capacity,
+            machine_id=read_text("/etc/machine-id"),
+            system_uuid=read_text("/sys/class/dmi/id/product_uuid") or read_text("/etc/machine-id"),
+            boot_id=read_text("/proc/sys/kernel/random/boot_id"),
             kernel_version=uname.release,
             os_image=_os_image(),
             architecture=_ARCHITECTURES.get(uname.machine, uname.machine),
+            booted_at=_number_after("btime", "/proc/stat"),
+            hugepages=hugepages(Path("/sys/kernel/mm/hugepages")),
         )
 
-    def pressure(self) -> Pressure:
-        """Read what is left."""
-        disk = shutil.disk_usage(self._root)
-        running = sum(p.name.isdigit() for p in Path("/proc").iterdir())
-        most = int(_text("/proc/sys/kernel/pid_max") or "32768")
-        return Pressure(_meminfo("MemAvailable"), disk.used / disk.total, most - running)
+    def memory(self) -> Supply:
+        """Read the kernel's estimate, for which page cache counts as available."""
+        return Supply(_meminfo("MemTotal"), _meminfo("MemAvailable"))
+
+    def disk(self) -> Filesystem:
+        """Read the file system."""
+        return filesystem(self._root)
+
+    def pids(self) -> Supply:
+        """Read the lower of both limits, and the number of threads."""
+        limits = (read_text(f"/proc/sys/kernel/{name}") for name in ("pid_max", "threads-max"))
+        most = min((int(limit) for limit in limits if limit), default=1 << 15)
+        return Supply(most, most - _number_after("/", "/proc/loadavg"))
 
     def cpu_usage_ns(self) -> int | None:
         """Read /proc/stat: all that is not idle."""
-        return cpu_ns_of_stat(_text("/proc/stat"), os.sysconf("SC_CLK_TCK"))
+        return cpu_ns_of_stat(read_text("/proc/stat"), os.sysconf("SC_CLK_TCK"))
 
     def dns(self) -> DnsSettings:
         """Read resolv.conf."""
@@ -168,22 +213,33 @@ def parse_resolv_conf(text: str) -> DnsSettings:
     return DnsSettings(tuple(servers), searches, tuple(options))
 
 
-def _text(path: str) -> str:
+def hugepages(directory: Path) -> tuple[tuple[int, int], ...]:
+    """Read sizes and counts from files like `hugepages-2048kB/nr_hugepages`."""
+    return tuple(
+        (int(size.name[len("hugepages-") : -2]) << 10, _number_after("", f"{size}/nr_hugepages"))
+        for size in sorted(directory.glob("hugepages-*kB"))
+    )
+
+
+def read_text(path: str) -> str:
+    """Return a file of the kernel, "" if it is not there."""
     try:
         return Path(path).read_text().strip()
     except OSError:
         return ""
 
 
+def _number_after(label: str, path: str) -> int:
+    found = re.search(rf"{label}\s*(\d+)", read_text(path))
+    return int(found[1]) if found else 0
+
+
 def _meminfo(name: str) -> int:
-    for line in _text("/proc/meminfo").splitlines():
-        if line.startswith(f"{name}:"):
-            return int(line.split()[1]) * 1024
-    return 0
+    return _number_after(f"{name}:", "/proc/meminfo") << 10
 
 
 def _os_image() -> str:
-    for line in _text("/etc/os-release").splitlines():
+    for line in read_text("/etc/os-release").splitlines():
         if line.startswith("PRETTY_NAME="):
             return line.partition("=")[2].strip('"')
     return "Linux"

@@ -12,22 +12,25 @@ from wherry.agent.cgroups import Cgroups, LinuxCgroups
 from wherry.agent.checkpoint import DiskCheckpoint
 from wherry.agent.configure import PodSettings
 from wherry.agent.environment import NodeFacts
-from wherry.agent.garbage import GarbageCollector, LogRotator
 from wherry.agent.heartbeat import Heartbeats
 from wherry.agent.isolation.plugin import has_apparmor
 from wherry.agent.known_services import KnownServices
+from wherry.agent.log_files import LogFiles
 from wherry.agent.machine import LinuxMachine, Machine
 from wherry.agent.mounts import LinuxMounter, Mounter
 from wherry.agent.node_cgroups import NodeCgroups
 from wherry.agent.node_object import NodeIdentity
+from wherry.agent.node_resources import NodeResources, ResourceSettings
+from wherry.agent.orphans import Orphans
 from wherry.agent.pod_host import LinuxPodHost
 from wherry.agent.pod_json import decode_pod
 from wherry.agent.probe_runner import LinuxProbeRunner
 from wherry.agent.references import ReferenceCache
-from wherry.agent.resources import pod_cgroup
+from wherry.agent.resources import STORAGE, pod_cgroup
 from wherry.agent.runtime import Runtime
 from wherry.agent.runtime_config import CgroupDriver
 from wherry.agent.server import listen
+from wherry.agent.stats.kernel import KernelCounters
 from wherry.agent.status_writer import StatusWriter
 from wherry.agent.storage.node_storage import NodeStorage, StorageFlags
 from wherry.agent.tokens import TokenSource
@@ -64,6 +67,7 @@ class NodeConfig:
     host: str = ANY_ADDRESS
     tls: ssl.SSLContext | None = None
     resolv_conf: Path | None = None
+    resources: ResourceSettings = field(default_factory=ResourceSettings)
     storage: StorageFlags = field(default=StorageFlags(kubelet_dir=None))
 
 
@@ -102,6 +106,7 @@ class NodeAgent:
         )
         identity, machine = config.identity, adapters.machine
         info = machine.info()
+        offer = config.resources.offer(info)
         self._pods = Informer(
             api, POD, Pod, fields=f"spec.nodeName={identity.name}", rng=rng, decode=decode_pod
         )
@@ -120,7 +125,8 @@ class NodeAgent:
             mounter=adapters.mounter,
             tokens=tokens,
             memory_bytes=lambda pod: (
-                pod_cgroup(pod, "", CgroupDriver.CGROUPFS).memory_limit_bytes or info.memory_bytes
+                pod_cgroup(pod, "", CgroupDriver.CGROUPFS).memory_limit_bytes
+                or offer.size.memory_bytes
             ),
             event=self._recorder.event,
             rng=rng,
@@ -137,18 +143,25 @@ class NodeAgent:
             cluster_domain=config.cluster_domain,
             cgroup_root=config.cgroup_root,
             node_memory_bytes=info.memory_bytes,
-            node_cpu_millicores=info.cpu_millicores,
+            allocatable=offer.size,
+            oom_group=config.resources.oom_group and KernelCounters().unified,
             seccomp_default=config.seccomp_default,
             seccomp_root=str(config.root.absolute() / "seccomp"),
             apparmor=has_apparmor(),
         )
-        facts = NodeFacts(identity.name, identity.ip, info.cpu_millicores, info.memory_bytes)
+        facts = NodeFacts(
+            identity.name,
+            identity.ip,
+            offer.size.cpu_millicores,
+            offer.size.memory_bytes,
+            storage_bytes=offer.allocatable[STORAGE],
+        )
         cgroups = NodeCgroups(
             adapters.cgroups,
             runtime.cgroup_driver,
-            lambda: self.agent.pods(),
+            lambda: self.agent.active_pods(),
             config.cgroup_root,
-            info.cpu_millicores,
+            config.resources.limits(machine),
         )
         host = LinuxPodHost(
             volumes,
@@ -165,6 +178,7 @@ class NodeAgent:
             host=host,
             probes=LinuxProbeRunner(runtime),
             machine=machine,
+            offer=lambda: self.resources.offer(),
             checkpoint=checkpoint,
             statuses=self._statuses,
             event=self._recorder.event,
@@ -174,12 +188,22 @@ class NodeAgent:
         self._pods.add_listener(self.agent.pod_changed)
         self.agent.plugins.append(self.storage)
         self._heartbeats = Heartbeats([self.agent.heartbeat], rng)
-        self._garbage = GarbageCollector(
-            runtime, machine, volumes, cgroups, self._alive, self._pods.synced.is_set, clock
+        self.resources: NodeResources = NodeResources(
+            config.resources, config.root, self.agent, self.storage, self._recorder.event, clock
         )
-        self._rotator = LogRotator(runtime, str(config.log_root), clock)
+        self._orphans = Orphans(
+            runtime, volumes, LogFiles(config.log_root), cgroups, self._alive, self._pods.synced
+        )
         self.server = (
-            listen([self.agent], clock, host=config.host, port=identity.port, tls=config.tls)
+            listen(
+                [self.agent],
+                api,
+                clock,
+                host=config.host,
+                port=identity.port,
+                tls=config.tls,
+                resources=self.resources,
+            )
             if config.tls is not None
             else None
         )
@@ -210,8 +234,8 @@ class NodeAgent:
                 self._recorder,
                 self._statuses,
                 self._heartbeats,
-                self._garbage,
-                self._rotator,
+                self._orphans,
+                self.resources,
                 self.storage,
                 self.agent,
             ):

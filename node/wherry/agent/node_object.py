@@ -4,7 +4,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from wherry.agent.machine import MachineInfo, Pressure
+from wherry.agent.allocatable import Offer, quantities
+from wherry.agent.machine import MachineInfo
 from wherry.agent.runtime import Image, RuntimeFeatures, RuntimeHealth, RuntimeVersion
 from wherry.api import local_path, version
 from wherry.api.objects import Condition
@@ -12,9 +13,6 @@ from wherry.api.times import format_micro_time, format_time
 
 Json = dict[str, Any]
 
-MEMORY_PRESSURE_BYTES: Final = 100 << 20
-DISK_PRESSURE_SHARE: Final = 0.95
-PID_PRESSURE: Final = 100
 MOST_IMAGES: Final = 50
 LEASE_S: Final = 40
 LEASE_NAMESPACE: Final = "kube-node-lease"
@@ -30,7 +28,6 @@ class NodeIdentity:
     max_pods: int = 110
     labels: Mapping[str, str] = field(default_factory=dict)
     taints: tuple[Mapping[str, str], ...] = ()
-    reserved_memory_bytes: int = 100 << 20
     local_path_dir: str = "/var/lib/wherry/agent/storage"
 
 
@@ -39,7 +36,7 @@ class NodeState:
     """What a node status is rendered from; `messages` say what is not ready."""
 
     info: MachineInfo
-    pressure: Pressure
+    offer: Offer
     version: RuntimeVersion
     health: RuntimeHealth
     images: Sequence[Image] = ()
@@ -53,6 +50,8 @@ def node_labels(identity: NodeIdentity, info: MachineInfo) -> dict[str, str]:
         "kubernetes.io/hostname": identity.name,
         "kubernetes.io/os": info.operating_system,
         "kubernetes.io/arch": info.architecture,
+        "beta.kubernetes.io/os": info.operating_system,
+        "beta.kubernetes.io/arch": info.architecture,
         **identity.labels,
     }
 
@@ -86,10 +85,10 @@ def node_status(
 ) -> Json:
     """Return the Node's status; times of conditions are kept while they do not change."""
     info = state.info
-    memory = max(info.memory_bytes - identity.reserved_memory_bytes, 0)
+    pods = {"pods": str(identity.max_pods)}
     return {
-        "capacity": _amounts(identity, info, info.memory_bytes),
-        "allocatable": _amounts(identity, info, memory),
+        "capacity": quantities(state.offer.capacity) | pods,
+        "allocatable": quantities(state.offer.allocatable) | pods,
         "conditions": node_conditions(state, before, now),
         "addresses": [
             {"type": "InternalIP", "address": identity.ip},
@@ -110,16 +109,6 @@ def node_status(
         },
         "images": _images(state.images),
         **_features(state.features),
-    }
-
-
-def _amounts(identity: NodeIdentity, info: MachineInfo, memory: int) -> dict[str, str]:
-    whole_cpus = info.cpu_millicores % 1000 == 0
-    return {
-        "cpu": str(info.cpu_millicores // 1000) if whole_cpus else f"{info.cpu_millicores}m",
-        "memory": f"{memory // 1024}Ki",
-        "pods": str(identity.max_pods),
-        "ephemeral-storage": f"{info.disk_bytes // 1024}Ki",
     }
 
 
@@ -151,31 +140,28 @@ def _images(images: Sequence[Image]) -> list[Json]:
 
 def node_conditions(state: NodeState, before: Iterable[Condition], now: float) -> list[Json]:
     """Return the node's four conditions."""
-    pressure = state.pressure
+    under = state.offer.pressures
     pressures = (
         (
             "MemoryPressure",
-            pressure.memory_available_bytes < MEMORY_PRESSURE_BYTES,
             ("KubeletHasInsufficientMemory", "kubelet has insufficient memory available"),
             ("KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
         ),
         (
             "DiskPressure",
-            pressure.disk_used_share > DISK_PRESSURE_SHARE,
             ("KubeletHasDiskPressure", "kubelet has disk pressure"),
             ("KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
         ),
         (
             "PIDPressure",
-            pressure.pids_available < PID_PRESSURE,
             ("KubeletHasInsufficientPID", "kubelet has insufficient PID available"),
             ("KubeletHasSufficientPID", "kubelet has sufficient PID available"),
         ),
     )
     known = {c.type: c for c in before}
     conditions = [
-        _condition(kind, bad, *(yes if bad else no), known=known, now=now)
-        for kind, bad, yes, no in pressures
+        _condition(kind, kind in under, *(yes if kind in under else no), known=known, now=now)
+        for kind, yes, no in pressures
     ]
     trouble = "node is shutting down" if state.shutting_down else not_ready(state.health)
     words = (

@@ -7,19 +7,19 @@ does nothing, because hollow containers read no files.
 
 import asyncio
 import logging
-import shutil
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Protocol
 
-from wherry.agent.configure import MESSAGE_POLICY, PodSettings, hosts_file, log_directory, pod_ref
+from wherry.agent.configure import MESSAGE_POLICY, PodSettings, hosts_file, pod_ref
 from wherry.agent.environment import (
     ContainerConfigError,
     NodeFacts,
     References,
     environment,
 )
+from wherry.agent.log_files import LogFiles
 from wherry.agent.logins import logins
 from wherry.agent.logs import LogOptions, read_log, select, tail_of_log
 from wherry.agent.node_cgroups import NodeCgroups
@@ -32,7 +32,7 @@ from wherry.agent.projection import (
     wanted_tokens,
 )
 from wherry.agent.references import ReferenceCache
-from wherry.agent.runtime import ContainerRecord, ImageAuth
+from wherry.agent.runtime import ContainerRecord, ImageAuth, RuntimePod
 from wherry.agent.runtime_config import Mount, PodRef
 from wherry.agent.tokens import TokenSource
 from wherry.agent.views import Container, Pod
@@ -61,7 +61,7 @@ class PodHost(Protocol):
     """The node's side of a pod. All calls are idempotent."""
 
     async def prepare(self, pod: Pod, pod_ip: str) -> None:
-        """Make, or bring up to date, the pod's volumes and cgroup.
+        """Make, or bring up to date, the pod's volumes.
 
         Raises:
             MountError: a volume cannot be made now.
@@ -85,6 +85,14 @@ class PodHost(Protocol):
 
     async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
         """Return the container's termination message."""
+        ...
+
+    async def limit(self, pod: Pod, before: Pod) -> None:
+        """Make the pod's cgroup, large enough also for what it had `before` a resize."""
+        ...
+
+    def link_logs(self, runtime: RuntimePod) -> None:
+        """Let log collectors find the logs of the pod's containers."""
         ...
 
     async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
@@ -125,6 +133,12 @@ class HollowPodHost:
     async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
         """Return none."""
         return ""
+
+    async def limit(self, pod: Pod, before: Pod) -> None:
+        """Do nothing."""
+
+    def link_logs(self, runtime: RuntimePod) -> None:
+        """Do nothing."""
 
     async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
         """Do nothing."""
@@ -189,6 +203,7 @@ class LinuxPodHost:
     ) -> None:
         self._volumes = volumes
         self._cgroups = cgroups
+        self._logs = LogFiles(Path(settings.log_root))
         self._references = references
         self._services = services
         self._tokens = tokens
@@ -197,7 +212,7 @@ class LinuxPodHost:
         self._alone = alone
 
     async def prepare(self, pod: Pod, pod_ip: str) -> None:
-        """Make volumes, cgroup, log directory and hosts file."""
+        """Make volumes, log directory and hosts file."""
         gathered = await self._sources(pod, pod_ip)
         failures = []  # a volume that fails must not keep the token in another from being renewed
         for volume in pod.spec.volumes:
@@ -210,11 +225,10 @@ class LinuxPodHost:
                 failures.append(f'MountVolume.SetUp failed for volume "{volume.name}" : {error}')
         if failures:
             raise MountError(failures[0])
-        await self._cgroups.ensure(pod)
         await asyncio.to_thread(self._prepare_files, pod, pod_ip)
 
     def _prepare_files(self, pod: Pod, pod_ip: str) -> None:
-        logs = Path(log_directory(pod_ref(pod), self._settings.log_root))
+        logs = self._logs.directory(pod_ref(pod))
         spec = pod.spec
         for container in (*spec.init_containers, *spec.containers, *spec.ephemeral_containers):
             (logs / container.name).mkdir(parents=True, exist_ok=True)
@@ -264,15 +278,21 @@ class LinuxPodHost:
         text = await asyncio.to_thread(_read_end, path, MOST_MESSAGE)
         fallback = record.annotations.get(MESSAGE_POLICY) == "FallbackToLogsOnError"
         if not text and fallback and record.exit_code != 0:
-            logs = Path(log_directory(pod_ref(pod), self._settings.log_root))
-            file = logs / record.name / f"{record.attempt}.log"
+            file = self._logs.path(pod_ref(pod), record.name, record.attempt)
             text = await asyncio.to_thread(tail_of_log, file, MOST_LOG_LINES, MOST_LOG_MESSAGE)
         return text
 
+    async def limit(self, pod: Pod, before: Pod) -> None:
+        """Make or update the pod's cgroup."""
+        await self._cgroups.ensure(pod, before)
+
+    def link_logs(self, runtime: RuntimePod) -> None:
+        """Make the links in /var/log/containers."""
+        self._logs.link(runtime)
+
     async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
         """Delete `<attempt>.log` and what was rotated from it."""
-        logs = Path(log_directory(pod, self._settings.log_root)) / container
-        await asyncio.to_thread(_remove_matching, logs, f"{attempt}.log*")
+        await asyncio.to_thread(self._logs.remove, pod, container, attempt)
 
     def read_log(
         self,
@@ -282,19 +302,15 @@ class LinuxPodHost:
         running: Callable[[], Awaitable[bool]],
     ) -> AsyncGenerator[bytes, None]:
         """Yield the log of an attempt, with what was rotated from it."""
-        logs = Path(log_directory(pod, self._settings.log_root)) / record.name
-        return read_log(logs / f"{record.attempt}.log", options, running)
+        return read_log(self._logs.path(pod, record.name, record.attempt), options, running)
 
     async def cleanup(self, ref: PodRef) -> None:
         """Remove volumes, cgroup and logs."""
         await self._references.release(ref.uid)
         self._tokens.forget(ref.uid)
-        await self._volumes.remove(ref.uid)
-        await asyncio.to_thread(self._remove, ref)
         await self._cgroups.remove(ref.uid)
-
-    def _remove(self, ref: PodRef) -> None:
-        shutil.rmtree(log_directory(ref, self._settings.log_root), ignore_errors=True)
+        await asyncio.to_thread(self._logs.remove_pod, ref.uid)
+        await self._volumes.remove(ref.uid)  # last: an orphan is found by its directory
 
 
 def _render(volume: Volume, pod: Pod, gathered: _Gathered) -> list[VolumeFile] | None:
@@ -312,8 +328,3 @@ def _read_end(path: Path, limit: int) -> str:
             return file.read().decode(errors="replace")
     except OSError:
         return ""
-
-
-def _remove_matching(directory: Path, pattern: str) -> None:
-    for path in directory.glob(pattern):
-        path.unlink(missing_ok=True)

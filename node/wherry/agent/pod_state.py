@@ -49,15 +49,10 @@ def usable_sandbox(pod: Pod, runtime: RuntimePod) -> Sandbox | None:
     return sandbox if sandbox.ip or pod.spec.host_network else None
 
 
-def restarts(policy: str, record: ContainerRecord) -> bool:
-    """Tell whether an app container that has ended is started again."""
-    return policy == "Always" or (policy == "OnFailure" and record.exit_code != 0)
-
-
 def changed(container: Container, record: ContainerRecord) -> bool:
-    """Tell whether the pod asks for another image by now: the container is replaced, whatever the policy."""
+    """Tell whether another image or a resize replaces the container, whatever the policy."""
     made_from = record.annotations.get(IMAGE_ANNOTATION)
-    return made_from is not None and made_from != container.image
+    return record.replaced or made_from not in (None, container.image)
 
 
 def ended_for_good(pod: Pod, runtime: RuntimePod, container: Container) -> bool:

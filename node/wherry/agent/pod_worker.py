@@ -35,17 +35,16 @@ from wherry.agent.pod_state import ending
 from wherry.agent.pod_volumes import PodVolumes
 from wherry.agent.prober import Prober
 from wherry.agent.projection import MountError
-from wherry.agent.resize import NodeSize, promised, wanted
-from wherry.agent.runtime import RuntimePod, RuntimeRefusedError
+from wherry.agent.resize import NodeSize, promised
+from wherry.agent.resizer import Resizer
+from wherry.agent.runtime import RuntimePod
 from wherry.agent.runtime_config import PodRef
 from wherry.agent.sync import (
-    resize_key,
     sync_pod,
 )
 from wherry.agent.termination import alive
 from wherry.agent.views import Container, Pod
 from wherry.api.errors import WherryError
-from wherry.api.objects import ResourceRequirements
 
 log = logging.getLogger(__name__)
 RETRY_S: Final = 2.0
@@ -68,11 +67,9 @@ class PodWorker:
         self._interrupt = asyncio.Event()
         self._failures = Failures(node.clock)
         self._rejection: Rejection | None = None
-        self._applied: dict[str, ResourceRequirements] = {}
         self._stopped: set[str] = set()
-        settings = node.settings
-        self._size = NodeSize(settings.node_cpu_millicores, settings.node_memory_bytes)
         self._events = PodEvents(ref, node.event)
+        self._resizer = Resizer(node, self._events, self._failures)
         self._crash_loops = CrashLoops(self._events)
         self._volumes = PodVolumes(node.host, node.clock, self._events)
         self._tasks = asyncio.TaskGroup()
@@ -100,7 +97,7 @@ class PodWorker:
         pod = self._pod
         if pod is None or pod.status.phase in ("Succeeded", "Failed"):
             return NodeSize()
-        return promised(pod, self.runtime, self._applied)
+        return promised(pod, self.runtime, self._resizer.applied)
 
     def update(self, pod: Pod | None) -> None:
         """Take the pod as the API server has it now; None: it is gone."""
@@ -174,6 +171,7 @@ class PodWorker:
             self._interrupt.clear()  # the snapshot covers all requests until now
             snapshot = self._observe()
             plan = sync_pod(snapshot)
+            await self._resizer.fit(snapshot)
             if plan.settled and not self.released.is_set():
                 for plugin in reversed(self._node.plugins):
                     await plugin.release(self.ref)
@@ -188,7 +186,7 @@ class PodWorker:
             await self._perform(plan)
 
     async def _look(self) -> None:
-        self.runtime = await self._node.runtime.pod_status(self.ref)
+        self.runtime = self._resizer.mark(await self._node.runtime.pod_status(self.ref))
         self._seen(self.runtime)
 
     def _observe(self) -> Snapshot:
@@ -222,16 +220,10 @@ class PodWorker:
             rejection=self._rejection,
             last_seen=self._last_seen,
             ending_since=self._ending_since,
-            applied=dict(self._applied),
-            size=self._size,
-            others=self._others(),
+            applied=dict(self._resizer.applied),
+            size=self._node.settings.allocatable,
+            others=self._resizer.others(self._pod, self.runtime),
         )
-
-    def _others(self) -> NodeSize:
-        """Return the resources reserved by the node's other pods, if this one wants a resize."""
-        pod = self._pod
-        changes = wanted(pod, self.runtime, self._applied) if pod is not None else ()
-        return self._node.others(self.ref.uid) if changes else NodeSize()
 
     def _pod_ip(self, pod: Pod) -> str:
         if pod.spec.host_network:
@@ -326,7 +318,8 @@ class PodWorker:
                 await runtime.remove_container(container_id)
                 await self._node.host.remove_log(self.ref, name, attempt)
             case ResizeContainer():
-                await self._resize(action)
+                await self._resizer.resize(action)
+                self._volumes.outdate()
             case KillContainer():
                 raise AssertionError("kills are performed together, before")
         return True
@@ -359,7 +352,7 @@ class PodWorker:
     async def _start(self, action: StartContainer) -> bool:
         """Start a container; its failure does not keep the pod's other containers waiting."""
         name = action.name
-        pod, sandbox = self._pod, self.runtime.sandbox
+        pod, sandbox = self._resizer.granted, self.runtime.sandbox
         container = pod.container(name) if pod is not None else None
         if pod is None or sandbox is None or container is None:
             return False
@@ -383,24 +376,6 @@ class PodWorker:
         else:
             self._failures.end(name)
         return True
-
-    async def _resize(self, action: ResizeContainer) -> None:
-        """Tell the runtime; the pod's own cgroup grows before its containers, and shrinks after."""
-        pod = self._pod
-        container = pod.container(action.name) if pod is not None else None
-        if pod is None or container is None:
-            return
-        try:
-            await self._prepare(pod)
-            await self._containers.resize(pod, container, action.id)
-            await self._prepare(pod)
-        except (RuntimeRefusedError, MountError) as error:
-            self._failures.add(resize_key(action.id), "Error", str(error))
-            return
-        self._failures.end(resize_key(action.id))
-        known = {c.id for c in self.runtime.containers}
-        self._applied = {i: r for i, r in self._applied.items() if i in known}
-        self._applied[action.id] = container.resources
 
     async def _kill(self, action: KillContainer, errors: list[WherryError | OSError]) -> None:
         pod = self._last_seen

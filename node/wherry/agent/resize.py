@@ -9,7 +9,7 @@
 A container's present resources are those that this agent set (`Applied`), else those in its status,
 else those of its creation, which are an annotation of the container. An agent that died between the
 runtime's change and the status update sets them once more.
-Source: the kubelet's `allocation` and `kuberuntime` packages of 1.33.
+Source: the kubelet's `allocation` and `kuberuntime` packages.
 """
 
 from collections.abc import Mapping
@@ -17,8 +17,9 @@ from dataclasses import dataclass
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
-from wherry.agent.resources import memory_bytes, millicores
+from wherry.agent.resources import memory_bytes, millicores, pod_requests
 from wherry.agent.runtime import ContainerRecord, ContainerState, RuntimePod
 from wherry.agent.views import Container, Pod
 from wherry.api.objects import ResourceRequirements
@@ -77,7 +78,7 @@ def actual(pod: Pod, record: ContainerRecord, applied: Applied) -> ResourceRequi
 def wanted(pod: Pod, runtime: RuntimePod, applied: Applied) -> list[Wanted]:
     """Return the running containers whose resources are not those of the spec."""
     found = []
-    for container in (*pod.spec.containers, *(c for c in pod.spec.init_containers if c.sidecar)):
+    for container in (*pod.spec.containers, *pod.spec.sidecars):
         record = next((r for r in runtime.containers if r.name == container.name), None)
         if record is None or record.state is not ContainerState.RUNNING:
             continue
@@ -88,15 +89,52 @@ def wanted(pod: Pod, runtime: RuntimePod, applied: Applied) -> list[Wanted]:
     return found
 
 
+def resize_key(container_id: str) -> str:
+    """Return where `Snapshot.failures` has the failure of a container's resize."""
+    return f"resize/{container_id}"
+
+
+def with_compute(
+    resources: ResourceRequirements, of: ResourceRequirements | None
+) -> ResourceRequirements:
+    """Return `resources` with the cpu and memory `of` others; itself where that changes nothing."""
+    if of is None or same(resources, of):
+        return resources
+    requests, limits = (
+        {k: v for k, v in part.items() if k not in _COMPUTE}
+        for part in (resources.requests, resources.limits)
+    )
+    return replace(resources, requests=requests | of.requests, limits=limits | of.limits)
+
+
+def with_resources(pod: Pod, by_name: Mapping[str, ResourceRequirements | None]) -> Pod:
+    """Return the pod with other cpu and memory for containers; itself where that changes nothing."""
+    spec = pod.spec
+    apps, inits = (
+        [replace(c, resources=with_compute(c.resources, by_name.get(c.name))) for c in containers]
+        for containers in (spec.containers, spec.init_containers)
+    )
+    if (apps, inits) == (spec.containers, spec.init_containers):
+        return pod
+    return replace(pod, spec=replace(spec, containers=apps, init_containers=inits))
+
+
+def as_running(pod: Pod, runtime: RuntimePod, applied: Applied) -> Pod:
+    """Return the pod with the resources that its newest containers have."""
+    return with_resources(
+        pod, {r.name: actual(pod, r, applied) for r in reversed(runtime.containers)}
+    )
+
+
+def as_reported(pod: Pod) -> Pod:
+    """Return the pod with the resources that its status shows."""
+    statuses = (*pod.status.container_statuses, *pod.status.init_container_statuses)
+    return with_resources(pod, {s.name: s.resources for s in statuses})
+
+
 def promised(pod: Pod, runtime: RuntimePod, applied: Applied) -> NodeSize:
     """Return the pod's reserved resources: those of its containers, or its requests before that."""
-    records = {record.name: record for record in reversed(runtime.containers)}  # the newest counts
-    total = NodeSize()
-    for container in pod.spec.containers:
-        record = records.get(container.name)
-        has = actual(pod, record, applied) if record is not None else None
-        total += _size(has or container.resources)
-    return total
+    return _size(as_running(pod, runtime, applied))
 
 
 def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[str, str]:
@@ -108,7 +146,7 @@ def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[
         size: What the node has.
         others: What its other pods have reserved.
     """
-    asked = sum((_size(c.resources) for c in pod.spec.containers), NodeSize())
+    asked = _size(pod)
     deferred = ""
     for name in ("cpu", "memory"):
         wants, most = asked.of(name), size.of(name)
@@ -124,9 +162,9 @@ def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[
     return ("Deferred", deferred) if deferred else ("", "")
 
 
-def _size(resources: ResourceRequirements) -> NodeSize:
-    amounts = {**resources.limits, **resources.requests}
-    return NodeSize(millicores(amounts), memory_bytes(amounts))
+def _size(pod: Pod) -> NodeSize:
+    requests = pod_requests(pod)
+    return NodeSize(requests["cpu"], requests["memory"])
 
 
 def same(left: ResourceRequirements, right: ResourceRequirements) -> bool:

@@ -82,6 +82,8 @@ class ContainerRecord:
     annotations: Mapping[str, str] = field(default_factory=dict)
     user: tuple[int, ...] = ()
     """uid, gid and supplemental groups of its first process, where the runtime reports them."""
+    replaced: bool = False
+    """Set by the agent: it was stopped for a resize."""
 
     @property
     def backoff_s(self) -> float:
@@ -164,6 +166,7 @@ class ContainerStats:
     cpu_usage_ns: int
     memory_working_set_bytes: int
     rootfs_used_bytes: int
+    rootfs_inodes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -339,6 +342,10 @@ class Runtime(Protocol):
 
     async def remove_image(self, image_id: str) -> None:
         """Delete an image."""
+        ...
+
+    async def image_directory(self) -> str:
+        """Return a directory on the file system of images and writable layers; "" if unknown."""
         ...
 
     async def stats(self) -> list[ContainerStats]:

@@ -3,10 +3,10 @@
     GET  /containerLogs/{namespace}/{pod}/{container}  ?follow previous tailLines ...
     any  /exec/... /attach/... /portForward/{namespace}/{pod}  upgrades, passed on unchanged
     GET  /dial/{namespace}/{pod}  ?port; becomes a TCP connection to the pod's address
-    GET  /pods /stats/summary /metrics/resource  ?node or X-Node-Name, where one process is several
-    GET  /metrics /healthz
+    GET  /pods /stats/summary /configz /healthz
+    GET  /metrics /metrics/resource /metrics/cadvisor /metrics/probes
 
-Only the API server (CN system:apiserver) and administrators (O system:masters) get in.
+Where one process is several nodes, ?node or X-Node-Name chooses. `access` decides who gets in.
 Refusals are Kubernetes Status objects.
 """
 
@@ -16,28 +16,28 @@ from collections.abc import Sequence
 from typing import Any, Final
 from urllib.parse import unquote
 
-import msgspec
 import orjson
-from prometheus_client import REGISTRY, generate_latest
 
+from wherry.agent.access import Access
 from wherry.agent.agent import Agent
+from wherry.agent.configz import configz
 from wherry.agent.logs import LogOptions
-from wherry.agent.machine import MachineInfo, Pressure
-from wherry.agent.pod_state import restarts
+from wherry.agent.node_resources import NodeResources
+from wherry.agent.pod_json import pod_json
 from wherry.agent.pod_worker import PodWorker
+from wherry.agent.restart import will_restart
 from wherry.agent.runtime import (
     ContainerRecord,
     ContainerState,
     RuntimeRefusedError,
 )
+from wherry.agent.stats.inspector import Inspector
+from wherry.agent.stats.pages import StatsPages
 from wherry.agent.streaming import dial, splice
-from wherry.agent.summary import resource_metrics, summary
-from wherry.agent.usage import Usage, UsageMeter
 from wherry.api.clock import Clock
 from wherry.api.dialing import NODE_HEADER
 from wherry.api.errors import (
     BadRequestError,
-    ForbiddenError,
     InternalError,
     MethodNotAllowedError,
     NotFoundError,
@@ -47,18 +47,15 @@ from wherry.api.errors import (
     UnavailableError,
 )
 from wherry.api.times import parse_time
+from wherry.client.api import Api
 from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream, Upgrade
-from wherry.http.message import TEXT, Peer, Query, status_response
-from wherry.pki.certificates import identity
+from wherry.http.message import TEXT, Query, status_response
 
 log = logging.getLogger(__name__)
-API_SERVER: Final = "system:apiserver"
-MASTERS: Final = "system:masters"
 LIMITS: Final = Limits(
     body_bytes=64 * 1024, connections=1000, in_flight=0, mutating_in_flight=0, drain_s=2.0
 )
 """Logs and streams last for as long as the API server's clients like, so they are not counted."""
-_IDENTITY: Final = "identity"
 _PROMETHEUS: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
@@ -70,7 +67,7 @@ class Asked:
         self.whole = request
         self.method = request.method
         self.headers = request.headers
-        self.path = unquote(path)
+        self.parts = unquote(path).strip("/").split("/")
         self._query = Query(query)
 
     def text(self, name: str) -> str:
@@ -91,21 +88,27 @@ class AgentServer:
 
     Args:
         agents: All of them; pods are found by name among them.
+        api: For reviews of clients.
         clock: For `sinceSeconds`.
+        resources: Those of a real node.
     """
 
-    def __init__(self, agents: Sequence[Agent], clock: Clock) -> None:
+    def __init__(
+        self, agents: Sequence[Agent], api: Api, clock: Clock, resources: NodeResources | None
+    ) -> None:
         self._agents = agents
         self._clock = clock
-        self._meters = {a.name: UsageMeter(a.runtime, a.machine, clock) for a in agents}
+        self._access = Access(api, clock, agents[0].name if len(agents) == 1 else "")
+        self._settings = resources.settings if resources else None
+        inspector = resources.inspector if resources else Inspector()
+        self._pages = {a: StatsPages(a, inspector, clock) for a in agents}
 
     async def handle(self, request: Request) -> Reply:
         """Answer one request."""
         try:
-            user, groups = _who(request.peer)
-            if user != API_SERVER and MASTERS not in groups:
-                raise ForbiddenError(f"Forbidden (user={user}, verb={request.method})")
-            return await self._route(Asked(request))
+            asked = Asked(request)
+            await self._access.check(request, asked.parts[0])
+            return await self._route(asked)
         except StatusError as error:
             return status_response(error)
         except UnavailableError as error:
@@ -117,20 +120,20 @@ class AgentServer:
             return status_response(InternalError(str(error)))
 
     async def _route(self, request: Asked) -> Reply:
-        parts = request.path.strip("/").split("/")
+        parts = request.parts
         match parts:
             case ["healthz"]:
                 return Response(200, b"ok", TEXT)
-            case ["metrics"]:
-                return Response(200, generate_latest(REGISTRY), _PROMETHEUS)
+            case ["metrics"] | ["metrics", "resource" | "cadvisor" | "probes"]:
+                text = await self._pages[self._node(request)].metrics(parts[-1])
+                return Response(200, text, _PROMETHEUS)
             case ["pods"]:
                 return _json({"kind": "PodList", "apiVersion": "v1", "items": self._pods(request)})
             case ["stats", "summary"]:
-                agent = self._node(request)
-                return _json(summary(agent.name, *await self._used(agent)))
-            case ["metrics", "resource"]:
-                text = resource_metrics(*await self._used(self._node(request)))
-                return Response(200, text.encode(), _PROMETHEUS)
+                pages, brief = self._pages[self._node(request)], request.flag("only_cpu_and_memory")
+                return _json(await pages.summary(only_cpu_and_memory=brief))
+            case ["configz"]:
+                return _json(await configz(self._node(request), self._settings))
             case [_, namespace, pod, *rest]:
                 return await self._pod_route(request, parts[0], namespace, pod, rest)
             case _:
@@ -246,11 +249,7 @@ class AgentServer:
     def _pods(self, request: Asked) -> list[Any]:
         asked = NODE_HEADER in request.headers
         agents = [self._node(request)] if asked else self._agents
-        return [
-            {"kind": "Pod", "apiVersion": "v1", **orjson.loads(msgspec.json.encode(pod))}
-            for agent in agents
-            for pod in agent.pods()
-        ]
+        return [pod_json(pod) for agent in agents for pod in agent.pods()]
 
     def _node(self, request: Asked) -> Agent:
         """Return the agent of the requested node; without a name, the first one."""
@@ -260,25 +259,20 @@ class AgentServer:
                 return agent
         raise NotFoundError(f'nodes "{name}" not found', name=name, kind="nodes")
 
-    async def _used(self, agent: Agent) -> tuple[Usage, MachineInfo, Pressure]:
-        used = await self._meters[agent.name].measure()
-        return used, agent.machine.info(), agent.machine.pressure()
-
 
 def listen(
-    agents: Sequence[Agent], clock: Clock, *, host: str, port: int, tls: ssl.SSLContext | None
+    agents: Sequence[Agent],
+    api: Api,
+    clock: Clock,
+    *,
+    host: str,
+    port: int,
+    tls: ssl.SSLContext | None,
+    resources: NodeResources | None = None,
 ) -> HttpServer:
     """Return the server that answers for `agents`, to be run."""
-    handler = AgentServer(agents, clock).handle
+    handler = AgentServer(agents, api, clock, resources).handle
     return HttpServer(handler, host=host, port=port, clock=clock, tls=tls, limits=LIMITS)
-
-
-def _who(peer: Peer) -> tuple[str, tuple[str, ...]]:
-    """Return the user and the groups that a connection's certificate names."""
-    if _IDENTITY not in peer.cache:
-        peer.cache[_IDENTITY] = identity(peer.certificate) if peer.certificate else ("", ())
-    known: tuple[str, tuple[str, ...]] = peer.cache[_IDENTITY]
-    return known
 
 
 def _no_such_path() -> NotFoundError:
@@ -318,8 +312,7 @@ def _record_for_logs(worker: PodWorker, container: str, *, previous: bool) -> Co
     written = [a for a in attempts if a.state is not ContainerState.CREATED]
     if previous:
         dead = [a for a in written if a.state is ContainerState.EXITED]
-        policy = pod.spec.restart_policy if pod is not None else "Never"
-        if dead and dead[0] is attempts[0] and not restarts(policy, dead[0]):
+        if dead and dead[0] is attempts[0] and not (pod is not None and will_restart(pod, dead[0])):
             dead = dead[1:]  # the newest has ended and is not restarted: it is the current one
         if not dead:
             raise BadRequestError(
@@ -327,9 +320,8 @@ def _record_for_logs(worker: PodWorker, container: str, *, previous: bool) -> Co
             )
         return dead[0]
     if not written:
-        raise BadRequestError(
-            f'container "{container}" in pod "{name}" is waiting to start: ContainerCreating'
-        )
+        state = "terminated" if worker.released.is_set() else "waiting to start: ContainerCreating"
+        raise BadRequestError(f'container "{container}" in pod "{name}" is {state}')
     return written[0]
 
 

@@ -18,14 +18,10 @@ from wherry.agent.pod_state import (
     newest,
     usable_sandbox,
 )
-from wherry.agent.resize import actual
-from wherry.agent.resize import wanted as resizes
+from wherry.agent.resize_plan import resize_conditions, resource_fields
 from wherry.agent.resources import qos_class
 from wherry.agent.restart import can_restart_all, current_round, superseded
 from wherry.agent.runtime import ContainerRecord, ContainerState
-from wherry.agent.sync import (
-    resize_key,
-)
 from wherry.agent.termination import alive
 from wherry.agent.views import Container, ContainerStatus, Pod
 from wherry.api.times import format_time
@@ -170,20 +166,7 @@ def _status(of: _Subject) -> Json:
     if record is not None and record.user:
         uid, gid, *groups = record.user
         status["user"] = {"linux": {"uid": uid, "gid": gid, "supplementalGroups": groups}}
-    return status | _resources(of)
-
-
-def _resources(of: _Subject) -> Json:
-    """Return the fields `resources` (actual) and `allocatedResources` (reserved)."""
-    record, asked = of.record, of.container.resources
-    if of.ephemeral or record is None or not (asked.requests or asked.limits):
-        return {}
-    has = actual(of.pod, record, of.snapshot.applied) or asked
-    granted = has if of.snapshot.resize_pending(of.pod)[0] else asked
-    promised = {k: granted.requests[k] for k in ("cpu", "memory") if k in granted.requests}
-    shown = {"requests": has.requests, "limits": has.limits}
-    status: Json = {"resources": {k: dict(v) for k, v in shown.items() if v}}
-    return status | ({"allocatedResources": promised} if promised else {})
+    return status if of.ephemeral else status | resource_fields(of.pod, container, of.snapshot)
 
 
 def _image(container: Container, record: ContainerRecord | None) -> str:
@@ -317,7 +300,7 @@ def _conditions(
         ("ContainersReady", *_containers_ready(phase, serving)),
         ("PodScheduled", True, "", ""),
     ]
-    wanted += _resizing(pod, snapshot)
+    wanted += resize_conditions(pod, snapshot)
     if can_restart_all(pod):
         wanted.append(("AllContainersRestarting", *_restarting(pod, snapshot)))
     if snapshot.rejection is not None and snapshot.rejection.disruption:
@@ -345,20 +328,6 @@ def _conditions(
         result.append(condition)
     own = {*OURS, *(c["type"] for c in result)}
     return result + [_foreign(c) for c in pod.status.conditions if c.type not in own]
-
-
-def _resizing(pod: Pod, snapshot: Snapshot) -> list[tuple[str, bool, str, str]]:
-    """Return the condition of a resize that is pending or in progress, if there is one."""
-    changing = resizes(pod, snapshot.runtime, snapshot.applied)
-    if not changing or ending(snapshot) is not None:
-        return []
-    reason, why = snapshot.resize_pending(pod)
-    if reason:
-        return [("PodResizePending", True, reason, why)]
-    failures = [snapshot.failures.get(resize_key(r.record.id)) for r in changing]
-    failed = next((f for f in failures if f is not None), None)
-    reason, message = ("Error", failed.message) if failed is not None else ("", "")
-    return [("PodResizeInProgress", True, reason, message)]
 
 
 def _foreign(condition: Any) -> Json:

@@ -16,7 +16,6 @@ How long a crashed container waits (CrashLoopBackOff) is decided in `crash_loop`
 
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Final
 
 from wherry.agent.crash_loop import next_backoff_s, restart_at
 from wherry.agent.lifecycle_views import Probe
@@ -26,7 +25,6 @@ from wherry.agent.plan import (
     Plan,
     RemoveContainer,
     RemoveSandbox,
-    ResizeContainer,
     RunSandbox,
     Snapshot,
     StartContainer,
@@ -43,14 +41,11 @@ from wherry.agent.pod_state import (
     newest,
     usable_sandbox,
 )
-from wherry.agent.resize import wanted
+from wherry.agent.resize_plan import resize_step
 from wherry.agent.restart import current_round, rule_action, superseded
 from wherry.agent.runtime import ContainerRecord, ContainerState, RuntimePod, Sandbox
 from wherry.agent.termination import alive, next_kills
 from wherry.agent.views import Container, Pod
-
-DEFERRED_S: Final = 10.0
-"""How often a resize for which there is no room is looked at again."""
 
 
 def sync_pod(snapshot: Snapshot) -> Plan:
@@ -130,34 +125,9 @@ def _run(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
     if initialized(pod, snapshot.runtime, snapshot.started):
         apps = [c for c in pod.spec.containers if not ended_for_good(pod, snapshot.runtime, c)]
         steps += [_container_step(snapshot, pod, sandbox, c, init=False) for c in apps]
-    steps.append(_resize_step(snapshot, pod))
+    steps.append(resize_step(snapshot, pod))
     wakes = [s.wake_at for s in steps if s.wake_at is not None]
     return Plan(tuple(a for s in steps for a in s.actions), min(wakes, default=None))
-
-
-def _resize_step(snapshot: Snapshot, pod: Pod) -> Plan:
-    """Resize or restart the containers whose resources are not those of the spec."""
-    changes = wanted(pod, snapshot.runtime, snapshot.applied)
-    reason, _ = snapshot.resize_pending(pod) if changes else ("", "")
-    if reason:
-        return Plan((), snapshot.now + DEFERRED_S if reason == "Deferred" else None)
-    actions: list[Action] = []
-    for resize in changes:
-        record = resize.record
-        failure = snapshot.failures.get(resize_key(record.id))
-        if record.id in snapshot.unhealthy or (failure and snapshot.now < failure.retry_at):
-            continue
-        if resize.restart:
-            message = f"Container {record.name} resize requires restart"
-            actions.append(_kill(pod, record, message))
-        else:
-            actions.append(ResizeContainer(record.id, record.name))
-    return Plan(tuple(actions))
-
-
-def resize_key(container_id: str) -> str:
-    """Return where `Snapshot.failures` has the failure of a container's resize."""
-    return f"resize/{container_id}"
 
 
 def _init_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:

@@ -82,7 +82,8 @@ class Slices:
             weight = ("CPUShares", "t", str(cgroup.cpu_shares))
             most = ("MemoryLimit", "t", memory)
         quota = _quota_per_second_us(cgroup.cpu_quota_us)
-        return [*weight, *most, "CPUQuotaPerSecUSec", "t", str(quota)]
+        tasks = ("TasksMax", "t", str(cgroup.pids)) if cgroup.pids else ()
+        return [*weight, *most, *tasks, "CPUQuotaPerSecUSec", "t", str(quota)]
 
 
 def unit_name(path: str) -> str:

@@ -61,7 +61,7 @@ def request(target: str, method: str = "GET", headers: str = "") -> Asked:
 
 def test_a_request_is_read() -> None:
     got = request("/exec/ns/p/c?command=sh&command=-c%20x&input=1&tty=true&e=")
-    assert (got.method, got.path) == ("GET", "/exec/ns/p/c")
+    assert (got.method, got.parts) == ("GET", ["exec", "ns", "p", "c"])
     assert got.texts("command") == ["sh", "-c x"]
     assert got.flag("input", "stdin")
     assert got.flag("tty")

@@ -25,10 +25,10 @@ from wherry.agent.environment import (
     resource_value,
     service_variables,
 )
-from wherry.agent.garbage import images_to_remove
+from wherry.agent.garbage import ImagePolicy, images_to_remove
 from wherry.agent.images import pull_policy
 from wherry.agent.isolation.security import security
-from wherry.agent.machine import parse_resolv_conf
+from wherry.agent.machine import Filesystem, Supply, parse_resolv_conf
 from wherry.agent.node_object import NodeIdentity
 from wherry.agent.plan import StartContainer
 from wherry.agent.probes import ProbeCounter
@@ -513,8 +513,10 @@ def test_images_that_are_in_the_way(share: float, gone: list[str]) -> None:
         for n in ("new", "old", "used", "mid", "pause", "young")
     ]
     used_at = {"old": 1.0, "mid": 2.0, "new": 3.0, "young": 80.0}
+    used = round(share * 1000)
+    disk = Filesystem(Supply(1000, 1000 - used), Supply(0, 0), used)
     chosen = images_to_remove(
-        images, {"used@sha256:1"}, used_at, now=199.0, disk_bytes=1000, used_share=share
+        images, {"used@sha256:1"}, used_at, now=199.0, disk=disk, policy=ImagePolicy()
     )
     assert [i.id for i in chosen] == gone
 

@@ -13,7 +13,14 @@ from wherry.agent.cgroups import LinuxCgroups
 from wherry.agent.cri_values import Configuration, cgroup_driver, configuration
 from wherry.agent.hollow import HollowRuntime
 from wherry.agent.node_cgroups import NodeCgroups
-from wherry.agent.resources import PodCgroup, class_cgroups, driver_path, pod_cgroup, pod_cgroups
+from wherry.agent.resources import (
+    NodeLimits,
+    PodCgroup,
+    class_cgroups,
+    driver_path,
+    pod_cgroup,
+    pod_cgroups,
+)
 from wherry.agent.runtime_config import CgroupDriver
 from wherry.agent.systemd import SystemdError
 from wherry.agent.views import Pod
@@ -80,13 +87,13 @@ def test_a_class_weighs_what_its_pods_ask_for() -> None:
         return pod({"containers": [container]}, status=status)
 
     pods = [asking("1500m"), asking("500m"), asking("4", phase="Succeeded"), pod()]
-    made = class_cgroups(pods, 4000, "", CGROUPFS)
+    made = class_cgroups(pods, NodeLimits(4000), "", CGROUPFS)
     assert [(c.path, c.cpu_shares) for c in made] == [
         ("/kubepods", 4096),
         ("/kubepods/burstable", 2048),
         ("/kubepods/besteffort", 2),
     ]
-    idle = class_cgroups([], 4000, "", SYSTEMD)
+    idle = class_cgroups([], NodeLimits(4000), "", SYSTEMD)
     assert (idle[1].path, idle[1].cpu_shares) == (
         "/kubepods.slice/kubepods-burstable.slice",
         2,
@@ -183,7 +190,12 @@ def test_plain_cgroups_are_written_and_removed_by_the_agent(unified: Path) -> No
     cgroups.ensure(PodCgroup("/kubepods/podu", 1024, 50_000, 1 << 20))
     made = unified / "kubepods/podu"
     written = {file.name: file.read_text() for file in made.iterdir()}
-    assert written == {"cpu.weight": "39", "cpu.max": "50000 100000", "memory.max": "1048576"}
+    assert written == {
+        "cpu.weight": "39",
+        "cpu.max": "50000 100000",
+        "memory.max": "1048576",
+        "pids.max": "max",
+    }
     for file in made.iterdir():
         file.unlink()  # the kernel's files go with their directory
     (made / "of-a-container").mkdir()
@@ -209,7 +221,7 @@ def test_cgroups_of_pods_that_are_gone_are_swept(unified: Path) -> None:
 
     virtual_loop.run(main())
     assert not systemd.slices
-    left = {str(p.relative_to(unified / "kubepods")) for p in (unified / "kubepods").rglob("*")}
+    left = {str(p.relative_to(unified / "kubepods")) for p in (unified / "kubepods").rglob("*/")}
     assert left == {"podhere", "burstable", "besteffort"}
 
 

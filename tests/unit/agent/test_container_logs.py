@@ -9,16 +9,13 @@ import virtual_loop
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wherry.agent.garbage import LogRotator
 from wherry.agent.hollow import HollowRuntime
+from wherry.agent.log_files import MOST_LOG_BYTES, LogFiles, LogRotator, rotate
 from wherry.agent.logs import (
     CHUNK,
-    MOST_LOG_BYTES,
     LogOptions,
-    due_for_rotation,
     parse_record,
     read_log,
-    rotate,
     rotated,
     select,
     tail_of_log,
@@ -98,7 +95,9 @@ def test_tail_gives_the_last_lines(lines: list[str], count: int) -> None:
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory) / "0.log"
         path.write_text("".join(line(i % 60, t) for i, t in enumerate(lines)))
-        offset = tail_offset(path, count)
+        with path.open("rb") as file:
+            offset, lacking = tail_offset(file, count)
+        assert lacking == max(count - len(lines), 0)
         rest = path.read_bytes()[offset:].splitlines()
     wanted = lines[-count:] if count else []
     assert [r.text.decode() for raw in rest if (r := parse_record(raw))] == wanted
@@ -157,7 +156,7 @@ def test_five_files_are_kept(tmp_path: Path) -> None:
         path.write_text(line(number, "x"))
         rotate(path, f"2026010{number}")
     assert [p.name[-1] for p in rotated(path)] == ["4", "5", "6", "7"]
-    assert not due_for_rotation(path)
+    assert not path.exists()
 
 
 def test_a_carriage_return_is_a_part_of_the_line(tmp_path: Path) -> None:
@@ -188,7 +187,7 @@ def test_a_log_that_cannot_be_reopened_stays_where_it_is(tmp_path: Path) -> None
     async def main() -> None:
         clock = virtual_loop.VirtualClock()
         runtime = Reopening(clock)
-        rotator = LogRotator(runtime, str(tmp_path), clock)
+        rotator = LogRotator(runtime, LogFiles(tmp_path), clock)
         path = tmp_path / "ns_p_u" / "c" / "0.log"
         path.parent.mkdir(parents=True)
         path.write_bytes(b"x" * (MOST_LOG_BYTES + 1))

@@ -15,11 +15,12 @@ from wherry.agent.plan import (
     Snapshot,
     StartContainer,
 )
-from wherry.agent.resize import RESOURCES_ANNOTATION, NodeSize, promised, written
+from wherry.agent.resize import RESOURCES_ANNOTATION, NodeSize, promised, resize_key, written
+from wherry.agent.resize_plan import DEFERRED_S
 from wherry.agent.runtime import ContainerRecord, ContainerState, ContainerStats
 from wherry.agent.runtime_config import PodRef
 from wherry.agent.status import Observed, render_status
-from wherry.agent.sync import DEFERRED_S, resize_key, sync_pod
+from wherry.agent.sync import sync_pod
 from wherry.agent.usage import Sample, usage
 from wherry.agent.views import Container, Pod
 
@@ -109,7 +110,7 @@ def test_the_status_tells_what_a_container_has_and_what_goes_on() -> None:
     failures = {resize_key("c0"): Failure("Error", "no", NOW + 9)}
     failed = seen(resized(BIG), made_with(SMALL), failures=failures)
     assert resizing(status(failed)) == [("PodResizeInProgress", "Error")]
-    assert sync_pod(failed).actions == ()
+    assert sync_pod(failed) == Plan((), NOW + 9)
     huge = status(seen(resized({**BIG, "requests": {"cpu": "2"}}), made_with(SMALL)))
     assert resizing(huge) == [("PodResizePending", "Infeasible")]
     assert huge["containerStatuses"][0]["allocatedResources"] == SMALL["requests"]

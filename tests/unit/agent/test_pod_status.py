@@ -102,6 +102,7 @@ def test_a_running_pod_in_full() -> None:
     assert set(conditions(rendered).values()) == {"True"}
     (container,) = rendered["containerStatuses"]
     assert container == {
+        "resources": {},
         "name": "c",
         "state": {"running": {"startedAt": "2026-09-21T14:13:20Z"}},
         "lastState": {

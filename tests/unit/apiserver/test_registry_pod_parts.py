@@ -102,6 +102,8 @@ def test_a_resize_changes_cpu_and_memory_and_nothing_else() -> None:
         assert container["image"] == "nginx"
         assert after["metadata"]["generation"] == before["metadata"]["generation"] + 1
         assert after["status"] == before["status"]
+        lower = await patched(w, "resize", resources(limits={"memory": "100Mi"}))
+        assert lower["spec"]["containers"][0]["resources"]["limits"]["memory"] == "100Mi"
 
     in_world(run)
 
@@ -114,9 +116,8 @@ def test_a_resize_changes_cpu_and_memory_and_nothing_else() -> None:
             "spec.containers[0].resources.requests: Forbidden: resource requests cannot be removed",
         ),
         (
-            resources(limits={"memory": "100Mi"}),
-            "spec.containers[0].resources.limits[memory]: Forbidden: memory limits cannot be "
-            "decreased unless resizePolicy is RestartContainer",
+            {"spec": {"resources": {"limits": {"memory": "1Gi"}}}},
+            "spec.resources: Forbidden: pod-level resources cannot be resized",
         ),
         (
             resources(requests={"cpu": "1", "memory": "128Mi"}),

@@ -1,0 +1,117 @@
+"""Who may use the agent's server: the kubelet's webhook authentication and authorization.
+
+A client shows a certificate of the cluster, or a bearer token that a TokenReview checks. A
+SubjectAccessReview then asks for a subresource of this Node, which depends on the path. The API server
+and administrators need no review, so they get in while every master is dead.
+"""
+
+import hashlib
+from typing import Any, Final
+
+import orjson
+
+from wherry.api.clock import Clock
+from wherry.api.errors import (
+    ForbiddenError,
+    ServiceUnavailableError,
+    StatusError,
+    UnauthorizedError,
+)
+from wherry.api.kinds import Kind
+from wherry.client.api import Api
+from wherry.http import Request
+from wherry.pki.certificates import identity
+
+Json = dict[str, Any]
+
+API_SERVER: Final = "system:apiserver"
+MASTERS: Final = "system:masters"
+TOKEN_REVIEW: Final = Kind(
+    "authentication.k8s.io", "v1", "TokenReview", "tokenreviews", namespaced=False
+)
+ACCESS_REVIEW: Final = Kind(
+    "authorization.k8s.io", "v1", "SubjectAccessReview", "subjectaccessreviews", namespaced=False
+)
+AUTHENTICATED_S: Final = 120
+ALLOWED_S: Final = 300
+REFUSED_S: Final = 30
+MOST_CACHED: Final = 1024
+_IDENTITY: Final = "identity"
+_VERBS: Final = {"GET": "get", "HEAD": "get", "POST": "create", "PUT": "update"}
+_STREAMS: Final = ("exec", "attach", "portForward", "dial")
+"""They need `create` with any method: a WebSocket begins with GET, and `get` must not give a shell."""
+_SUBRESOURCES: Final = {
+    "stats": ("stats",),
+    "metrics": ("metrics",),
+    "pods": ("pods", "proxy"),
+    "healthz": ("healthz", "proxy"),
+    "configz": ("configz", "proxy"),
+}
+
+
+class Access:
+    """Checks requests for the node of that name; "" asks for the right to all nodes."""
+
+    def __init__(self, api: Api, clock: Clock, node: str) -> None:
+        self._api = api
+        self._clock = clock
+        self._node = node
+        self._cache: dict[bytes, tuple[float, Json]] = {}
+
+    async def check(self, request: Request, route: str) -> None:
+        """Return if the request may use `route`, the first segment of its path.
+
+        Raises:
+            StatusError: it names no user (401), the user may not (403), or a review failed (503).
+            UnavailableError: no API server answers.
+        """
+        user = await self._authenticate(request)
+        if user["user"] == API_SERVER or MASTERS in user.get("groups", ()):
+            return
+        verb = "create" if route in _STREAMS else _VERBS.get(request.method, request.method.lower())
+        asked = {"verb": verb, "version": "v1", "resource": "nodes", "name": self._node}
+        subresources = _SUBRESOURCES.get(route, ("proxy",))
+        for subresource in subresources:
+            spec = {**user, "resourceAttributes": {**asked, "subresource": subresource}}
+            if await self._review(ACCESS_REVIEW, spec, "allowed", ALLOWED_S):
+                return
+        raise ForbiddenError(
+            f"Forbidden (user={user['user']}, verb={verb}, resource=nodes, "
+            f"subresource(s)=[{' '.join(subresources)}])"
+        )
+
+    async def _authenticate(self, request: Request) -> Json:
+        """Return the user as the fields of a SubjectAccessReview."""
+        peer = request.peer
+        if peer.certificate:
+            if _IDENTITY not in peer.cache:
+                peer.cache[_IDENTITY] = identity(peer.certificate)
+            name, groups = peer.cache[_IDENTITY]
+            return {"user": name, "groups": [*groups, "system:authenticated"]}
+        match request.headers.get("authorization", "").split():
+            case [scheme, token] if scheme.lower() == "bearer" and token.isascii():
+                spec = {"token": token}
+                status = await self._review(TOKEN_REVIEW, spec, "authenticated", AUTHENTICATED_S)
+            case _:
+                status = {}
+        if not status:
+            raise UnauthorizedError("Unauthorized")
+        return {("user" if k == "username" else k): v for k, v in status["user"].items()}
+
+    async def _review(self, kind: Kind, spec: Json, yes: str, keep_s: float) -> Json:
+        """Return the status of a review, or nothing unless its field `yes` is true."""
+        body = orjson.dumps({"spec": spec})
+        key, now = hashlib.sha256(body).digest(), self._clock.monotonic()
+        until, status = self._cache.get(key, (now, {}))
+        if now < until:
+            return status
+        try:
+            status = orjson.loads(await self._api.create(kind, body))["status"]
+        except StatusError as error:  # the agent was refused, not its client
+            raise ServiceUnavailableError(f"{kind.kind} failed: {error}") from error
+        status = status if status.get(yes) else {}
+        self._cache.pop(key, None)
+        self._cache[key] = (now + (keep_s if status else REFUSED_S), status)
+        if len(self._cache) > MOST_CACHED:
+            del self._cache[next(iter(self._cache))]
+        return status

@@ -1,0 +1,1 @@
+"""Device plugins: `registry` knows plugins and their devices, `allocator` gives devices to containers."""

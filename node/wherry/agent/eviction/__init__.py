@@ -1,0 +1,1 @@
+"""Node-pressure eviction: `thresholds` says when, `victims` says which pod, `evictor` acts."""

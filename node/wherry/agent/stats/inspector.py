@@ -1,0 +1,154 @@
+# ruff: noqa: ARG002 - the arguments are for the subclass
+"""Measures pods: `Inspector` by the runtime's figures alone, `LinuxInspector` also by kernel and disk."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from wherry.agent.configure import pod_ref
+from wherry.agent.log_files import LogFiles
+from wherry.agent.machine import Filesystem, filesystem
+from wherry.agent.resources import cgroup_of_class, driver_path, pod_cgroup
+from wherry.agent.runtime import ContainerState, ContainerStats, Runtime, RuntimePod
+from wherry.agent.stats.kernel import KernelCounters, interfaces
+from wherry.agent.stats.model import (
+    CgroupStats,
+    Files,
+    Interface,
+    PodStats,
+    RunningContainer,
+    Space,
+)
+from wherry.agent.storage.driver import VolumeUsage
+from wherry.agent.storage.tree import measure
+from wherry.agent.views import Pod
+from wherry.api.clock import Clock
+
+Placed = tuple[Pod, RuntimePod]
+REST: Final = 200
+"""A walk over a pod's files is reused for this many times its duration: 0.5 % of a core."""
+MOST_REST_S: Final = 120.0
+
+
+class Inspector:
+    """What a hollow node knows."""
+
+    async def pods(self, pods: Sequence[Placed], stats: Iterable[ContainerStats]) -> list[PodStats]:
+        """Return the figures of these pods, without those of volumes and logs."""
+        by_id = {s.id: s for s in stats}
+        found = []
+        for pod, runtime in pods:
+            containers = [
+                RunningContainer(
+                    record,
+                    CgroupStats(
+                        cpu_ns=s.cpu_usage_ns, working_set_bytes=s.memory_working_set_bytes
+                    ),
+                    Space(s.rootfs_used_bytes, s.rootfs_inodes),
+                )
+                for record in runtime.containers
+                if record.state is ContainerState.RUNNING and (s := by_id.get(record.id))
+            ]
+            whole = CgroupStats(
+                cpu_ns=sum(c.cgroup.cpu_ns for c in containers),
+                working_set_bytes=sum(c.cgroup.working_set_bytes for c in containers),
+            )
+            found.append(PodStats(pod, whole, containers))
+        return found
+
+    async def with_files(self, pods: Iterable[PodStats], *, fresh: bool = False) -> list[PodStats]:
+        """Add the figures of volumes and logs."""
+        return [replace(p, files=await self.files(p.pod, fresh=fresh)) for p in pods]
+
+    async def files(self, pod: Pod, *, fresh: bool = False) -> Files:
+        """Return what a pod's volumes and logs take; unless `fresh`, maybe an earlier figure."""
+        return Files()
+
+    async def all_pods(self) -> CgroupStats | None:
+        """Return the cgroup above all pods."""
+        return None
+
+    async def image_filesystem(self) -> Filesystem | None:
+        """Return the file system of images and writable layers."""
+        return None
+
+    def network(self) -> list[Interface]:
+        """Return the node's interfaces."""
+        return []
+
+
+class LinuxInspector(Inspector):
+    """What a real node knows; `volumes` measures those of a pod."""
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        cgroup_root: str,
+        logs: LogFiles,
+        volumes: Callable[[Pod], Awaitable[Sequence[VolumeUsage]]],
+        clock: Clock,
+    ) -> None:
+        self._runtime = runtime
+        self._root = cgroup_root
+        self._logs = logs
+        self._volumes = volumes
+        self._clock = clock
+        self._kernel = KernelCounters()
+        self._files: dict[str, tuple[float, Files]] = {}
+        self._images = ""
+
+    async def pods(self, pods: Sequence[Placed], stats: Iterable[ContainerStats]) -> list[PodStats]:
+        """Add the counters of cgroups and interfaces."""
+        driver = await self._runtime.cgroup_driver()
+        known = zip(await super().pods(pods, stats), pods, strict=True)
+        return await asyncio.to_thread(
+            lambda: [
+                self._counted(s, r, pod_cgroup(p, self._root, driver).path) for s, (p, r) in known
+            ]
+        )
+
+    def _counted(self, stats: PodStats, runtime: RuntimePod, path: str) -> PodStats:
+        kernel = self._kernel
+        sandbox = kernel.child(path, runtime.sandbox.id) if runtime.sandbox is not None else ""
+        if not sandbox:
+            return stats  # none yet, or a virtual machine, which only its runtime can measure
+        containers = [
+            replace(c, cgroup=kernel.cgroup(own)) if (own := kernel.child(path, c.record.id)) else c
+            for c in stats.containers
+        ]
+        return PodStats(stats.pod, kernel.cgroup(path), containers, kernel.network(sandbox))
+
+    async def files(self, pod: Pod, *, fresh: bool = False) -> Files:
+        """Walk the pod's volumes and logs, the less often the longer that takes."""
+        began, uid = self._clock.monotonic(), pod.metadata.uid
+        self._files = {key: kept for key, kept in self._files.items() if began < kept[0]}
+        if uid in self._files and not fresh:
+            return self._files[uid][1]
+        logs = await asyncio.to_thread(_measure_each, self._logs.directory(pod_ref(pod)))
+        files = Files(await self._volumes(pod), logs)
+        now = self._clock.monotonic()
+        self._files[uid] = (now + min((now - began) * REST, MOST_REST_S), files)
+        return files
+
+    async def all_pods(self) -> CgroupStats:
+        """Read `kubepods`."""
+        driver = await self._runtime.cgroup_driver()
+        return self._kernel.cgroup(driver_path(cgroup_of_class("Guaranteed", self._root), driver))
+
+    async def image_filesystem(self) -> Filesystem | None:
+        """Read it where the runtime says; None if the agent does not see that directory."""
+        self._images = self._images or await self._runtime.image_directory()
+        try:
+            return filesystem(Path(self._images)) if self._images else None
+        except OSError:
+            return None
+
+    def network(self) -> list[Interface]:
+        """Read the interfaces of the agent's own namespace."""
+        return interfaces()
+
+
+def _measure_each(directory: Path) -> dict[str, Space]:
+    return {child.name: Space(*measure(child)) for child in directory.glob("*")}

@@ -1,0 +1,95 @@
+"""Reads the counters of cgroups (v1 and v2) and of network interfaces.
+
+A container may end between two reads, and a machine may lack a controller: what is missing counts as 0.
+"""
+
+from pathlib import Path
+from typing import Final
+
+from wherry.agent.machine import read_text
+from wherry.agent.stats.model import CgroupStats, Interface, Traffic
+
+_UNLIMITED: Final = 1 << 62
+"""cgroup v1 writes "no limit" as a number above this."""
+
+
+class KernelCounters:
+    """The counters of the cgroups that are mounted at `base`."""
+
+    def __init__(self, base: Path = Path("/sys/fs/cgroup")) -> None:
+        self._base = base
+        self.unified = (base / "cgroup.controllers").exists()
+
+    def cgroup(self, path: str) -> CgroupStats:
+        """Return a cgroup's counters; its working set is its memory without inactive page cache."""
+        cpu, memory = self._table(path, "cpu.stat"), self._table(path, "memory.stat")
+        if self.unified:
+            usage = self._number(path, "memory.current")
+            own = {
+                "cpu_ns": cpu.get("usage_usec", 0) * 1000,
+                "throttled_ns": cpu.get("throttled_usec", 0) * 1000,
+                "rss_bytes": memory.get("anon", 0),
+                "cache_bytes": memory.get("file", 0),
+                "oom_kills": self._table(path, "memory.events").get("oom_kill", 0),
+                "limit_bytes": self._number(path, "memory.max"),
+                "quota_us": self._number(path, "cpu.max"),
+            }
+        else:
+            usage = self._number(path, "memory.usage_in_bytes")
+            memory = {name: memory.get(f"total_{name}", 0) for name in memory}
+            own = {
+                "cpu_ns": self._number(path, "cpuacct.usage"),
+                "throttled_ns": cpu.get("throttled_time", 0),
+                "rss_bytes": memory.get("rss", 0),
+                "cache_bytes": memory.get("cache", 0),
+                "oom_kills": self._table(path, "memory.oom_control").get("oom_kill", 0),
+                "limit_bytes": self._number(path, "memory.limit_in_bytes"),
+                "quota_us": self._number(path, "cpu.cfs_quota_us"),
+            }
+        return CgroupStats(
+            path,
+            periods=cpu.get("nr_periods", 0),
+            throttled_periods=cpu.get("nr_throttled", 0),
+            usage_bytes=usage,
+            working_set_bytes=max(usage - memory.get("inactive_file", 0), 0),
+            page_faults=memory.get("pgfault", 0),
+            major_page_faults=memory.get("pgmajfault", 0),
+            threads=self._number(path, "pids.current"),
+            **own,
+        )
+
+    def child(self, path: str, container_id: str) -> str:
+        """Return the cgroup of a container or sandbox below its pod's, "" if there is none."""
+        names = (container_id, f"cri-containerd-{container_id}.scope")
+        found = (n for n in names if Path(self._directory(path, "memory"), n).exists())
+        return next((f"{path}/{name}" for name in found), "")
+
+    def network(self, path: str) -> list[Interface]:
+        """Return the interfaces that the processes of a cgroup see."""
+        pids = read_text(f"{self._directory(path, 'memory')}/cgroup.procs").split()
+        return interfaces(pids[0]) if pids else []
+
+    def _directory(self, path: str, controller: str) -> str:
+        return f"{self._base}{path}" if self.unified else f"{self._base}/{controller}{path}"
+
+    def _words(self, path: str, file: str) -> list[str]:
+        return read_text(f"{self._directory(path, file.partition('.')[0])}/{file}").split()
+
+    def _table(self, path: str, file: str) -> dict[str, int]:
+        words = self._words(path, file)
+        return dict(zip(words[::2], map(int, words[1::2]), strict=False))
+
+    def _number(self, path: str, file: str) -> int:
+        word = next(iter(self._words(path, file)), "")
+        return int(word) if word.isdecimal() and int(word) < _UNLIMITED else 0
+
+
+def interfaces(pid: str = "self") -> list[Interface]:
+    """Return the interfaces of a process, without loopback and the node's ends of pods' cables."""
+    found = []
+    for line in read_text(f"/proc/{pid}/net/dev").splitlines()[2:]:
+        name, _, rest = line.strip().rpartition(":")
+        if name != "lo" and not name.startswith("veth"):
+            counts = [int(word) for word in rest.split()]
+            found.append(Interface(name, Traffic(*counts[:4]), Traffic(*counts[8:12])))
+    return found

@@ -1,0 +1,173 @@
+"""The kubelet's pages for Prometheus, with the names and labels that its dashboards query."""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+
+from prometheus_client import Metric, generate_latest
+
+from wherry.agent.resources import PERIOD_US
+from wherry.agent.runtime import ContainerState, RuntimePod
+from wherry.agent.runtime_config import PodRef
+from wherry.agent.stats.model import CgroupStats, Interface
+from wherry.agent.stats.probes import ProbeCounts
+from wherry.agent.stats.summary import NodeStats
+from wherry.agent.storage.driver import VolumeUsage
+
+Labels = Mapping[str, str]
+
+
+class _Page:
+    """Samples by metric; a name that ends in `_total` is a counter, every other a gauge."""
+
+    def __init__(self, at: float | None = None) -> None:
+        self._at = at
+        self._metrics: dict[str, Metric] = {}
+
+    def add(self, labels: Labels, prefix: str, /, **values: float) -> None:
+        for name, value in values.items():
+            kind = "counter" if name.endswith("_total") else "gauge"
+            metric = self.metric(f"{prefix}_{name}".removesuffix("_total"), kind)
+            metric.add_sample(f"{prefix}_{name}", dict(labels), value, self._at)
+
+    def metric(self, name: str, kind: str) -> Metric:
+        if name not in self._metrics:
+            self._metrics[name] = Metric(name, name.replace("_", " "), kind)
+        return self._metrics[name]
+
+    def add_usage(self, labels: Labels, prefix: str, cgroup: CgroupStats) -> None:
+        self.add(
+            labels,
+            prefix,
+            cpu_usage_seconds_total=cgroup.cpu_ns / 1e9,
+            memory_working_set_bytes=cgroup.working_set_bytes,
+        )
+
+    def collect(self) -> Iterable[Metric]:
+        return self._metrics.values()
+
+
+def resource_metrics(node: NodeStats) -> bytes:
+    """Return `/metrics/resource`, which metrics-server reads."""
+    page = _Page(node.at)
+    page.add_usage({}, "node", node.whole)
+    for stats in node.pods:
+        of_pod = {"namespace": stats.pod.metadata.namespace, "pod": stats.pod.metadata.name}
+        page.add_usage(of_pod, "pod", stats.cgroup)
+        for container in stats.containers:
+            labels = {**of_pod, "container": container.record.name}
+            page.add_usage(labels, "container", container.cgroup)
+            page.add(labels, "container", start_time_seconds=container.record.started_at)
+    page.add({}, "resource", scrape_error=0)
+    return generate_latest(page)
+
+
+def cadvisor_metrics(node: NodeStats) -> bytes:
+    """Return `/metrics/cadvisor`; the rows of whole pods have empty labels `container` and `image`."""
+    page, info = _Page(node.at), node.info
+    machine = {"boot_id": info.boot_id, "machine_id": info.machine_id}
+    page.add(
+        machine, "machine", cpu_cores=info.cpu_millicores / 1000, memory_bytes=info.memory_bytes
+    )
+    root = dict.fromkeys(("container", "image", "name", "namespace", "pod"), "") | {"id": "/"}
+    page.add_usage(root, "container", node.whole)
+    _add_network(page, root, node.network)
+    if node.all_pods is not None:
+        _add_cgroup(page, root | {"id": node.all_pods.path}, node.all_pods)
+    for stats in node.pods:
+        meta = stats.pod.metadata
+        of_pod = root | {"namespace": meta.namespace, "pod": meta.name, "id": stats.cgroup.path}
+        _add_cgroup(page, of_pod, stats.cgroup)
+        _add_network(page, of_pod, stats.network)
+        for container in stats.containers:
+            record, cgroup = container.record, container.cgroup
+            own = {"container": record.name, "image": record.image, "name": record.id}
+            labels = of_pod | own | {"id": cgroup.path}
+            _add_cgroup(page, labels, cgroup)
+            page.add(
+                labels,
+                "container",
+                start_time_seconds=record.started_at,
+                last_seen=node.at,
+                fs_usage_bytes=container.rootfs.bytes,
+                fs_limit_bytes=node.image_disk.bytes.capacity,
+            )
+    return generate_latest(page)
+
+
+def _add_cgroup(page: _Page, labels: Labels, cgroup: CgroupStats) -> None:
+    page.add_usage(labels, "container", cgroup)
+    if not cgroup.path:
+        return  # the runtime's figures have no more
+    page.add(
+        labels,
+        "container",
+        memory_usage_bytes=cgroup.usage_bytes,
+        memory_rss=cgroup.rss_bytes,
+        memory_cache=cgroup.cache_bytes,
+        oom_events_total=cgroup.oom_kills,
+        threads=cgroup.threads,
+        spec_memory_limit_bytes=cgroup.limit_bytes,
+        spec_cpu_period=PERIOD_US,
+    )
+    if cgroup.quota_us:
+        page.add(
+            labels,
+            "container",
+            spec_cpu_quota=cgroup.quota_us,
+            cpu_cfs_periods_total=cgroup.periods,
+            cpu_cfs_throttled_periods_total=cgroup.throttled_periods,
+            cpu_cfs_throttled_seconds_total=cgroup.throttled_ns / 1e9,
+        )
+
+
+def _add_network(page: _Page, labels: Labels, interfaces: Iterable[Interface]) -> None:
+    for name, received, sent in interfaces:
+        for direction, traffic in (("receive", received), ("transmit", sent)):
+            page.add(
+                {**labels, "interface": name},
+                f"container_network_{direction}",
+                bytes_total=traffic.bytes,
+                packets_total=traffic.packets,
+                errors_total=traffic.errors,
+                packets_dropped_total=traffic.dropped,
+            )
+
+
+def probe_metrics(pods: Iterable[tuple[PodRef, ProbeCounts]]) -> bytes:
+    """Return `/metrics/probes`."""
+    page = _Page()
+    for pod, counts in pods:
+        of_pod = {"namespace": pod.namespace, "pod": pod.name, "pod_uid": pod.uid}
+        for (container, kind), seconds in counts.seconds.items():
+            labels = of_pod | {"container": container, "probe_type": kind}
+            results = {k[2]: n for k, n in counts.results.items() if k[:2] == (container, kind)}
+            for result, count in results.items():
+                page.add(labels | {"result": result}, "prober", probe_total=count)
+            duration = page.metric("prober_probe_duration_seconds", "summary")
+            duration.add_sample(f"{duration.name}_sum", labels, seconds)
+            duration.add_sample(f"{duration.name}_count", labels, sum(results.values()))
+    return generate_latest(page)
+
+
+def kubelet_metrics(
+    node: str, pods: Sequence[RuntimePod], claims: Mapping[tuple[str, str], VolumeUsage]
+) -> bytes:
+    """Return the node's part of `/metrics`; `claims` are by namespace and name."""
+    page = _Page()
+    page.add({"node": node}, "kubelet", node_name=1)
+    page.add({}, "kubelet", running_pods=sum(any(s.ready for s in p.sandboxes) for p in pods))
+    states = Counter(c.state for p in pods for c in p.containers)
+    for state in ContainerState:
+        page.add({"container_state": str(state)}, "kubelet", running_containers=states[state])
+    for (namespace, name), volume in claims.items():
+        page.add(
+            {"namespace": namespace, "persistentvolumeclaim": name},
+            "kubelet_volume_stats",
+            capacity_bytes=volume.capacity_bytes,
+            available_bytes=volume.available_bytes,
+            used_bytes=volume.used_bytes,
+            inodes=volume.inodes,
+            inodes_free=volume.inodes_free,
+            inodes_used=volume.inodes_used,
+        )
+    return generate_latest(page)

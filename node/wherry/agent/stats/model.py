@@ -1,0 +1,107 @@
+"""What is measured of pods, as values. Pure."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from wherry.agent.runtime import ContainerRecord
+from wherry.agent.storage.driver import VolumeUsage
+from wherry.agent.views import Pod
+
+
+@dataclass(frozen=True, slots=True)
+class CgroupStats:
+    """The counters of a cgroup and all below it, and its limits (0: none)."""
+
+    path: str = ""
+    cpu_ns: int = 0
+    periods: int = 0
+    throttled_periods: int = 0
+    throttled_ns: int = 0
+    usage_bytes: int = 0
+    working_set_bytes: int = 0
+    rss_bytes: int = 0
+    cache_bytes: int = 0
+    page_faults: int = 0
+    major_page_faults: int = 0
+    oom_kills: int = 0
+    threads: int = 0
+    limit_bytes: int = 0
+    quota_us: int = 0
+
+
+class Traffic(NamedTuple):
+    """One direction of a network interface."""
+
+    bytes: int
+    packets: int
+    errors: int
+    dropped: int
+
+
+class Interface(NamedTuple):
+    """The counters of a network interface."""
+
+    name: str
+    received: Traffic
+    sent: Traffic
+
+
+class Space(NamedTuple):
+    """What files take on a disk."""
+
+    bytes: int = 0
+    inodes: int = 0
+
+
+def total(*spaces: Space) -> Space:
+    """Return the sum."""
+    return Space(sum(s.bytes for s in spaces), sum(s.inodes for s in spaces))
+
+
+@dataclass(frozen=True, slots=True)
+class Files:
+    """A pod's volumes, and its logs by container name."""
+
+    volumes: Sequence[VolumeUsage] = ()
+    logs: Mapping[str, Space] = field(default_factory=dict)
+
+    @property
+    def ephemeral(self) -> Space:
+        """Return what they take on the node's disk."""
+        local = (Space(v.used_bytes, v.inodes_used) for v in self.volumes if v.ephemeral)
+        return total(*local, *self.logs.values())
+
+
+@dataclass(frozen=True, slots=True)
+class RunningContainer:
+    """A running container; `rootfs` is its writable layer."""
+
+    record: ContainerRecord
+    cgroup: CgroupStats
+    rootfs: Space
+
+
+@dataclass(frozen=True, slots=True)
+class PodStats:
+    """A pod; its cgroup also counts the sandbox, ended containers and volumes in memory."""
+
+    pod: Pod
+    cgroup: CgroupStats
+    containers: Sequence[RunningContainer] = ()
+    network: Sequence[Interface] = ()
+    files: Files = field(default_factory=Files)
+
+    @property
+    def rootfs(self) -> Space:
+        """Return what the writable layers take."""
+        return total(*(c.rootfs for c in self.containers))
+
+    @property
+    def ephemeral(self) -> Space:
+        """Return what counts as ephemeral storage."""
+        return total(self.rootfs, self.files.ephemeral)
+
+    def ephemeral_bytes(self, container: RunningContainer) -> int:
+        """Return one container's ephemeral storage."""
+        return container.rootfs.bytes + self.files.logs.get(container.record.name, Space()).bytes
