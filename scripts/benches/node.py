@@ -103,7 +103,8 @@ def measure(report: Report, layout: Layout, ours: Deployment, bare: BareCri, tur
         report.add(
             f"{replicas} ready, to bare CRI calls", statistics.median(ratios), "x", "<= 1.15"
         )
-    report.add("CPU of master and node for each pod", statistics.median(cpus), "s", "<= 0.06")
+        if replicas == SIZES[-1]:
+            report.add("CPU of master and node for a pod", statistics.median(cpus), "s", "<= 0.06")
     report.add("idle node with 30 pods", idle_percent(node.values()), "% of core", "< 2")
     report.add("agent with 30 pods", rss_mb(node["agent"]), "MB", "< 70")
 

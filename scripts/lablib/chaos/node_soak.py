@@ -31,7 +31,7 @@ async def soak(experiment: Experiment, seconds: float, seed: int) -> None:
     before = await aside(census.inventory, experiment.layout)
     await _scale(experiment, 3)
     await _settled(experiment, 3)
-    delays_s = []
+    delays_s: list[float] = []
     end_s = CLOCK.monotonic() + seconds
     async with asyncio.TaskGroup() as group:
         watching = group.create_task(_never_twice(experiment))
