@@ -33,6 +33,7 @@ from wherry.api.kinds import (
     ROLE_BINDING,
     SECRET,
     SERVICE_ACCOUNT,
+    SUBNET_LEASE,
     Kind,
 )
 from wherry.apiserver.access.setup import AccessFlags, set_up
@@ -76,6 +77,10 @@ class Try(NamedTuple):
 
 def named(name: str, **rest: Any) -> Object:
     return {"metadata": {"name": name}, **rest}
+
+
+def subnet_lease(number: int, node: str) -> Object:
+    return named(f"10.244.{number}.0-24", PublicIP="192.0.2.1", node=node)
 
 
 def labelled(label: str, **meta: str) -> Object:
@@ -168,6 +173,17 @@ TABLE = [
     Try(OVERLAY, "patch", NODE, "n1", OK, {"spec": {"podCIDR": "10.244.1.0/24"}}),
     Try(OVERLAY, "patch", NODE, "n1", "only set spec.podCIDR", {"spec": {"taints": None}}),
     Try(OVERLAY, "patch", NODE, "n1", "only set spec.podCIDR", labelled("a")),
+    Try(N1, "create", SUBNET_LEASE, "", OK, subnet_lease(1, "n1")),
+    Try(N1, "create", SUBNET_LEASE, "", "its own subnet lease", subnet_lease(2, "n2")),
+    Try(OVERLAY, "create", SUBNET_LEASE, "", OK, subnet_lease(2, "n2")),
+    Try(OVERLAY, "create", SUBNET_LEASE, "", OK, subnet_lease(3, "gone")),
+    Try(N1, "patch", SUBNET_LEASE, "10.244.2.0-24", "its own subnet lease", {"node": "n1"}),
+    Try(N1, "delete", SUBNET_LEASE, "10.244.2.0-24", "its own subnet lease"),
+    Try(N1, "delete", SUBNET_LEASE, "10.244.3.0-24", OK),
+    Try(OVERLAY, "delete", SUBNET_LEASE, "10.244.1.0-24", 'only node "n1"'),
+    Try(OVERLAY, "patch", SUBNET_LEASE, "10.244.2.0-24", OK, labelled("a")),
+    Try("system:node:n2", "patch", SUBNET_LEASE, "10.244.2.0-24", OK, labelled("b")),
+    Try(OVERLAY, "patch", SUBNET_LEASE, "10.244.2.0-24", 'only node "n2"', labelled("c")),
     Try(N1, "create", LEASE, "", OK, named("n1")),
     Try(N1, "create", LEASE, "", "with the same name as the requesting node", named("n2")),
     Try(N1, "patch", POD, "mine/status", OK, condition("Ready")),

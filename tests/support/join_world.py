@@ -23,8 +23,10 @@ from wherry.api.kinds import (
     CERTIFICATE_SIGNING_REQUEST,
     CONFIG_MAP,
     ENDPOINTS,
+    NETWORK_CONFIG,
     NODE,
     SECRET,
+    SERVICE_CIDR,
     Kind,
 )
 from wherry.apiserver.serving.bootstrap import BootstrapConfig, cluster_info
@@ -65,6 +67,12 @@ class Disk:
         self._step()
 
 
+def _found(objects: dict[str, dict[str, Any]], name: str) -> bytes:
+    if name not in objects:
+        raise NotFoundError(f"{name} not found")
+    return orjson.dumps(objects[name])
+
+
 class JoinCluster:
     """Answers like an API server with its controllers; `most_s` is a certificate's life."""
 
@@ -78,6 +86,8 @@ class JoinCluster:
         self.requests: dict[str, dict[str, Any]] = {}
         self.nodes: dict[str, dict[str, Any]] = {}
         self.secrets: dict[str, dict[str, Any]] = {}
+        self.network: dict[Kind, dict[str, Any]] = {}
+        """NetworkConfig and ServiceCIDR; older masters show neither to a node."""
         self.made = 0
         self.calls = 0
         self.away = range(0)
@@ -96,19 +106,17 @@ class JoinCluster:
             subsets = [{"addresses": [{"ip": ip} for ip in self.masters]}] if self.masters else []
             return orjson.dumps({"metadata": {"name": "kubernetes"}, "subsets": subsets})
         if kind == NODE:
-            if name not in self.nodes:
-                raise NotFoundError(f"{name} not found")
-            return orjson.dumps(self.nodes[name])
+            return _found(self.nodes, name)
+        if kind in (NETWORK_CONFIG, SERVICE_CIDR):
+            if kind not in self.network:
+                raise ForbiddenError(f"{user} may not read {name}")
+            return orjson.dumps(self.network[kind])
         if kind == SECRET:
             if name != f"bootstrap-token-{user.removeprefix('system:bootstrap:')}":
                 raise ForbiddenError(f"{user} may not read {name}")
-            if name not in self.secrets:
-                raise NotFoundError(f"{name} not found")
-            return orjson.dumps(self.secrets[name])
+            return _found(self.secrets, name)
         assert kind == CERTIFICATE_SIGNING_REQUEST
-        if name not in self.requests:
-            raise NotFoundError(f"{name} not found")
-        return orjson.dumps(self.requests[name])
+        return _found(self.requests, name)
 
     def accept(self, user: str, groups: list[str], body: bytes) -> bytes:
         self._answer()

@@ -10,12 +10,13 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from ssl import TLSVersion
-from typing import Annotated, Any
+from typing import Annotated
 
 import click
 
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
+from wherry.api.families import parse_ranges
 from wherry.apiserver.access.setup import AccessFlags, set_up
 from wherry.apiserver.access.tokens import DEFAULT_ISSUER, TokenConfig
 from wherry.apiserver.admission.config import AdmissionFlags
@@ -30,6 +31,7 @@ from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
 from wherry.apiserver.serving.stores import open_store
 from wherry.http.message import DEFAULT_LIMITS, Limits
+from wherry.kinds.pod_network import network_config
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
 from wherry.process.flags import FILE, PORT, Flag, with_flags
@@ -82,9 +84,9 @@ class Flags:
         ),
         Flag(metavar="URL[,URL...]"),
     ]
-    service_cluster_ip_range: Annotated[str, Flag(metavar="CIDR")] = "10.96.0.0/12"
+    service_cluster_ip_range: Annotated[str, Flag(metavar="CIDR[,CIDR]")] = "10.96.0.0/12"
     service_node_port_range: Annotated[str, Flag(metavar="FIRST-LAST")] = "30000-32767"
-    cluster_cidr: Annotated[str, "Pod addresses.", Flag(metavar="CIDR")] = "10.244.0.0/16"
+    cluster_cidr: Annotated[str, "Pod addresses.", Flag(metavar="CIDR[,CIDR]")] = "10.244.0.0/16"
     tls_cert_file: Annotated[Path, FILE, "Serving certificate."]
     tls_private_key_file: Annotated[Path, FILE, "Its key."]
     tls_min_version: Annotated[
@@ -205,7 +207,7 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
         secure_port=flags.secure_port,
         service_cidr=config.service_cidr,
         dns_ip=config.dns_ip,
-        network=_network(flags.cluster_cidr),
+        network=network_config(flags.cluster_cidr),
         ca=read_text(flags.client_ca_file),
         grpc_port=flags.grpc_port,
     )
@@ -286,9 +288,10 @@ def registry_config(flags: Flags) -> RegistryConfig:
     Raises:
         ConfigError: a range cannot be read.
     """
-    network = _cidr(flags.service_cluster_ip_range, "--service-cluster-ip-range")
-    if network.num_addresses <= _DNS_ADDRESS:
-        raise ConfigError(f"--service-cluster-ip-range {network} is too small: use /24 or larger")
+    ranges = parse_ranges(flags.service_cluster_ip_range, "--service-cluster-ip-range")
+    if small := next((each for each in ranges if each.num_addresses <= _DNS_ADDRESS), None):
+        advice = f"use /{small.max_prefixlen - 8} or larger"
+        raise ConfigError(f"--service-cluster-ip-range {small} is too small: {advice}")
     first, dash, last = flags.service_node_port_range.partition("-")
     if not (dash and first.isdigit() and last.isdigit() and 0 < int(first) <= int(last) < 65536):
         raise ConfigError(
@@ -297,9 +300,9 @@ def registry_config(flags: Flags) -> RegistryConfig:
     key_file = flags.service_account_signing_key_file
     return RegistryConfig(
         admission=flags.admission.config(),
-        service_cidr=str(network),
+        service_cidr=",".join(map(str, ranges)),
         node_ports=(int(first), int(last)),
-        dns_ip=str(network[_DNS_ADDRESS]),
+        dns_ip=str(ranges[0][_DNS_ADDRESS]),
         root_ca=read_text(flags.client_ca_file),
         tokens=TokenConfig(
             signing_key=read_text(key_file).encode() if key_file else None,
@@ -318,19 +321,6 @@ def _agent_tls(flags: Flags, tls: TlsFiles) -> TlsFiles:
     files = TlsFiles(certificate, key, flags.client_ca_file)
     files.check()
     return files
-
-
-def _network(pod_cidr: str) -> dict[str, Any]:
-    network = _cidr(pod_cidr, "--cluster-cidr")
-    default = BootstrapConfig(advertise_address="127.0.0.1").network
-    return {**default, "Network": str(network)}
-
-
-def _cidr(text: str, flag: str) -> ipaddress.IPv4Network:
-    try:
-        return ipaddress.IPv4Network(text)
-    except ValueError as error:
-        raise ConfigError(f"{flag}: {error}") from error
 
 
 def _address(text: str, flag: str) -> str:

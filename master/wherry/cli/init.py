@@ -17,9 +17,11 @@ from pathlib import Path
 import click
 
 from wherry.api.errors import ConfigError
+from wherry.api.families import parse_ranges
 from wherry.cli.join_token import ca_fingerprint
 from wherry.cli.kubeconfig import Access, Kubeconfig, follow
 from wherry.cli.layout import Host, identities
+from wherry.cli.ranges import SERVICE_CIDR, SERVICE_HELP
 from wherry.pki.certificates import create_ca, create_signing_key, hosts, issue, names
 from wherry.pki.request import belongs
 from wherry.pki.subject import KeyPair, Subject
@@ -28,7 +30,6 @@ from wherry.process.files import atomic_write
 from wherry.process.text import read_text
 
 PRIVATE = 0o600
-SERVICE_CIDR = "10.96.0.0/12"
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 SAN_HELP = (
     "Further name or address in the API servers' certificate, as behind a load balancer; repeat "
@@ -56,10 +57,11 @@ class Cluster:
         Raises:
             ConfigError: the range of cluster IPs is none.
         """
+        refusal = f"cannot use --service-cidr {self.service_cidr}"
         try:
-            return str(ipaddress.ip_network(self.service_cidr)[1])
-        except (ValueError, IndexError) as error:
-            raise ConfigError(f"cannot use --service-cidr {self.service_cidr}: {error}") from error
+            return str(parse_ranges(self.service_cidr, refusal)[0][1])
+        except IndexError as error:
+            raise ConfigError(f"{refusal}: {error}") from error
 
 
 def initialise(cluster: Cluster, *, now_s: float, renew: bool = False) -> list[str]:
@@ -235,7 +237,7 @@ def parse_sans(given: Iterable[str]) -> tuple[str, ...]:
 )
 @click.option("--master", multiple=True, metavar="NAME=IP", help="A master; repeat for each.")
 @click.option("--node", multiple=True, metavar="NAME=IP", help="A node; repeat for each.")
-@click.option("--service-cidr", default=SERVICE_CIDR, help="Range of cluster IPs.")
+@click.option("--service-cidr", default=SERVICE_CIDR, help=SERVICE_HELP)
 @click.option("--port", default=6443, help="The API servers' HTTPS port, for the kubeconfig.")
 @click.option("--tls-san", multiple=True, metavar="NAME|IP", help=SAN_HELP)
 @click.option("--hollow", is_flag=True, help="Also a certificate for hollow nodes on --node.")

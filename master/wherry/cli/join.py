@@ -3,7 +3,7 @@
     1  cluster-info, read without trust; its authority must have the hash in the token
     2  keys, made here; certificates for the agent, overlay, proxy and DNS by certificate
        requests, asked for with the token over connections that the authority vouches for
-    3  the masters' addresses, read as the new node: its certificate works
+    3  the masters' addresses and the cluster's ranges, read as the new node: its certificate works
     4  machine.yaml, by which `wherry up --data-dir DIR` knows everything
 
 Nothing is written before 1 has succeeded. Every step looks at what is there, so a run that
@@ -22,8 +22,14 @@ import click
 import orjson
 
 from wherry.api.clock import Clock
-from wherry.api.errors import ConfigError, StatusError, UnauthorizedError
-from wherry.api.kinds import ENDPOINTS
+from wherry.api.errors import (
+    ConfigError,
+    ForbiddenError,
+    NotFoundError,
+    StatusError,
+    UnauthorizedError,
+)
+from wherry.api.kinds import ENDPOINTS, NETWORK_CONFIG, SERVICE_CIDR
 from wherry.cli.cluster_info import Server, cluster_info
 from wherry.cli.join_token import JoinToken, parse_token, pinned
 from wherry.cli.layout import Host
@@ -37,7 +43,8 @@ from wherry.cli.machine_file import (
 )
 from wherry.cli.obtain import TIMEOUT_S, obtain
 from wherry.cli.pairs import Pairs, Write
-from wherry.cli.rest import RestServer, parse_address
+from wherry.cli.ranges import Ranges
+from wherry.cli.rest import Objects, RestServer, parse_address
 from wherry.cli.taken import refuse_taken_name
 from wherry.pki.node import node_pairs, why_no_node_name
 from wherry.process.clock import SystemClock
@@ -117,7 +124,7 @@ class Join:
         self._keep_authority(ca)
         host = Host(name, address or self._server.local_address)
         await self._certificates(ca, host)
-        machine = JoinedMachine(host, await self._doors(ca, host, info.grpc_port))
+        machine = await self._machine(ca, host, info.grpc_port)
         self._write(self._directory / FILE_NAME, format_machine(machine))
         return machine
 
@@ -165,16 +172,28 @@ class Join:
                 raise ConfigError(f"cannot ask for a certificate: {error}") from error
             self._pairs.install(file, certificate)
 
-    async def _doors(self, ca: bytes, host: Host, port: int) -> tuple[str, ...]:
-        """Read the masters' gRPC addresses with the new certificate."""
+    async def _machine(self, ca: bytes, host: Host, port: int) -> JoinedMachine:
+        """Read the masters' gRPC addresses and the cluster's ranges with the new certificate."""
         file = f"agent-{host.name}"
         certificate, key = self._pairs.path(file, "crt"), self._pairs.path(file, "key")
         api = self._server.by_certificate(ca, certificate, key)
         try:
             found = orjson.loads(await api.get(ENDPOINTS, "kubernetes", "default"))
+            ranges = await _ranges(api)
         except StatusError as error:
             raise ConfigError(f"cannot ask for the masters' addresses: {error}") from error
-        return doors(addresses_of(found), port, first=self._server.address.host)
+        masters = doors(addresses_of(found), port, first=self._server.address.host)
+        return JoinedMachine(host, masters, flags=ranges.flags)
+
+
+async def _ranges(api: Objects) -> Ranges:
+    try:
+        network = orjson.loads(await api.get(NETWORK_CONFIG, "config"))
+        services = orjson.loads(await api.get(SERVICE_CIDR, "kubernetes"))["spec"]["cidrs"]
+    except (ForbiddenError, NotFoundError):
+        return Ranges()  # masters of an older version
+    pods = filter(None, (network["Network"], network.get("IPv6Network")))
+    return Ranges(",".join(pods), ",".join(services))
 
 
 def _read(path: Path) -> bytes:

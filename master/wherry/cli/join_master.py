@@ -34,7 +34,7 @@ from wherry.api.kinds import SECRET
 from wherry.cli import cluster_file, machine_file
 from wherry.cli.cluster_file import ClusterFile, format_cluster, parse_cluster_file
 from wherry.cli.cluster_info import Server, cluster_info
-from wherry.cli.init import PRIVATE, SERVICE_CIDR, Cluster, initialise
+from wherry.cli.init import PRIVATE, Cluster, initialise
 from wherry.cli.join_token import JoinToken, pinned
 from wherry.cli.layout import Host
 from wherry.cli.lists import UNFINISHED
@@ -43,6 +43,7 @@ from wherry.cli.master_files import CLUSTER, FIELD, PUBLIC, unseal
 from wherry.cli.master_stores import Stores
 from wherry.cli.masters import masters_of, why_not_join, why_unhealthy
 from wherry.cli.pairs import Write
+from wherry.cli.ranges import SERVICE_CIDR
 from wherry.cli.taken import refuse_taken_name
 from wherry.pki.node import why_no_node_name
 from wherry.pki.tls import TlsFiles

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.cli.layout import Host
+from wherry.cli.ranges import CLUSTER_CIDR, SERVICE_CIDR
 
 PORTS: Final = {
     "secure": 6443,
@@ -76,7 +77,10 @@ class Machine:
     signing_duration: str = "8760h0m0s"
     """How long they last."""
     runtime_endpoint: str = "unix:///run/containerd/containerd.sock"
-    service_cidr: str = "10.96.0.0/12"
+    cluster_cidr: str = CLUSTER_CIDR
+    service_cidr: str = SERVICE_CIDR
+    ipv6_address: str = ""
+    """Of a node in a dual-stack cluster."""
     sans: tuple[str, ...] = ()
     """Further names and addresses of the API server, of a lone master."""
     snapshots: tuple[str, ...] = ()
@@ -211,6 +215,7 @@ def _apiserver(machine: Machine) -> Planned:
             *("--grpc-port", ports["grpc"]),
             *("--store", "memory://" if machine.ephemeral else stores),
             *("--service-cluster-ip-range", machine.service_cidr),
+            *("--cluster-cidr", machine.cluster_cidr),
             *("--tls-cert-file", pki / "apiserver.crt"),
             *("--tls-private-key-file", pki / "apiserver.key"),
             *("--client-ca-file", pki / "ca.crt"),
@@ -284,6 +289,7 @@ def listeners(machine: Machine) -> list[tuple[str, str, int]]:
 
 def _node(machine: Machine) -> list[Planned]:
     name, directory = machine.host.name, machine.directory
+    addresses = filter(None, (machine.host.address, machine.ipv6_address))
     return [
         _planned(
             machine,
@@ -291,8 +297,9 @@ def _node(machine: Machine) -> list[Planned]:
             [
                 *("--node-name", name),
                 *("--public-ip", machine.host.address),
+                *(("--public-ipv6", machine.ipv6_address) if machine.ipv6_address else ()),
                 *("--state-dir", directory / "overlay"),
-                *_client(machine, "overlay"),
+                *_client(machine, agent_identity(machine.host)),
             ],
         ),
         _planned(
@@ -302,12 +309,21 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--runtime", "cri"),
                 *("--runtime-endpoint", machine.runtime_endpoint),
                 *("--node-name", name),
-                *("--node-ip", machine.host.address),
+                *("--node-ip", ",".join(addresses)),
                 *("--port", machine.ports["agent"]),
                 *("--root-dir", directory / "agent"),
                 *_client(machine, agent_identity(machine.host)),
             ],
         ),
-        _planned(machine, "proxy", ["--node-name", name, *_client(machine, "proxy")]),
+        _planned(
+            machine,
+            "proxy",
+            [
+                *("--node-name", name),
+                *("--cluster-cidr", machine.cluster_cidr),
+                *("--service-cidr", machine.service_cidr),
+                *_client(machine, "proxy"),
+            ],
+        ),
         _planned(machine, "dns", ["--state-dir", directory / "dns", *_client(machine, "dns")]),
     ]

@@ -4,10 +4,14 @@ import errno
 import logging
 import os
 import socket
+from ipaddress import IPv6Address
 from typing import Final
 
 from wherry.api.errors import ConfigError
+from wherry.cli.layout import Host
+from wherry.cli.lists import read_masters
 from wherry.cli.plan import Machine, listeners
+from wherry.cli.ranges import CLUSTER_CIDR, Ranges
 
 log = logging.getLogger(__name__)
 _OTHER_PORTS: Final = "choose other ports with --ports-from"
@@ -29,6 +33,7 @@ def check(machine: Machine) -> None:
             f"{machine.pki / 'ca.crt'} is missing: this machine is no node of a cluster yet; "
             "run 'wherry join TOKEN --server https://MASTER:6443' first"
         )
+    check_ranges(machine)
     check_ports(machine)
     if "node" in machine.roles and machine.runtime == "cri":
         if os.geteuid() != 0:
@@ -39,6 +44,52 @@ def check(machine: Machine) -> None:
         if why := why_no_runtime(machine.runtime_endpoint):
             # No refusal: after a boot it may come later, and a master does not need it.
             log.warning("%s", why)
+
+
+def check_ranges(machine: Machine) -> None:
+    """Refuse to start a master with other IP families than at its last start.
+
+    Raises:
+        ConfigError: names the flags of that start.
+    """
+    flags = read_masters(machine.directory).flags
+    if "service-cidr" not in flags or machine.ephemeral:
+        return
+    was = Ranges(str(flags.get("cluster-cidr", CLUSTER_CIDR)), str(flags["service-cidr"]))
+    if was.dual_stack != Ranges(machine.cluster_cidr).dual_stack:
+        raise ConfigError(
+            "dual stack cannot be switched on or off in an existing cluster: start it with "
+            f"--cluster-cidr {was.pods} --service-cidr {was.services}"
+        )
+    if was.pods != machine.cluster_cidr:
+        log.warning("--cluster-cidr was %s; pod IPs still follow NetworkConfig config", was.pods)
+
+
+def ipv6_address(given: str, host: Host, ranges: Ranges) -> str:
+    """Return a node's IPv6 address, "" without dual stack.
+
+    Raises:
+        ConfigError: it needs one and has none, or `given` cannot be used.
+    """
+    if not ranges.dual_stack:
+        if given:
+            raise ConfigError(
+                "--ipv6-address needs IPv6 ranges in --cluster-cidr and --service-cidr"
+            )
+        return ""
+    # Here: other clusters need not load pyroute2.
+    from wherry.host.addresses import ipv6_beside
+
+    found = given or ipv6_beside(host.address)
+    if not found:
+        raise ConfigError(
+            f"dual stack needs an IPv6 address on the interface of {host.address}: add one, or "
+            "name another interface's with --ipv6-address"
+        )
+    try:
+        return str(IPv6Address(found))
+    except ValueError as error:
+        raise ConfigError(f"--ipv6-address: {error}") from error
 
 
 def check_ports(machine: Machine) -> None:

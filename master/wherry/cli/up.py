@@ -52,6 +52,7 @@ from wherry.cli.plan import (
     plan,
     ports_from,
 )
+from wherry.cli.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
 from wherry.cli.renewal import Renewal
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.informer import Informer
@@ -121,7 +122,11 @@ class Flags:
         "unix:///run/containerd/containerd.sock"
     )
     tls_san: Annotated[tuple[str, ...], SAN_HELP, Flag(metavar="NAME|IP")] = ()
-    service_cidr: Annotated[str, "Range of cluster IPs."] = "10.96.0.0/12"
+    cluster_cidr: Annotated[str, CLUSTER_HELP] = CLUSTER_CIDR
+    service_cidr: Annotated[str, SERVICE_HELP] = SERVICE_CIDR
+    ipv6_address: Annotated[
+        str, "Of a dual-stack node.  [default: the first on the interface of --address]"
+    ] = ""
     cluster_signing_duration: Annotated[
         str, "How long certificates of nodes that join last; nodes renew them in time."
     ] = "8760h0m0s"
@@ -150,6 +155,9 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     """Run and supervise all processes of this machine, until told to stop."""
     host = _host(flags.name, flags.address)
     masters = tuple(map(parse_host, flags.master)) or (host,)
+    ranges = Ranges.parse(flags.cluster_cidr, flags.service_cidr)
+    has_pods = "node" in flags.role and flags.runtime == "cri"
+    ipv6 = preflight.ipv6_address(flags.ipv6_address, host, ranges) if has_pods else ""
     scratch = flags.ephemeral and flags.data_dir is None
     if flags.ephemeral and len(masters) > 1:
         raise ConfigError("--ephemeral keeps state in one process: it cannot have several masters")
@@ -165,7 +173,9 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         masters=masters,
         apiservers=() if flags.master or "master" in flags.role else flags.apiserver,
         runtime_endpoint=preflight.parse_endpoint(flags.runtime_endpoint),
-        service_cidr=flags.service_cidr,
+        cluster_cidr=ranges.pods,
+        service_cidr=ranges.services,
+        ipv6_address=ipv6,
         signing_duration=flags.cluster_signing_duration,
         snapshots=flags.snapshots.arguments(),
         apiserver_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kube_apiserver_arg),
@@ -278,6 +288,7 @@ def _with_masters(machine: Machine) -> Machine:
 
 def _remember(machine: Machine, masters: Sequence[Host]) -> None:
     flags: dict[str, str | int] = {
+        **Ranges(pods=machine.cluster_cidr).flags,
         "service-cidr": machine.service_cidr,
         "cluster-signing-duration": machine.signing_duration,
     }

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
+from wherry.api.families import IPV4, family_of
 from wherry.api.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
 from wherry.api.objects import Node, Pod, Service
 from wherry.controllers.framework import (
@@ -137,6 +138,12 @@ def addresses_of(pod: Pod) -> list[str]:
     return [p.ip for p in pod.status.pod_ips if p.ip] or [pod.status.pod_ip]
 
 
+def families_of(service: Service) -> Sequence[str]:
+    """Return the Service's IP families, the primary one first."""
+    spec = service.spec
+    return spec.ip_families or [family_of(ip) for ip in spec.cluster_ips] or [IPV4]
+
+
 def ports_of(service: Service, pod: Pod) -> PortSet:
     """Resolve the Service's ports for one pod; a named port that the pod lacks is left out."""
     found = []
@@ -180,24 +187,22 @@ def _desired(
     service: Service, pods: Iterable[Pod], nodes: Mapping[str, Node]
 ) -> dict[tuple[str, PortSet], dict[str, Json]]:
     """Return endpoints by (address family, ports) and then by pod uid."""
-    families = {_family(ip) for ip in service.spec.cluster_ips if ip and ip != "None"}
+    families = families_of(service)
     wanted: dict[tuple[str, PortSet], dict[str, Json]] = {}
     for pod in filter(eligible, pods):
         ports = ports_of(service, pod)
         if service.spec.ports and not ports:
             continue
         for address in addresses_of(pod):
-            family = _family(address)
-            if not families or family in families:
+            family = family_of(address)
+            if family in families:
                 endpoint = _endpoint(service, pod, nodes.get(pod.spec.node_name), address)
                 wanted.setdefault((family, ports), {})[pod.metadata.uid] = endpoint
-    if not wanted:  # one empty slice says that there is nothing, rather than nothing being known
-        wanted[min(families, default="IPv4"), ()] = {}
+    for family in sorted(set(families) - {family for family, _ in wanted}):
+        wanted[
+            family, ()
+        ] = {}  # an empty slice says that there is nothing, not that nothing is known
     return wanted
-
-
-def _family(address: str) -> str:
-    return "IPv6" if ":" in address else "IPv4"
 
 
 def _endpoint(service: Service, pod: Pod, node: Node | None, address: str) -> Json:

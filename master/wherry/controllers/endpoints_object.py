@@ -10,13 +10,16 @@ from typing import Final
 
 import msgspec
 
+from wherry.api.families import family_of
 from wherry.api.kinds import ENDPOINTS, POD, SERVICE
 from wherry.api.objects import Pod, Service
 from wherry.controllers.endpoints import (
     HEADLESS,
     INDICES,
     PortSet,
+    addresses_of,
     eligible,
+    families_of,
     hostname_of,
     is_headless,
     pod_reference,
@@ -98,21 +101,22 @@ def _comparable(subset: Json) -> Json:
 
 
 def _subsets(service: Service, pods: Iterable[Pod]) -> tuple[list[Json], bool]:
-    """Return the subsets, and whether addresses had to be left out."""
+    """Return the subsets of the primary family, and whether addresses had to be left out."""
     everybody = service.spec.publish_not_ready_addresses
     groups: dict[PortSet, tuple[list[Json], list[Json]]] = {}
-    count = 0
+    count, family = 0, families_of(service)[0]
     for pod in sorted(pods, key=lambda p: (p.status.pod_ip, p.metadata.uid)):
         if not eligible(pod) or (pod.metadata.deleting and not everybody):
             continue
         ports = ports_of(service, pod)
-        if service.spec.ports and not ports:
+        ip = next((ip for ip in addresses_of(pod) if family_of(ip) == family), "")
+        if not ip or (service.spec.ports and not ports):
             continue
         count += 1
         if count > MAX_ADDRESSES:
             break
         ready, not_ready = groups.setdefault(ports, ([], []))
-        (ready if everybody or pod.ready else not_ready).append(_address(service, pod))
+        (ready if everybody or pod.ready else not_ready).append(_address(service, pod, ip))
     subsets = [
         _comparable(
             {
@@ -130,9 +134,9 @@ def _without_empty(port: Json) -> Json:
     return {key: value for key, value in port.items() if value != ""}
 
 
-def _address(service: Service, pod: Pod) -> Json:
+def _address(service: Service, pod: Pod, ip: str) -> Json:
     full = {
-        "ip": pod.status.pod_ip,
+        "ip": ip,
         "hostname": hostname_of(service, pod),
         "nodeName": pod.spec.node_name,
         "targetRef": pod_reference(pod),

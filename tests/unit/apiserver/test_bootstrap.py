@@ -47,6 +47,9 @@ def test_a_new_cluster_has_its_first_objects() -> None:
             assert service["spec"]["clusterIP"] == "10.96.0.1"
             dns = await w.get(kinds.SERVICE, "kube-dns", "kube-system")
             assert dns["spec"]["clusterIP"] == "10.96.0.10"
+            ranges = await w.get(kinds.SERVICE_CIDR, "kubernetes")
+            assert ranges["spec"] == {"cidrs": ["10.96.0.0/12"]}
+            assert ranges["status"]["conditions"][0]["status"] == "True"
             network = await w.get(kinds.NETWORK_CONFIG, "config")
             assert network["Backend"] == {"Type": "vxlan", "VNI": 1, "Port": 8472}
             assert await published(w) == ["192.168.0.1:6443"]

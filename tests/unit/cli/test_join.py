@@ -10,6 +10,7 @@ from join_world import Disk, JoinCluster, JoinServer, SwitchedOff
 from virtual_loop import VirtualClock
 
 from wherry.api.errors import ConfigError, UnavailableError
+from wherry.api.kinds import NETWORK_CONFIG, SERVICE_CIDR
 from wherry.cli.cluster_info import read_cluster_info
 from wherry.cli.join import Join
 from wherry.cli.join_token import JoinToken, ca_fingerprint, parse_token, pinned
@@ -85,6 +86,22 @@ def test_a_machine_gets_all_it_needs_and_a_second_run_nothing(tmp_path: Path) ->
         assert join.complete("", "")
         await join.run("n1")
         assert (files(tmp_path), cluster.made) == (before, 4)
+
+    virtual_loop.run(main())
+
+
+def test_a_machine_learns_the_ranges_of_the_cluster(tmp_path: Path) -> None:
+    async def main() -> None:
+        cluster = JoinCluster(VirtualClock())
+        cluster.network = {
+            NETWORK_CONFIG: {"Network": "10.1.0.0/16", "IPv6Network": "fd01::/56"},
+            SERVICE_CIDR: {"spec": {"cidrs": ["10.2.0.0/16", "fd02::/112"]}},
+        }
+        await joining(cluster, tmp_path).run("n1")
+        assert parse_machine((tmp_path / "machine.yaml").read_bytes()).flags == {
+            "cluster-cidr": "10.1.0.0/16,fd01::/56",
+            "service-cidr": "10.2.0.0/16,fd02::/112",
+        }
 
     virtual_loop.run(main())
 

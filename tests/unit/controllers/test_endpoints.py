@@ -90,6 +90,20 @@ def test_a_slice_is_labelled_owned_and_complete() -> None:
     ]
 
 
+@pytest.mark.parametrize("families", [["IPv4"], ["IPv6"], ["IPv6", "IPv4"]])
+def test_each_family_has_a_slice_and_endpoints_has_the_first(families: list[str]) -> None:
+    ips = {"IPv4": "10.0.0.1", "IPv6": "fd00::1"}
+    both = pod("a", status={"podIP": "10.0.0.1", "podIPs": [{"ip": ip} for ip in ips.values()]})
+    headless = service(clusterIP="None", clusterIPs=["None"], ipFamilies=families)
+    for pods in ([], [both]):
+        assert {
+            made.body["addressType"]: [e["addresses"] for e in made.body["endpoints"]]
+            for made in endpoints.reconcile(headless, pods, {}, [])
+        } == {family: [[ips[family]]] * len(pods) for family in families}
+    [made] = endpoints_object.reconcile(headless, [both], None)
+    assert [a["ip"] for a in made.body["subsets"][0]["addresses"]] == [ips[families[0]]]
+
+
 def test_named_ports_are_looked_up_in_each_pod() -> None:
     def with_port(name: str, number: int) -> Pod:
         ports = [{"name": "web", "containerPort": number}]

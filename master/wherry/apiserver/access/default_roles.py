@@ -122,6 +122,16 @@ _OWN_ROLES: Final = {
             _rule("get list watch patch", "nodes"),  # NodeRestriction leaves it spec.podCIDR
             _rule("get list watch", "networkconfigs.wherry.io"),
             _rule("get list watch create update patch delete", "subnetleases.wherry.io"),
+            _rule("create patch", "events"),
+        ],
+    ),
+    # The overlay with the node's certificate, which NodeRestriction holds to its own lease.
+    "wherry:node-network": (
+        [_group(NODES)],
+        [
+            _rule("get", "servicecidrs.networking.k8s.io"),
+            _rule("get list watch", "networkconfigs.wherry.io"),
+            _rule("list watch create patch delete", "subnetleases.wherry.io"),
         ],
     ),
     "wherry:dns": (

@@ -13,6 +13,7 @@ from wherry.api import kinds
 from wherry.apiserver import refusal
 from wherry.apiserver.access.node import OWN_CSI_NODE, OWN_LEASE, node_of
 from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.admission.subnet_lease import mark_lease, why_not_lease
 from wherry.kinds.certificate import decode
 from wherry.pki.node import HELPERS, NODE_PREFIX
 from wherry.pki.request import parse_request
@@ -46,12 +47,19 @@ class NodeRestriction(Plugin):
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
         """Select the kinds of which the Node authorizer lets a node write any object."""
         own = (kinds.NODE, kinds.POD, kinds.LEASE, kinds.CERTIFICATE_SIGNING_REQUEST)
-        return kind in own or kind in _OF_DRIVERS
+        return kind in (*own, *_OF_DRIVERS, kinds.SUBNET_LEASE)
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Mark a node's subnet lease as its own."""
+        if request.action.resource.kind == kinds.SUBNET_LEASE:
+            mark_lease(request)
 
     async def validate(self, request: Request, view: View) -> None:
         """Refuse what a node writes beyond its own."""
         action = request.action
-        if node := node_of(request.user):
+        if action.resource.kind == kinds.SUBNET_LEASE:
+            why = await why_not_lease(request, view)
+        elif node := node_of(request.user):
             why = _of_driver(node, request) or await _why_not(node, request, view)
         elif request.user.name == _OVERLAY and action.resource.kind == kinds.NODE:
             same = _without_cidr(request.object) == _without_cidr(request.old or {})

@@ -35,6 +35,7 @@ from wherry.apiserver.verbs import Action, Context, DeleteOptions, ListOptions, 
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.classes import SYSTEM_CLASSES
+from wherry.kinds.service_cidr import DEFAULT_SERVICE_CIDR
 from wherry.store.kv import LeaseNotFoundError, Put, Range, Store, prefix_end
 
 _LOG = logging.getLogger(__name__)
@@ -74,13 +75,7 @@ class BootstrapConfig:
     grpc_port: int = 6444
     service_cidr: str = "10.96.0.0/12"
     dns_ip: str = "10.96.0.10"
-    network: Object = field(
-        default_factory=lambda: {
-            "Network": "10.244.0.0/16",
-            "SubnetLen": 24,
-            "Backend": {"Type": "vxlan", "VNI": 1, "Port": 8472},
-        }
-    )
+    network: Object = field(default_factory=lambda: {"Network": "10.244.0.0/16"})
     ca: str = ""
 
 
@@ -99,6 +94,10 @@ def first_objects(config: BootstrapConfig) -> list[tuple[Kind, str, Object]]:
     ]
     network = {"metadata": {"name": "config"}, **config.network}
     objects.append((kinds.NETWORK_CONFIG, "", network))
+    ranges = {"cidrs": config.service_cidr.split(",")}
+    objects.append(
+        (kinds.SERVICE_CIDR, "", {"metadata": {"name": DEFAULT_SERVICE_CIDR}, "spec": ranges})
+    )
     kubernetes = {
         "metadata": {
             "name": "kubernetes",

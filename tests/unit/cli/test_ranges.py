@@ -1,0 +1,60 @@
+"""`--cluster-cidr` and `--service-cidr` of `wherry up`."""
+
+from pathlib import Path
+
+import pytest
+
+from wherry.api.errors import ConfigError
+from wherry.cli.cluster_file import ClusterFile
+from wherry.cli.layout import Host
+from wherry.cli.lists import write_masters
+from wherry.cli.plan import PORTS, Machine, plan
+from wherry.cli.preflight import check_ranges
+from wherry.cli.ranges import CLUSTER_CIDR, SERVICE_CIDR, Ranges
+
+DUAL = Ranges(f"{CLUSTER_CIDR},fd00:1::/56", f"{SERVICE_CIDR},fd00:2::/112")
+HOST = Host("m1", "192.0.2.1")
+
+
+def machine(directory: Path, ranges: Ranges) -> Machine:
+    return Machine(
+        HOST,
+        directory,
+        dict(PORTS),
+        frozenset({"master", "node"}),
+        runtime="cri",
+        cluster_cidr=ranges.pods,
+        service_cidr=ranges.services,
+        ipv6_address="2001:db8::1",
+    )
+
+
+@pytest.mark.parametrize(
+    ("pods", "services", "why"),
+    [
+        (DUAL.pods, SERVICE_CIDR, "in both"),
+        ("fd00:1::/56", "fd00:2::/112", "expected an IPv4 range"),
+        (f"fd00:1::/56,{CLUSTER_CIDR}", DUAL.services, "expected an IPv4 range"),
+        (f"{CLUSTER_CIDR},", SERVICE_CIDR, "cannot use --cluster-cidr"),
+        (DUAL.pods, f"{SERVICE_CIDR},fd00:1::/112", "overlap"),
+    ],
+)
+def test_ranges_that_cannot_work_are_refused(pods: str, services: str, why: str) -> None:
+    with pytest.raises(ConfigError, match=why):
+        Ranges.parse(pods, services)
+
+
+def test_both_families_reach_every_process_that_needs_them() -> None:
+    ranges = Ranges.parse(f"{CLUSTER_CIDR}, FD00:1:0::/56", DUAL.services)
+    lines = {p.name: " ".join(p.arguments) for p in plan(machine(Path("/d"), ranges))}
+    assert f"-ip-range {DUAL.services} --cluster-cidr {DUAL.pods} " in lines["apiserver"]
+    assert f"--cluster-cidr {DUAL.pods} --service-cidr {DUAL.services} " in lines["proxy"]
+    assert "--node-ip 192.0.2.1,2001:db8::1 " in lines["agent"]
+    assert "--public-ipv6 2001:db8::1 " in lines["overlay"]
+
+
+def test_a_master_keeps_its_families(tmp_path: Path) -> None:
+    write_masters(tmp_path, ClusterFile((HOST,), DUAL.flags))
+    check_ranges(machine(tmp_path, DUAL))
+    with pytest.raises(ConfigError, match=f"start it with --cluster-cidr {DUAL.pods}"):
+        check_ranges(machine(tmp_path, Ranges()))
