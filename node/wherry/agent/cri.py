@@ -67,6 +67,9 @@ class CriRuntime:
         self._given_driver = self._driver = cgroup_driver
         self._shown: values.Configuration | None = None
         self._features: RuntimeFeatures | None = None
+        # The status of what runs does not change until a list shows another state.
+        self._networks: dict[str, pb.PodSandboxNetworkStatus] = {}
+        self._running: dict[str, ContainerRecord] = {}
         self._channel: grpc.aio.Channel | None = None
         self._runtime: rpc.RuntimeServiceAsyncStub
         self._images: rpc.ImageServiceAsyncStub
@@ -163,6 +166,10 @@ class CriRuntime:
                 timeout=QUICK_TIMEOUT_S,
             )
         )
+        if not labels:
+            ids = {s.id for s in sandboxes.items} | {c.id for c in containers.containers}
+            self._networks = {i: known for i, known in self._networks.items() if i in ids}
+            self._running = {i: known for i, known in self._running.items() if i in ids}
         homes: dict[str, PodRef] = {}
         found: dict[str, tuple[PodRef, list[Sandbox], list[ContainerRecord]]] = {}
         for item in sandboxes.items:
@@ -178,6 +185,8 @@ class CriRuntime:
         return [runtime_pod(*entry) for entry in found.values()]
 
     async def _sandbox(self, item: pb.PodSandbox) -> Sandbox:
+        if item.state == pb.SANDBOX_READY and item.id in self._networks:
+            return values.sandbox(item, self._networks[item.id])
         network = pb.PodSandboxNetworkStatus()
         if item.state == pb.SANDBOX_READY:
             try:
@@ -187,11 +196,15 @@ class CriRuntime:
                     )
                 )
                 network = reply.status.network
+                if network.ip:
+                    self._networks[item.id] = network
             except RuntimeRefusedError as error:
                 pass_not_found(error)  # removed since it was listed
         return values.sandbox(item, network)
 
     async def _record(self, listed: pb.Container) -> ContainerRecord | None:
+        if listed.state == pb.CONTAINER_RUNNING and listed.id in self._running:
+            return self._running[listed.id]
         try:
             reply = await reply_of(
                 self._runtime.ContainerStatus(
@@ -201,7 +214,10 @@ class CriRuntime:
         except RuntimeRefusedError as error:
             pass_not_found(error)
             return None
-        return values.record(reply.status, listed.pod_sandbox_id)
+        record = values.record(reply.status, listed.pod_sandbox_id)
+        if reply.status.state == pb.CONTAINER_RUNNING:
+            self._running[listed.id] = record
+        return record
 
     async def run_sandbox(self, config: SandboxConfig) -> str:
         """Make and start a sandbox."""
