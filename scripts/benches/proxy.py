@@ -1,0 +1,132 @@
+"""The proxy with 5,000 Services of 4 endpoints, in both modes, in network namespaces. Needs root.
+
+A sync is everything from decoded objects to the kernel. CPU times include `nft` and `iptables-restore`.
+"""
+
+import argparse
+import asyncio
+import gc
+import os
+import resource
+import socket
+import statistics
+import sys
+import tempfile
+import time
+from ipaddress import IPv4Address
+from pathlib import Path
+
+import msgspec
+from _report import Report
+from netns_lab import Place, lab
+
+from wherry.api.objects import EndpointSlice, Service
+from wherry.proxy.config import Facts
+from wherry.proxy.conntrack import NetlinkConntrack
+from wherry.proxy.family import FamilyRules
+from wherry.proxy.modes import proxiers
+from wherry.proxy.node_host import NetlinkNodeHost
+from wherry.proxy.portal import portals
+
+FACTS = Facts("10.244.0.0/16")
+FULL_SYNC_S = {"nftables": 0.5, "iptables": 3}
+Objects = tuple[Service, EndpointSlice]
+
+
+def objects(number: int, *, moved: bool = False) -> Objects:
+    """Return a Service and its slice; `moved` replaces one endpoint."""
+    first = IPv4Address("10.244.0.1") + 5 * number + moved
+    service = {
+        "metadata": {"namespace": "default", "name": f"s{number:05}"},
+        "spec": {"clusterIP": str(IPv4Address("10.96.1.0") + number), "ports": [{"port": 80}]},
+    }
+    endpoints = [
+        {"addresses": [str(first + n)], "nodeName": f"node-{(4 * number + n) % 200}"}
+        for n in range(4)
+    ]
+    one = {"ports": [{"port": 8080}], "endpoints": endpoints}
+    return msgspec.convert(service, Service), msgspec.convert(one, EndpointSlice)
+
+
+def cpu_s() -> float:
+    return time.process_time() + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+
+
+class Node:
+    """A host with a proxy's rules."""
+
+    def __init__(self, host: Place, mode: str) -> None:
+        proxier = proxiers(host.thread, mode)["IPv4"]
+        self._rules = FamilyRules(
+            "IPv4", proxier, NetlinkConntrack(host.thread), NetlinkNodeHost(host.thread)
+        )
+
+    async def sync(self, changed: list[Objects], *, resync: bool = False) -> tuple[float, float]:
+        """Return the seconds that a pass takes, and its seconds of CPU."""
+        began, used = time.perf_counter(), cpu_s()
+        found = {s.metadata.key: portals(s, [one], node="node-1") for s, one in changed}
+        await self._rules.apply(found, FACTS, resync=resync)
+        return time.perf_counter() - began, cpu_s() - used
+
+
+def connect_s(address: str) -> float:
+    """Return the median time of a TCP handshake through the Service."""
+    times = []
+    with socket.create_server(("", 8080)) as server:
+        server.settimeout(10)
+        for _ in range(50):
+            with socket.socket() as client:
+                began = time.perf_counter()
+                client.connect((address, 80))
+                times.append(time.perf_counter() - began)
+                server.accept()[0].close()
+    return statistics.median(times)
+
+
+async def measure(report: Report, mode: str, count: int, large: Place, small: Place) -> None:
+    node, services = Node(large, mode), [objects(number) for number in range(count)]
+    wall_s, used_s = await node.sync(services)
+    report.add(f"{mode}: full sync of {count} Services", wall_s, "s", f"< {FULL_SYNC_S[mode]}")
+    report.add(f"{mode}: the same, CPU", used_s, "s")
+    report.add(f"{mode}: resync without drift, CPU", (await node.sync([], resync=True))[1], "s")
+    for what, changes in (
+        ("one endpoint replaced", [objects(n, moved=True) for n in range(5)]),
+        ("one Service added", [objects(count + n) for n in range(5)]),
+    ):
+        costs = [(await node.sync([change]))[1] for change in changes]
+        report.add(f"{mode}: {what}, CPU", 1000 * statistics.median(costs), "ms", "< 30")
+
+    await Node(small, mode).sync(services[-1:])
+    for host in (large, small):  # the host itself answers for every endpoint
+        await host.sh("ip", "route", "add", "local", FACTS.cluster_cidr, "dev", "lo")
+        await NetlinkNodeHost(host.thread).prepare(FACTS.service_cidr)
+    last = services[-1][0].spec.cluster_ip
+    ratios = [
+        await large.call(connect_s, last) / await small.call(connect_s, last) for _ in range(15)
+    ]
+    goal = "< 1.2" if mode == "nftables" else ""
+    report.add(f"{mode}: handshake, {count} Services to 1", statistics.median(ratios), "x", goal)
+
+
+async def measure_all(report: Report, *, small: bool) -> None:
+    for mode in FULL_SYNC_S:
+        with tempfile.TemporaryDirectory() as directory:
+            async with lab(Path(directory), 2) as made:
+                await measure(report, mode, 200 if small else 5000, *made.hosts)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--json", type=Path)
+    parser.add_argument("--small", action="store_true", help="a short run, to see that it works")
+    options = parser.parse_args()
+    if os.geteuid():
+        parser.error("network namespaces need root")
+    gc.set_threshold(50_000, 20, 50)  # as in every process of Wherry
+    report = Report("proxy")
+    asyncio.run(measure_all(report, small=options.small))
+    return report.finish(options.json)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
