@@ -1,120 +1,17 @@
 """The proxy on real kernels, with the overlay under it: what a client of a Service sees."""
 
 import asyncio
-import json
 import socket
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import dataclass
 from pathlib import Path
-from random import Random
-from typing import Any
 
 import pytest
-from netns_lab import Place, eventually, lab
-from overlay_hosts import pod_network
+from netns_lab import Place, eventually
+from service_hosts import world
 
-from wherry.api import kinds
-from wherry.client.fake import FakeApi
-from wherry.host.iptables import IptablesCommand
-from wherry.host.netlink import NetlinkEvents
-from wherry.process.clock import SystemClock
 from wherry.proxy.conntrack import NetlinkConntrack
-from wherry.proxy.node_host import NetlinkNodeHost
-from wherry.proxy.proxy import Proxy, ProxyConfig
+from wherry.proxy.modes import PROGRAMS
 
 pytestmark = pytest.mark.netns
-
-
-@dataclass
-class World:
-    """Three hosts with proxies; pods `a` and `b` on hosts 1 and 2 serve, `client` on 1 asks."""
-
-    api: FakeApi
-    hosts: list[Place]
-    proxies: list[Proxy]
-    a: Place
-    b: Place
-    client: Place
-    stack: AsyncExitStack
-
-    async def service(self, name: str, cluster_ip: str, **spec: Any) -> None:
-        port = {"name": "", "port": 80, "protocol": "TCP", **spec.pop("port", {})}
-        body = {"metadata": {"name": name}, "spec": {"type": "ClusterIP", "clusterIP": cluster_ip,
-                "ports": [port], **spec}}  # fmt: skip
-        await self.api.create(kinds.SERVICE, json.dumps(body).encode(), "default")
-
-    async def endpoints(
-        self, name: str, *pods: Place, port: int = 8080, protocol: str = "TCP", **extra: Any
-    ) -> None:
-        """Make or replace the one slice of service `name`."""
-        body = {
-            "metadata": {"name": name, "namespace": "default", "labels": {"kubernetes.io/service-name": name}},
-            "addressType": "IPv4",
-            "ports": [{"name": "", "port": port, "protocol": protocol}],
-            "endpoints": [
-                {"addresses": [pod.address], "nodeName": "node-2" if pod is self.b else "node-1",
-                 "conditions": {"ready": True}, **extra}
-                for pod in pods
-            ],
-        }  # fmt: skip
-        raw = json.dumps(body).encode()
-        if name in {o["metadata"]["name"] for o in self.api.objects(kinds.ENDPOINT_SLICE)}:
-            await self.api.update(kinds.ENDPOINT_SLICE, name, raw, "default")
-        else:
-            await self.api.create(kinds.ENDPOINT_SLICE, raw, "default")
-
-    async def programmed(self, needle: str) -> None:
-        """Wait until every host has a rule that contains `needle`, and packets come to it."""
-        for proxy in self.proxies:  # the first time chains are written before what leads to them
-            await eventually(lambda proxy=proxy: _synced(proxy), what="rules synced")  # type: ignore[misc]
-        for host in self.hosts:
-            await eventually(lambda host=host: self._has(host, needle), what=needle)  # type: ignore[misc]
-
-    async def _has(self, host: Place, needle: str) -> bool:
-        return needle in await host.sh("iptables-save")
-
-
-async def _synced(proxy: Proxy) -> bool:
-    return proxy.not_ready() is None
-
-
-@asynccontextmanager
-async def world(directory: Path, *, localnet: bool = False) -> AsyncIterator[World]:
-    api = FakeApi(SystemClock())
-    async with lab(directory, 3) as made, AsyncExitStack() as stack:
-        confs = [await pod_network(made, n) for n in (1, 2, 3)]
-        a = await made.add_pod(made.hosts[0], confs[0], "a")
-        b = await made.add_pod(made.hosts[1], confs[1], "b")
-        client = await made.add_pod(made.hosts[0], confs[0], "c")
-        for pod, name in ((a, "a"), (b, "b")):
-            await pod.tcp_server(stack, 8080, name)
-            await pod.udp_server(stack, 5353, name)
-        async with asyncio.TaskGroup() as tasks:
-            proxies, running = [], []
-            for number, host in enumerate(made.hosts, 1):
-                events = NetlinkEvents(host.thread)
-                stack.callback(events.close)
-                config = ProxyConfig(
-                    node=f"node-{number}", localnet=localnet, resync_s=1.0, settle_s=0.02
-                )
-                proxy = Proxy(
-                    config,
-                    api,
-                    IptablesCommand(host.thread),
-                    NetlinkConntrack(host.thread),
-                    NetlinkNodeHost(host.thread),
-                    events,
-                    SystemClock(),
-                    Random(number),
-                )
-                proxies.append(proxy)
-                running.append(tasks.create_task(proxy.run()))
-            try:
-                yield World(api, made.hosts, proxies, a, b, client, stack)
-            finally:
-                for task in running:
-                    task.cancel()
 
 
 def test_a_host_that_drops_what_comes_in_still_answers_for_its_services(tmp_path: Path) -> None:
@@ -126,7 +23,7 @@ def test_a_host_that_drops_what_comes_in_still_answers_for_its_services(tmp_path
             await host.tcp_server(w.stack, 6443, "api")
             await w.service("kubernetes", "10.96.0.1", port={"port": 443})
             await w.endpoints("kubernetes", host, port=6443)
-            await w.programmed("10.96.0.1/32")
+            await w.programmed()
             await host.sh("iptables", "-P", "INPUT", "DROP")
             assert await w.client.ask("10.96.0.1", 443) == f"api {w.client.address}"
             assert await w.client.ask(host.address, 6443, timeout_s=0.5) == "TimeoutError"
@@ -134,13 +31,14 @@ def test_a_host_that_drops_what_comes_in_still_answers_for_its_services(tmp_path
     asyncio.run(main())
 
 
-def test_cluster_ip_node_port_and_hairpin(tmp_path: Path) -> None:
+@pytest.mark.parametrize("mode", PROGRAMS)
+def test_cluster_ip_node_port_and_hairpin(tmp_path: Path, mode: str) -> None:
     async def main() -> None:
-        async with world(tmp_path) as w:
+        async with world(tmp_path, mode) as w:
             h1, h2, h3 = w.hosts
             await w.service("web", "10.96.0.20", type="NodePort", port={"nodePort": 30080})
             await w.endpoints("web", w.a, w.b)
-            await w.programmed(f"--to-destination {w.b.address}:8080")
+            await w.programmed()
 
             from_pod = await w.client.ask_many("10.96.0.20", 80, 24)
             assert set(from_pod) == {f"a {w.client.address}", f"b {w.client.address}"}
@@ -160,9 +58,10 @@ def test_cluster_ip_node_port_and_hairpin(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_affinity_refusal_and_local_policy(tmp_path: Path) -> None:
+@pytest.mark.parametrize("mode", PROGRAMS)
+def test_affinity_refusal_and_local_policy(tmp_path: Path, mode: str) -> None:
     async def main() -> None:
-        async with world(tmp_path) as w:
+        async with world(tmp_path, mode) as w:
             h1, h2, h3 = w.hosts
             await w.service("sticky", "10.96.0.21", sessionAffinity="ClientIP")
             await w.endpoints("sticky", w.a, w.b)
@@ -174,8 +73,7 @@ def test_affinity_refusal_and_local_policy(tmp_path: Path) -> None:
             await w.endpoints("inside", w.b)
             await w.service("wide", "10.96.0.25", externalIPs=["192.168.77.100"])
             await w.endpoints("wide", w.a)
-            await w.programmed("default/wide external IP")
-            await w.programmed("default/near")
+            await w.programmed()
 
             assert len(await w.client.ask_many("10.96.0.21", 80, 12)) == 1
             for place in (w.client, h1, h3):
@@ -202,32 +100,36 @@ def test_node_ports_answer_on_loopback_when_asked_for(tmp_path: Path) -> None:
         async with world(tmp_path, localnet=True) as w:
             await w.service("web", "10.96.0.20", type="NodePort", port={"nodePort": 30080})
             await w.endpoints("web", w.b)
-            await w.programmed(f"--to-destination {w.b.address}:8080")
+            await w.programmed()
             assert (await w.hosts[0].ask("127.0.0.1", 30080)).startswith("b ")
 
     asyncio.run(main())
 
 
-def test_a_udp_client_with_one_socket_follows_the_endpoints(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("mode", "ipv6"), [("iptables", False), ("nftables", True)])
+def test_a_udp_client_with_one_socket_follows_the_endpoints(
+    tmp_path: Path, mode: str, ipv6: bool
+) -> None:
     async def main() -> None:
-        async with world(tmp_path) as w:
+        async with world(tmp_path, mode, dual=ipv6) as w:
             await w.service("dns", "10.96.0.53", port={"protocol": "UDP", "port": 53})
             await w.endpoints("dns", w.a, port=5353, protocol="UDP")
-            await w.programmed(f"--to-destination {w.a.address}:5353")
-            client = await w.client.udp_socket(("", 0))
-            with client:
-                assert await udp_ask(client, "10.96.0.53", 53) == f"a {w.client.address}"
+            await w.programmed()
+            own = w.client.address6 if ipv6 else w.client.address
+            service = "fd00:10:96::53" if ipv6 else "10.96.0.53"
+            with await w.client.udp_socket((own, 0)) as client:
+                assert await udp_ask(client, service, 53) == f"a {own}"
                 await w.endpoints("dns", w.b, port=5353, protocol="UDP")
-                await w.programmed(f"--to-destination {w.b.address}:5353")
+                await w.programmed()
                 await eventually(
-                    lambda: udp_answers(client, f"b {w.client.address}"), what="new endpoint"
+                    lambda: udp_answers(client, service, f"b {own}"), what="new endpoint"
                 )
 
     asyncio.run(main())
 
 
-async def udp_answers(client: socket.socket, want: str) -> bool:
-    return await udp_ask(client, "10.96.0.53", 53) == want
+async def udp_answers(client: socket.socket, service: str, want: str) -> bool:
+    return await udp_ask(client, service, 53) == want
 
 
 async def udp_ask(client: socket.socket, address: str, port: int) -> str:
@@ -247,7 +149,7 @@ def test_a_tcp_client_leaves_an_endpoint_that_never_answered(tmp_path: Path) -> 
         async with world(tmp_path) as w:
             await w.service("web", "10.96.0.20")
             await w.endpoints("web", w.b)
-            await w.programmed(f"--to-destination {w.b.address}:8080")
+            await w.programmed()
             await w.b.sh("iptables", "-A", "INPUT", "-p", "tcp", "--dport", "8080", "-j", "DROP")
             table = NetlinkConntrack(w.hosts[0].thread)
 
@@ -272,14 +174,14 @@ def test_a_tcp_connection_that_stands_keeps_its_endpoint(tmp_path: Path) -> None
             with server:
                 await w.service("web", "10.96.0.20")
                 await w.endpoints("web", w.b, port=9090)
-                await w.programmed(f"--to-destination {w.b.address}:9090")
+                await w.programmed()
                 client = await w.client.call(socket.create_connection, ("10.96.0.20", 80), 30)
                 with client:
                     server.settimeout(30)
                     accepted, _ = await asyncio.to_thread(server.accept)
                     with accepted:
                         await w.endpoints("web", w.a)
-                        await w.programmed(f"--to-destination {w.a.address}:8080")
+                        await w.programmed()
                         table = NetlinkConntrack(w.hosts[0].thread)
                         assert [
                             f for f in await table.read("tcp") if f.destination == "10.96.0.20"
@@ -292,11 +194,11 @@ def test_a_tcp_connection_that_stands_keeps_its_endpoint(tmp_path: Path) -> None
 
 def test_drift_is_repaired_and_foreign_rules_are_left_alone(tmp_path: Path) -> None:
     async def main() -> None:
-        async with world(tmp_path) as w:
+        async with world(tmp_path, resync_s=1.0) as w:
             host = w.hosts[0]
             await w.service("web", "10.96.0.20")
             await w.endpoints("web", w.a)
-            await w.programmed("--to-destination")
+            await w.programmed()
             await host.sh("iptables", "-A", "FORWARD", "-s", "203.0.113.9", "-j", "DROP")
             before = rules(await host.sh("iptables-save"))
             await host.sh("iptables", "-t", "nat", "-F", "KUBE-SERVICES")

@@ -6,27 +6,19 @@ from pathlib import Path
 
 import pytest
 from netns_lab import lab
+from portal_cases import every_feature
 
 from wherry.host.iptables import FakeIptables, Iptables, IptablesCommand
 from wherry.host.ruleset import Chain, RuleSet, after, diff
 from wherry.host.thread import HostError
 from wherry.overlay.plan import OWNED_CHAINS as OVERLAY_CHAINS
 from wherry.overlay.plan import HostOptions, host_rules
-from wherry.proxy.portal import Backend, Portal
-from wherry.proxy.render import OWNED_CHAINS, Facts, render
+from wherry.proxy.config import Facts
+from wherry.proxy.iptables.render import OWNED_CHAINS, render
 
 pytestmark = pytest.mark.netns
 
-BACKENDS = tuple(Backend(f"10.244.1.{n}", 8080) for n in range(2, 9))
-PORTALS = [
-    Portal("default/all:http", "tcp", "10.96.0.2", 80, node_port=30080, affinity_s=600,
-           external_ips=("192.0.2.1", "192.0.2.2"), external_local=True, internal_local=True,
-           cluster=BACKENDS, local=BACKENDS[:3]),
-    Portal("default/far", "tcp", "10.96.0.3", 80, node_port=30081, external_local=True,
-           internal_local=True, cluster=BACKENDS[:1]),
-    Portal("default/none:x", "udp", "10.96.0.4", 53, node_port=30082, external_ips=("192.0.2.3",)),
-    Portal("default/udp", "udp", "10.96.0.5", 53, node_port=30083, cluster=BACKENDS),
-]  # fmt: skip
+PORTALS = every_feature("IPv4")
 FACTS = Facts(cluster_cidr="10.244.0.0/16", localnet=True)
 
 

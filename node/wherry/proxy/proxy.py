@@ -155,9 +155,9 @@ class Proxy:
         for key in dirty:
             self._note_health_check(key)
         errors, addresses = [], set[str]()
-        for rules in self._families:
+        changes = {r: {key: self._portals(key, r.family) for key in dirty} for r in self._families}
+        for rules, changed in changes.items():
             facts = self._config.facts(rules.family, self._node_addresses)
-            changed = {key: self._portals(key, rules.family) for key in dirty}
             try:
                 await rules.apply(changed, facts, resync=resync)
                 if resync:

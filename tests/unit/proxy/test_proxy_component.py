@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from random import Random
@@ -16,6 +17,7 @@ from wherry.client.fake import FakeApi
 from wherry.host.iptables import FakeIptables
 from wherry.host.netlink import NoHostEvents
 from wherry.host.ruleset import Chain
+from wherry.host.thread import HostError
 from wherry.proxy.config import ProxyConfig
 from wherry.proxy.conntrack import FakeConntrack
 from wherry.proxy.iptables.proxier import IptablesProxier
@@ -218,6 +220,53 @@ def test_entries_follow_the_endpoints(protocol: str) -> None:
             raw = slice_of("dns", "10.244.1.3", protocol=protocol.upper())
             await api.update(kinds.ENDPOINT_SLICE, "dns", raw, "default")
             await until(lambda: node.conntrack.flows == [])
+
+    run(main())
+
+
+def test_what_gets_no_rules(caplog: pytest.LogCaptureFixture) -> None:
+    """The cluster DNS, another proxy's Service, a stranger's slice, SCTP where it is refused."""
+
+    class WithoutSctp(FakeIptables):
+        def take(self, text: str) -> None:
+            if "-m sctp" in text:
+                raise HostError("Extension sctp revision 0 not supported")
+            super().take(text)
+
+    async def main() -> None:
+        api, clock = await web()
+        await add_service(api, "kube-dns", "10.96.0.10")
+        await add_service(api, "signal", "10.96.0.11", "SCTP")
+        await api.create(kinds.ENDPOINT_SLICE, slice_of("stranger", "10.244.9.9"), "default")
+        body = {"metadata": {"name": "x", "labels": {"service.kubernetes.io/service-proxy-name": "x"}},
+                "spec": {"clusterIP": "10.96.0.12", "ports": [{"port": 80}]}}  # fmt: skip
+        await api.create(kinds.SERVICE, json.dumps(body).encode(), "default")
+        node = Node()
+        node.iptables = WithoutSctp()
+        proxy = node.proxy(api, clock)
+        async with running(proxy):
+            await until(lambda: proxy.not_ready() is None)
+        addresses = re.findall(r"([0-9.]+)/32", "".join(node.iptables.inputs))
+        assert set(addresses) == {"10.96.0.5", "10.244.1.2"}
+        assert "no rules for default/signal: SCTP needs xt_sctp" in caplog.text
+
+    run(main())
+
+
+def test_hints_follow_the_zone_of_the_node() -> None:
+    async def main() -> None:
+        api, clock = await web()
+        body = json.loads(slice_of("web", "10.244.1.2", "10.244.1.3"))
+        for endpoint, zone in zip(body["endpoints"], "ab", strict=True):
+            endpoint["hints"] = {"forZones": [{"name": zone}]}
+        await api.update(kinds.ENDPOINT_SLICE, "web", json.dumps(body).encode(), "default")
+        node = Node()
+        async with running(node.proxy(api, clock)):
+            await until(lambda: "10.244.1.2" in str(node.iptables.chains.get(SVC)))
+            here = {"metadata": {"name": "here", "labels": {"topology.kubernetes.io/zone": "b"}}}
+            await api.create(kinds.NODE, json.dumps(here).encode())
+            await until(lambda: "10.244.1.2" not in str(node.iptables.chains[SVC]))
+            assert "10.244.1.3" in str(node.iptables.chains[SVC])
 
     run(main())
 

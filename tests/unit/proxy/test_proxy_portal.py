@@ -6,10 +6,13 @@ from ipaddress import IPv4Network
 import msgspec
 import pytest
 
-from wherry.api.objects import EndpointSlice, Service
+from wherry.api.objects import EndpointSlice, ObjectMeta, Service, ServiceStatus
+from wherry.proxy.conflicts import without_conflicts
 from wherry.proxy.portal import Backend, Portal, portals
 from wherry.proxy.stale import Flow, stale_flows
 
+ADDRESSES = {"a": "10.0.0.1", "b": "10.0.0.2"}
+NAMES = {address: name for name, address in ADDRESSES.items()}
 READY = {"ready": True}
 DRAINING = {"ready": False, "serving": True, "terminating": True}
 GONE = {"ready": False, "serving": False, "terminating": True}
@@ -34,7 +37,11 @@ def endpoints(*found: tuple[str, str, dict[str, bool]], **extra: object) -> Endp
         },
         "ports": [{"name": "http", "port": 8080, "protocol": "TCP"}],
         "endpoints": [
-            {"addresses": [address], "nodeName": node, "conditions": conditions}
+            {
+                "addresses": [ADDRESSES.get(address, address)],
+                "nodeName": node,
+                "conditions": conditions,
+            }
             for address, node, conditions in found
         ],
         **extra,
@@ -43,7 +50,7 @@ def endpoints(*found: tuple[str, str, dict[str, bool]], **extra: object) -> Endp
 
 
 def one_portal(of: Service, *slices: EndpointSlice) -> Portal:
-    (found,) = portals([of], slices, node="here")
+    (found,) = portals(of, slices, node="here")
     return found
 
 
@@ -74,8 +81,8 @@ CASES = [
 @pytest.mark.parametrize("case", CASES, ids=lambda c: c.id)
 def test_which_endpoints_count(case: Case) -> None:
     found = one_portal(service(), endpoints(*case.found))
-    assert [b.address for b in found.cluster] == list(case.cluster)
-    assert [b.address for b in found.local] == list(case.local)
+    assert [NAMES[b.address] for b in found.cluster] == list(case.cluster)
+    assert [NAMES[b.address] for b in found.local] == list(case.local)
 
 
 def hinted(
@@ -85,7 +92,11 @@ def hinted(
         "forZones": [{"name": name} for name in zones.split()],
         "forNodes": [{"name": name} for name in nodes.split()],
     }
-    return {"addresses": [address], "conditions": {"ready": ready}, "hints": hints}
+    return {
+        "addresses": [ADDRESSES.get(address, address)],
+        "conditions": {"ready": ready},
+        "hints": hints,
+    }
 
 
 @pytest.mark.parametrize(
@@ -112,10 +123,10 @@ def hinted(
     ],
 )
 def test_hints_choose_near_endpoints(found: list[dict[str, object]], near: str) -> None:
-    (portal,) = portals([service()], [endpoints(endpoints=found)], node="here", zone="z")
-    assert "".join(b.address for b in portal.cluster) == near
-    ready = {e["addresses"][0] for e in found if e["conditions"]["ready"]}  # type: ignore[index]
-    assert {b.address for b in portal.far} == ready - set(near)
+    (portal,) = portals(service(), [endpoints(endpoints=found)], node="here", zone="z")
+    assert "".join(NAMES[b.address] for b in portal.cluster) == near
+    ready = {NAMES[e["addresses"][0]] for e in found if e["conditions"]["ready"]}  # type: ignore[index]
+    assert {NAMES[b.address] for b in portal.far} == ready - set(near)
 
 
 def test_slices_are_merged_and_strangers_ignored() -> None:
@@ -126,7 +137,8 @@ def test_slices_are_merged_and_strangers_ignored() -> None:
         endpoints(("fd00::1", "here", READY), addressType="IPv6"),
         endpoints(("10.0.0.3", "here", READY), ports=[{"name": "other", "port": 1}]),
         endpoints(("10.0.0.4", "here", READY), ports=[{"name": "http", "port": None}]),
-        endpoints(("10.0.0.5", "here", READY), metadata={"name": "x", "namespace": "default"}),
+        endpoints(("10.0.0.5", "here", READY), ports=[{"name": "http", "port": 70000}]),
+        endpoints(("10.0.0.06", "here", READY), ("10.0.0.7\n", "here", READY)),
     )
     assert found.cluster == (Backend("10.0.0.1", 8080), Backend("10.0.0.2", 8080))
 
@@ -137,12 +149,67 @@ def test_slices_are_merged_and_strangers_ignored() -> None:
     ids=["headless", "not allocated yet", "external name", "IPv6"],
 )
 def test_services_without_an_address_have_no_portal(spec: dict[str, str]) -> None:
-    assert portals([service(**spec)], [], node="here") == []
+    assert portals(service(**spec), [], node="here") == []
 
 
-def test_the_cluster_dns_is_left_to_itself() -> None:
-    skip = frozenset({"10.96.0.5"})
-    assert portals([service()], [], node="here", skip=skip) == []
+def test_each_family_has_its_own_addresses_in_canonical_form() -> None:
+    dual = service(clusterIPs=["10.96.0.5", "fd00::5"], externalIPs=["192.0.2.2", "FD00:0::2"])
+    slices = [
+        endpoints(("10.0.0.1", "here", READY)),
+        endpoints(("fd00:0::01", "here", READY), ("fe80::1%x", "here", READY), addressType="IPv6"),
+    ]
+    (found,) = portals(dual, slices, node="here", family="IPv6")
+    assert (found.cluster_ip, found.external_ips) == ("fd00::5", ("fd00::2",))
+    assert list(map(str, found.cluster)) == ["[fd00::1]:8080"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "ingress", "programmed"),
+    [
+        ("LoadBalancer", {}, True),
+        ("LoadBalancer", {"ipMode": "VIP", "ports": [{"port": 80}]}, True),
+        ("LoadBalancer", {"ipMode": "Proxy"}, False),
+        ("LoadBalancer", {"ip": "", "hostname": "example.com"}, False),
+        ("LoadBalancer", {"ports": [{"port": 80, "protocol": "UDP"}]}, False),
+        ("LoadBalancer", {"ports": [{"port": 80, "error": "Taken"}]}, False),
+        ("NodePort", {}, False),
+    ],
+)
+def test_addresses_of_the_status(kind: str, ingress: dict[str, object], programmed: bool) -> None:
+    raw = {"loadBalancer": {"ingress": [{"ip": "192.0.2.9", **ingress}]}}
+    given = msgspec.structs.replace(service(type=kind), status=msgspec.convert(raw, ServiceStatus))
+    assert one_portal(given).balancer_ips == (("192.0.2.9",) if programmed else ())
+
+
+@pytest.mark.parametrize(
+    ("ranges", "want"),
+    [
+        ([], None),
+        ([" 192.0.2.7/24 ", "fd00::/64"], ("192.0.2.0/24",)),
+        (["192.0.2.0/24", "0.0.0.0/0"], None),
+        (["fd00::/64"], ()),
+        (["nonsense"], ()),
+    ],
+)
+def test_source_ranges_by_field_or_annotation(ranges: list[str], want: object) -> None:
+    by_field = service(type="LoadBalancer", loadBalancerSourceRanges=ranges)
+    annotations = {"service.beta.kubernetes.io/load-balancer-source-ranges": ",".join(ranges)}
+    annotated = Service(
+        metadata=ObjectMeta(annotations=annotations), spec=service(type="LoadBalancer").spec
+    )
+    assert one_portal(by_field).source_ranges == one_portal(annotated).source_ranges == want
+
+
+def test_an_address_and_port_belong_to_one_service() -> None:
+    given = [
+        Portal("d/a", "tcp", "10.96.0.1", 80, external_ips=("10.96.0.2", "192.0.2.1", "192.0.2.2")),
+        Portal("d/b", "tcp", "10.96.0.2", 80, balancer_ips=("192.0.2.1",)),
+        Portal("d/c", "tcp", "10.96.0.3", 80, external_ips=("192.0.2.2",)),
+        Portal("d/d", "udp", "10.96.0.4", 80, external_ips=("192.0.2.2",)),
+    ]
+    want = {"d/a": ("192.0.2.2",), "d/b": ("192.0.2.1",), "d/c": (), "d/d": ("192.0.2.2",)}
+    for order in (given, given[::-1]):
+        assert {p.name: p.outer_ips for p in without_conflicts(order)} == want
 
 
 @pytest.mark.parametrize(
@@ -214,6 +281,14 @@ def test_each_protocol_of_one_address_has_its_own_endpoints() -> None:
     wrong = [Flow("tcp", *asked, "10.244.1.2", 5353), Flow("udp", *asked, "10.244.1.2", 8080)]
     found = stale_flows([*right, *wrong], [DNS, WEB], local_addresses=LOCAL, service_cidr=CIDR)
     assert found == wrong
+
+
+def test_entries_to_an_address_that_was_taken_away_are_stale() -> None:
+    former = [msgspec.structs.replace(DNS, balancer_ips=("192.0.2.1",))]
+    lost, kept = flow("192.0.2.1", 53, "10.244.1.2"), flow("10.96.0.53", 53, "10.244.1.2")
+    flows = [lost, kept, flow("192.0.2.1", 8472, "192.0.2.1", 8472)]
+    found = stale_flows(flows, [DNS], former=former, local_addresses=LOCAL, service_cidr=CIDR)
+    assert found == [lost]
 
 
 def test_without_endpoints_every_entry_is_stale() -> None:

@@ -11,6 +11,7 @@ from wherry.host.iptables import FakeIptables
 from wherry.host.ruleset import RuleSet, diff
 from wherry.proxy.config import Facts
 from wherry.proxy.iptables.render import chain_name, probability, render
+from wherry.proxy.nftables.render import chain_suffix
 from wherry.proxy.portal import Backend, Portal
 
 NODE = "192.0.2.1"
@@ -56,6 +57,10 @@ def test_cluster_ip_spreads_evenly(source: str, masqueraded: bool) -> None:
     outcomes = trace(portal(cluster=(A, B, C)), Packet(source, "10.96.0.5", 80))
     assert set(outcomes) == sent(A, B, C, masqueraded=masqueraded)
     assert all(chance == pytest.approx(1 / 3, abs=1e-8) for chance in outcomes.values())
+
+
+def test_nftables_chains_have_the_names_of_kube_proxy() -> None:
+    assert chain_suffix(Portal("ns1/svc1:p80", "tcp", "", 80)) == "ULMVA6XW-ns1/svc1/tcp/p80"
 
 
 def test_hairpin_is_masqueraded_and_only_hairpin() -> None:

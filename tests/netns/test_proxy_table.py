@@ -1,0 +1,148 @@
+"""The table "Who reaches what" of docs/services.md, cell by cell, on real kernels."""
+
+import asyncio
+import errno
+import socket
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import product
+from pathlib import Path
+
+import pytest
+from netns_lab import Place, lab
+from service_hosts import World, cluster
+
+from wherry.proxy.modes import PROGRAMS, remove_other_modes
+from wherry.proxy.node_host import NetlinkNodeHost
+
+pytestmark = pytest.mark.netns
+
+PAGE = (Path(__file__).parents[2] / "docs/services.md").read_text()
+HEAD, _, *ROWS = (
+    line.strip("| ").split(" | ")
+    for line in PAGE[PAGE.index("| destination |") :].split("\n\n")[0].splitlines()
+)
+SERVICES = {
+    "default": {},
+    "internal policy Local": {"internalTrafficPolicy": "Local"},
+    "external policy Local": {"externalTrafficPolicy": "Local"},
+    "source ranges: outside": {"loadBalancerSourceRanges": ["192.168.77.3/32", "fd00:77::3/128"]},
+    "source ranges: pods": {"loadBalancerSourceRanges": ["10.244.0.0/16", "fd00:10:244::/56"]},
+    "no endpoints": {},
+}
+TARGET_PORTS = {"TCP": 8080, "UDP": 5353}
+NUMBERS = {each: n for n, each in enumerate(product(SERVICES, TARGET_PORTS), 20)}
+"""Service N has the cluster IP 10.96.0.N, port N and node port 30000 + N."""
+UNDERLAY = ("192.168.77.", "fd00:77::")
+"""Node N has address N in both, and gets the packets to address 10N."""
+ERRORS = {errno.ENETUNREACH: "no route", errno.ECONNREFUSED: "refused", errno.EPERM: "forbidden"}
+
+
+@dataclass(frozen=True)
+class Cell:
+    row: str
+    source: str
+    protocol: str
+    address: str
+    port: int
+    expected: str
+
+
+def destinations(w: World, name: str, number: int, protocol: str) -> list[tuple[str, int]]:
+    if name == "pod IP":
+        return [(address, TARGET_PORTS[protocol]) for address in (w.a.address, w.a.address6)]
+    if name == "cluster IP":
+        return [(f"10.96.0.{number}", number), (f"fd00:10:96::{number}", number)]
+    kind, _, node = name.partition(" on node-")
+    if kind == "node port":
+        return [(net + node, 30000 + number) for net in UNDERLAY]
+    return [(net + host, number) for net in UNDERLAY for host in (node, f"10{node}")]
+
+
+def cells(w: World) -> list[Cell]:
+    return [
+        Cell(f"{name}, {service}", source, protocol, address, port, expected)
+        for (name, service, *row), protocol in product(ROWS, TARGET_PORTS)
+        for address, port in destinations(w, name, NUMBERS[service, protocol], protocol)
+        for source, expected in zip(HEAD[2:], row, strict=True)
+    ]
+
+
+async def set_up(w: World, outside: Place) -> None:
+    ingress = [net + host for net in UNDERLAY for host in ("1", "2", "101", "102")]
+    for (service, protocol), n in NUMBERS.items():
+        port = {"port": n, "nodePort": 30000 + n, "protocol": protocol}
+        spec = {"type": "LoadBalancer", "port": port, **SERVICES[service]}
+        await w.service(f"s{n}", f"10.96.0.{n}", ingress, **spec)
+        if service != "no endpoints":
+            await w.endpoints(f"s{n}", w.a, port=TARGET_PORTS[protocol], protocol=protocol)
+    for net, node in product(UNDERLAY, "12"):
+        await outside.sh("ip", "route", "add", f"{net}10{node}", "via", net + node)
+    for host in w.hosts:  # many refusals at once
+        await host.sh("sysctl", "net.ipv4.icmp_ratelimit=0", "net.ipv6.icmp.ratelimit=0")
+    # Without the proxy's rule, the kernel would refuse a closed port as well.
+    await w.hosts[0].tcp_server(w.stack, 30000 + NUMBERS["no endpoints", "TCP"], "host")
+    await w.hosts[0].udp_server(w.stack, 30000 + NUMBERS["no endpoints", "UDP"], "host")
+
+
+async def ask(place: Place, cell: Cell) -> str:
+    """Return the source address that the pod saw, or what became of the packet."""
+    loop = asyncio.get_running_loop()
+    family = socket.AF_INET6 if ":" in cell.address else socket.AF_INET
+    kind = socket.SOCK_STREAM if cell.protocol == "TCP" else socket.SOCK_DGRAM
+    with await place.call(socket.socket, family, kind | socket.SOCK_NONBLOCK) as client:
+        try:
+            async with asyncio.timeout(0.5 if cell.expected == "dropped" else 60):
+                await loop.sock_connect(client, (cell.address, cell.port))
+                while True:
+                    if cell.protocol == "UDP":
+                        client.send(b"?")
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(1 if cell.protocol == "UDP" else None):
+                            return (await loop.sock_recv(client, 200)).decode().removeprefix("a ")
+        except TimeoutError:
+            return "dropped"
+        except OSError as error:
+            return ERRORS.get(error.errno or 0, str(error))
+
+
+async def holds(place: Place, cell: Cell, nodes: dict[str, str]) -> bool | str:
+    """Return True, or what happened instead."""
+    seen = await ask(place, cell)
+    if seen == "forbidden" and cell.protocol == "UDP" and cell.source.startswith("node"):
+        return cell.expected in ("dropped", "refused") or seen
+    names = {place.address: "client", place.address6: "client", **nodes}
+    return names.get(seen, seen) == cell.expected or seen
+
+
+@pytest.mark.parametrize("backend", ["vxlan", "host-gw"])
+def test_every_cell_in_both_modes(tmp_path: Path, backend: str) -> None:
+    async def main() -> None:
+        async with lab(tmp_path, 3) as made, cluster(made, 2, backend=backend, dual=True) as w:
+            places = dict(zip(HEAD[2:], (w.client, w.b, *made.hosts), strict=True))
+            await set_up(w, places["outside"])
+            nodes = {
+                address: node
+                for node, family in product(("node-1", "node-2"), w.families)
+                for address in await NetlinkNodeHost(places[node].thread).local_addresses(family)
+            }
+            wrong = []
+            for mode in PROGRAMS:
+                async with w.proxies(mode):
+                    await w.programmed()
+                    for host in w.hosts:
+                        await remove_other_modes(host.thread, mode)
+                    for silent in (False, True):  # silence counts once the paths are known to work
+                        part = [c for c in cells(w) if (c.expected == "dropped") == silent]
+                        seen = await asyncio.gather(
+                            *(holds(places[c.source], c, nodes) for c in part)
+                        )
+                        assert part
+                        wrong += [
+                            f"{mode}: {c}: {s}"
+                            for c, s in zip(part, seen, strict=True)
+                            if s is not True
+                        ]
+            assert not wrong, "\n".join(wrong)
+
+    asyncio.run(main())
