@@ -191,7 +191,7 @@ TABLE = [
     Try(N1, "patch", POD, "other/status", "can only update pod status for", {}),
     Try(N1, "delete", POD, "other", "can only delete pods with"),
     Try(N1, "create", POD, "other/eviction", "can only evict pods with", named("other")),
-    Try(N1, "create", POD, "", "cannot create", pod("other", "n1")),
+    Try(N1, "create", POD, "", "can only create mirror pods", pod("other", "n1")),
     Try(N1, "delete", POD, "mine", OK),
     # Escalation by roles and bindings.
     Try("ann", "create", ROLE, "", OK, named("r", rules=[rule("get", "pods")])),

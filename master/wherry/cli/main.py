@@ -23,6 +23,7 @@ SUBCOMMANDS: Final = {
     "overlay": ("wherry.overlay.command", "Pod network between nodes (as flannel)."),
     "proxy": ("wherry.proxy.command", "Services as iptables rules (as kube-proxy)."),
     "dns": ("wherry.dns.command", "Cluster DNS on every node (as CoreDNS)."),
+    "image": ("wherry.cli.image", "Give images to nodes without a registry."),
     "init": ("wherry.cli.init", "Make a cluster's authority, certificates and kubeconfig."),
     "join": ("wherry.cli.join", "Make this machine a node or master of a running cluster."),
     "kubeconfig": (

@@ -87,6 +87,7 @@ class Machine:
     """Flags of the store about the snapshots that it saves."""
     apiserver_flags: tuple[str, ...] = ()
     """Further flags of the API server; they come last, so they win."""
+    agent_flags: tuple[str, ...] = ()
     context: str = ""
     """Name of the cluster's context in the user's kubeconfig, "" for none."""
 
@@ -263,6 +264,7 @@ def _hollow(machine: Machine) -> Planned:
             *("--port", machine.ports["agent"]),
             *("--root-dir", machine.directory / "agent"),
             *_client(machine, _hollow_identity(machine)),
+            *machine.agent_flags,
         ],
     )
 
@@ -313,6 +315,7 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--port", machine.ports["agent"]),
                 *("--root-dir", directory / "agent"),
                 *_client(machine, agent_identity(machine.host)),
+                *machine.agent_flags,
             ],
         ),
         _planned(

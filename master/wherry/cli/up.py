@@ -136,6 +136,11 @@ class Flags:
         "A flag of 'wherry apiserver', as audit-log-path=/var/log/audit.log; repeat for several.",
         Flag(metavar="FLAG=VALUE"),
     ] = ()
+    kubelet_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry agent', as shutdown-grace-period=30s; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
     kubeconfig_context: Annotated[
         str,
         "While it runs, have this context in the kubeconfig that kubectl reads ($KUBECONFIG, "
@@ -179,6 +184,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         signing_duration=flags.cluster_signing_duration,
         snapshots=flags.snapshots.arguments(),
         apiserver_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kube_apiserver_arg),
+        agent_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kubelet_arg),
         sans=parse_sans(flags.tls_san),
         context=flags.kubeconfig_context,
     )

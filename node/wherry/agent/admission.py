@@ -39,9 +39,7 @@ def _fits(pod: Pod, node: Node) -> Rejection | None:
     spec = pod.spec
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None
     required = affinity.required if affinity is not None else None
-    affine = required is None or any(
-        t.compiled()(node.metadata) for t in required.node_selector_terms
-    )
+    affine = required is None or required.matches(node.metadata)
     if not (affine and spec.node_selector.items() <= node.metadata.labels.items()):
         return _predicate("NodeAffinity", "didn't match Pod's node affinity/selector")
     for taint in node.spec.taints:

@@ -23,7 +23,7 @@ from wherry.agent.checkpoint import Checkpoint, SavedPod
 from wherry.agent.configure import PodSettings, pod_ref
 from wherry.agent.container_actions import Event, NodeServices, PodEvents
 from wherry.agent.heartbeat import Heartbeat
-from wherry.agent.images import ImagePuller
+from wherry.agent.images import ImagePuller, NodeLogins
 from wherry.agent.isolation.plugin import Isolation
 from wherry.agent.machine import Machine
 from wherry.agent.node_object import NodeIdentity, NodeState
@@ -82,6 +82,7 @@ class AgentParts:
     checkpoint: Checkpoint
     statuses: StatusWriter
     event: Event
+    logins: NodeLogins | None = None
 
 
 class PodSource(Protocol):
@@ -134,6 +135,7 @@ class Agent:
         self._node_state: NodeState | None = None
         self._isolation = Isolation(api, parts.runtime, config.settings)
         self.plugins: list[PodPlugin] = [self._isolation, Fit(parts.offer, self._node)]
+        self.started = asyncio.Event()
         self.shutting_down = False
         self.heartbeat = Heartbeat(
             config.identity, api, clock, self._observe, self.node_event, self._node
@@ -224,7 +226,7 @@ class Agent:
             host=self._parts.host,
             host_ip=self.config.identity.ip,
             settings=self.config.settings,
-            images=ImagePuller(self._parts.runtime, self._clock),
+            images=ImagePuller(self._parts.runtime, self._clock, self._parts.logins),
             probes=self._parts.probes,
             statuses=self._parts.statuses,
             checkpoint=self._parts.checkpoint,
@@ -239,6 +241,7 @@ class Agent:
         )
         async with asyncio.TaskGroup() as self._tasks:
             self._adopt(saved)
+            self.started.set()
             self._tasks.create_task(self._forget_unbound())
             self._tasks.create_task(self._follow_events())
             self._tasks.create_task(self._relist_loop())

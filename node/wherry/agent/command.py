@@ -12,10 +12,13 @@ import click
 
 from wherry.agent.cri import CriRuntime
 from wherry.agent.fleet import FleetConfig, HollowFleet
+from wherry.agent.isolation.sysctls import parse_allowed
 from wherry.agent.node_agent import ANY_ADDRESS, NodeAgent, NodeConfig
 from wherry.agent.node_object import NodeIdentity
+from wherry.agent.registries.node import RegistryFlags
 from wherry.agent.resource_flags import ResourceFlags
 from wherry.agent.runtime_config import CgroupDriver
+from wherry.agent.shutdown.graceful import ShutdownFlags
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, server_context
@@ -32,6 +35,8 @@ class Flags:
 
     client: ClientFlags
     storage: StorageFlags
+    registries: RegistryFlags
+    shutdown: ShutdownFlags
     resources: ResourceFlags
     node_name: Annotated[str, "Name of the Node object.", Flag("--node-name", "--name")] = ""
     node_ip: Annotated[str, "Address that the API server reaches us at."] = "127.0.0.1"
@@ -52,6 +57,12 @@ class Flags:
         "Must be the runtime's; default: ask the runtime.",
     ] = None
     seccomp_default: Annotated[str, "Where the pod names no profile."] = "RuntimeDefault"
+    allowed_unsafe_sysctls: Annotated[
+        tuple[str, ...], "More sysctls that pods may set, as kernel.msg*,net.core.somaxconn."
+    ] = ()
+    pod_manifest_path: Annotated[
+        Path | None, "Directory of static pods; default: ROOT-DIR/pod-manifests."
+    ] = None
     address: Annotated[str, "Where to listen; default: 0.0.0.0, hollow: NODE-IP."] = ""
     port: Annotated[int, PORT, "HTTPS; hollow 0: none."] = 10250
     tls_cert_file: Annotated[Path | None, "Serving certificate; default: --cert-file."] = None
@@ -76,6 +87,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     labels = dict(_pair("--node-label", text) for text in flags.node_label)
     labels |= {f"node-role.kubernetes.io/{role}": "" for role in flags.node_role}
 
+    sysctls = parse_allowed(flags.allowed_unsafe_sysctls)
     taints = tuple(_taint(text) for text in flags.taint)
     ip = _address(flags.node_ip)
 
@@ -96,6 +108,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             FleetConfig(
                 nodes=tuple(map(identity, _names(flags.node_name, flags.name_prefix, flags.nodes))),
                 quiet=flags.quiet,
+                allowed_unsafe_sysctls=sysctls,
                 host=flags.address or flags.node_ip,
                 port=flags.port,
                 tls=context,
@@ -123,6 +136,10 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             host=flags.address or ANY_ADDRESS,
             resolv_conf=flags.resolv_conf,
             storage=flags.storage,
+            registries=flags.registries,
+            shutdown=flags.shutdown,
+            allowed_unsafe_sysctls=sysctls,
+            pod_manifest_path=flags.pod_manifest_path,
         )
         driver = CgroupDriver(flags.cgroup_driver) if flags.cgroup_driver else None
         async with CriRuntime(flags.runtime_endpoint, driver) as cri:

@@ -171,7 +171,13 @@ class ContainerActions:
             await self._post_start(pod, container, hook, container_id, pod_ip)
 
     async def _pull(self, pod: Pod, container: Container) -> Image:
-        auths = await self._node.host.image_auths(pod, container.image)
+        auths, missing = await self._node.host.image_auths(pod, container.image)
+        if missing:
+            message = (
+                f"Unable to retrieve some image pull secrets ({', '.join(missing)}); "
+                "attempting to pull the image may not succeed."
+            )
+            self._events.pod("Warning", "FailedToRetrieveImagePullSecret", message)
         report = partial(self._events.container, pod, container)
         return await self._node.images.ensure(pod.metadata.uid, container, auths, report)
 

@@ -17,6 +17,7 @@ import grpc.aio
 from wherry.agent import cri_values as values
 from wherry.agent.configure import POD_UID
 from wherry.agent.cri_calls import gone_is_fine, pass_not_found, reply_of, uninterrupted
+from wherry.agent.program import running
 from wherry.agent.runtime import (
     ContainerRecord,
     ContainerStats,
@@ -326,9 +327,17 @@ class CriRuntime:
 
     async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:
         """Fetch an image."""
-        login = pb.AuthConfig(username=auth.username, password=auth.password) if auth else None
+        login = values.auth_message(auth) if auth else None
         request = pb.PullImageRequest(image=pb.ImageSpec(image=image), auth=login)
         return (await reply_of(self._images.PullImage(request, timeout=PULL_TIMEOUT_S))).image_ref
+
+    async def import_images(self, archive: AsyncIterator[bytes]) -> None:
+        """Pass the archive to containerd's `ctr`: the CRI has no call for it."""
+        ctr = ("ctr", "--address", self._endpoint.removeprefix("unix://"), "--namespace", NAMESPACE)
+        async with running(*ctr, "images", "import", "-") as program:
+            async for piece in archive:
+                await program.feed(piece)
+            await program.finish()
 
     async def image(self, image: str) -> Image | None:
         """Return the image if it is here."""

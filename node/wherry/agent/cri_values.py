@@ -14,6 +14,7 @@ from wherry.agent.runtime import (
     ContainerStats,
     HandlerFeatures,
     Image,
+    ImageAuth,
     RuntimeEvent,
     RuntimeEventKind,
     RuntimeFeatures,
@@ -134,10 +135,15 @@ class _Containerd(msgspec.Struct, rename="camel"):
     runtimes: dict[str, _Runtime] = {}
 
 
+class _Registry(msgspec.Struct, rename="camel"):
+    config_path: str = ""
+
+
 class _Config(msgspec.Struct, rename="camel"):
     sandbox_image: str = ""
     enable_selinux: bool = False
     enable_cdi: bool = msgspec.field(name="enableCDI", default=False)
+    registry: _Registry | None = None
     containerd: _Containerd = msgspec.field(default_factory=_Containerd)
 
 
@@ -149,6 +155,7 @@ class Configuration:
     sandbox_image: str = ""
     selinux: bool = False
     cdi: bool = False
+    registry_directory: str = ""
 
 
 def configuration(text: str) -> Configuration:
@@ -161,7 +168,15 @@ def configuration(text: str) -> Configuration:
     runtime = containerd.runtimes.get(containerd.default_runtime_name, _Runtime())
     systemd = (runtime.options or {}).get("SystemdCgroup") is True
     driver = CgroupDriver.SYSTEMD if systemd else CgroupDriver.CGROUPFS
-    return Configuration(driver, config.sandbox_image, config.enable_selinux, config.enable_cdi)
+    # containerd 2 does not show the settings of its image service; this is their default.
+    paths = config.registry.config_path if config.registry else "/etc/containerd/certs.d"
+    return Configuration(
+        driver,
+        config.sandbox_image,
+        config.enable_selinux,
+        config.enable_cdi,
+        paths.partition(":")[0],
+    )
 
 
 def features(
@@ -181,6 +196,7 @@ def features(
         image_volumes=other or release >= (2, 1),
         cdi=other or config.cdi,
         selinux=other or config.selinux,
+        registry_directory="" if other else config.registry_directory,
     )
 
 
@@ -230,6 +246,13 @@ def event(envelope: events_pb2.Envelope) -> RuntimeEvent | None:
             )
         case _:
             return None
+
+
+def auth_message(auth: ImageAuth) -> pb.AuthConfig:
+    """Write a login; containerd looks at a token only if there is no user."""
+    if auth.identity_token:
+        return pb.AuthConfig(identity_token=auth.identity_token, server_address=auth.server)
+    return pb.AuthConfig(username=auth.username, password=auth.password, server_address=auth.server)
 
 
 def sandbox_message(config: SandboxConfig) -> pb.PodSandboxConfig:

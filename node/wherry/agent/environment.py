@@ -7,18 +7,25 @@ was defined before it, `$$` is a dollar sign, an unknown name stays as it is wri
 import base64
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from wherry.agent.resources import STORAGE, amount, container_limits
-from wherry.agent.views import ConfigMap, Container, EnvVarSource, KeySelector, Pod, Secret
+from wherry.agent.views import (
+    ConfigMap,
+    Container,
+    EnvVarSource,
+    FileKeySelector,
+    KeySelector,
+    Pod,
+    Secret,
+)
 from wherry.api.errors import WherryError
 from wherry.api.objects import Service
 from wherry.api.quantity import parse_quantity
 
 _REFERENCE: Final = re.compile(r"\$(?:\$|\(([^()]*)\))")
 _KEYED_FIELD: Final = re.compile(r"metadata\.(labels|annotations)\['(.+)'\]")
-_ENV_NAME: Final = re.compile(r"[-._a-zA-Z][-._a-zA-Z0-9]*")
 
 
 class ContainerConfigError(WherryError):
@@ -43,6 +50,8 @@ class References:
     config_maps: Mapping[str, ConfigMap]
     secrets: Mapping[str, Secret]
     services: Sequence[Service] = ()
+    files: Mapping[tuple[str, str], Mapping[str, str]] = field(default_factory=dict)
+    """The variables of env files, by volume and path."""
 
 
 def expand(text: str, values: Mapping[str, str]) -> str:
@@ -93,8 +102,7 @@ def _from_objects(container: Container, references: References) -> dict[str, str
             if secret is None and not ref.optional:
                 raise ContainerConfigError(f'secret "{ref.name}" not found')
             data = {k: _text(v) for k, v in secret.data.items()} if secret is not None else {}
-        names = {source.prefix + key: value for key, value in data.items()}
-        values |= {name: value for name, value in names.items() if _ENV_NAME.fullmatch(name)}
+        values |= {source.prefix + key: value for key, value in data.items()}
     return values
 
 
@@ -110,6 +118,8 @@ def _sourced(
         return _config_map_key(source.config_map_key_ref, pod, references)
     if source.secret_key_ref is not None:
         return _secret_key(source.secret_key_ref, pod, references)
+    if source.file_key_ref is not None:
+        return _file_key(source.file_key_ref, references)
     if source.field_ref is not None:
         return field_value(pod, source.field_ref.field_path, node, pod_ip)
     if source.resource_field_ref is not None:
@@ -147,6 +157,15 @@ def _secret_key(ref: KeySelector, pod: Pod, references: References) -> str | Non
             f"couldn't find key {ref.key} in Secret {pod.metadata.namespace}/{ref.name}"
         )
     return _text(found.data[ref.key])
+
+
+def _file_key(ref: FileKeySelector, references: References) -> str | None:
+    value = references.files.get((ref.volume_name, ref.path), {}).get(ref.key)
+    if value is None and not ref.optional:
+        raise ContainerConfigError(
+            f'environment variable key "{ref.key}" not found in file "{ref.path}"'
+        )
+    return value
 
 
 def _text(encoded: str) -> str:

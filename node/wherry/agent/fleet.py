@@ -52,6 +52,7 @@ class FleetConfig:
     host: str = "127.0.0.1"
     port: int = 10250
     tls: ssl.SSLContext | None = None
+    allowed_unsafe_sysctls: tuple[str, ...] = ()
 
 
 class HollowFleet:
@@ -93,6 +94,7 @@ class HollowFleet:
             log_root="/var/log/pods",
             node_memory_bytes=machine.info().memory_bytes,
             allocatable=offer.size,
+            allowed_unsafe_sysctls=config.allowed_unsafe_sysctls,
             refreshes_volumes=False,
         )
         load = SharedLoad()

@@ -1,9 +1,11 @@
 """The images of a hollow runtime. As in containerd, id, tag and digest are three different names."""
 
 import hashlib
+from collections.abc import AsyncIterator
 from typing import Final
 
 from wherry.agent.runtime import Image, ImageAuth, RuntimeRefusedError
+from wherry.api.errors import UnavailableError
 
 MISSING_PREFIX: Final = "does-not-exist/"
 
@@ -27,6 +29,10 @@ class HollowImages:
         pulled = Image(_sha256(digest), (image,), (digest,), size_bytes=1 << 20)
         self._images |= dict.fromkeys((pulled.id, image, digest), pulled)
         return pulled.id
+
+    async def import_images(self, archive: AsyncIterator[bytes]) -> None:  # noqa: ARG002
+        """Refuse."""
+        raise UnavailableError("a hollow node keeps no images; it pretends to pull any")
 
     async def image(self, image: str) -> Image | None:
         """Return the image if it was pulled."""

@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -19,6 +19,8 @@ _REFERENCE: Final = re.compile(
     r"(?:[A-Za-z0-9.-]+(?::[0-9]+)?/)?[a-z0-9]+(?:[._/-]+[a-z0-9]+)*(?::[\w][\w.-]{0,127})?(?:@[a-z0-9]+:[0-9a-f]{32,})?"
 )
 
+NodeLogins = Callable[[str], Awaitable[Sequence[ImageAuth]]]
+"""Returns the logins for an image that are tried after those of the pod."""
 Report = Callable[[str, str, str], None]
 """(type, reason, message) of an event about the container."""
 
@@ -50,7 +52,8 @@ class _Backoff:
 class ImagePuller:
     """Pulls images for all pods of a node, a few at a time."""
 
-    def __init__(self, runtime: Runtime, clock: Clock) -> None:
+    def __init__(self, runtime: Runtime, clock: Clock, logins: NodeLogins | None = None) -> None:
+        self._logins = logins
         self._runtime = runtime
         self._clock = clock
         self._slots = asyncio.Semaphore(PARALLEL_PULLS)
@@ -111,6 +114,8 @@ class ImagePuller:
 
     async def _pull_with(self, name: str, auths: Sequence[ImageAuth]) -> str:
         """Pull with each login in turn; the last refusal counts."""
+        if self._logins is not None:
+            auths = [*auths, *await self._logins(name)]
         for auth in auths[:-1]:
             try:
                 return await self._runtime.pull_image(name, auth)

@@ -26,10 +26,15 @@ from wherry.agent.pod_host import LinuxPodHost
 from wherry.agent.pod_json import decode_pod
 from wherry.agent.probe_runner import LinuxProbeRunner
 from wherry.agent.references import ReferenceCache
+from wherry.agent.registries.node import NodeRegistries, RegistryFlags
 from wherry.agent.resources import STORAGE, pod_cgroup
 from wherry.agent.runtime import Runtime
 from wherry.agent.runtime_config import CgroupDriver
 from wherry.agent.server import listen
+from wherry.agent.shutdown.graceful import GracefulShutdown, ShutdownFlags
+from wherry.agent.shutdown.logind import Logind
+from wherry.agent.static.mirror import MirrorPods, WithoutMirrors
+from wherry.agent.static.pods import StaticPods
 from wherry.agent.stats.kernel import KernelCounters
 from wherry.agent.status_writer import StatusWriter
 from wherry.agent.storage.node_storage import NodeStorage, StorageFlags
@@ -67,6 +72,10 @@ class NodeConfig:
     host: str = ANY_ADDRESS
     tls: ssl.SSLContext | None = None
     resolv_conf: Path | None = None
+    pod_manifest_path: Path | None = None
+    allowed_unsafe_sysctls: tuple[str, ...] = ()
+    registries: RegistryFlags = field(default_factory=RegistryFlags)
+    shutdown: ShutdownFlags = field(default_factory=ShutdownFlags)
     resources: ResourceSettings = field(default_factory=ResourceSettings)
     storage: StorageFlags = field(default=StorageFlags(kubelet_dir=None))
 
@@ -148,6 +157,7 @@ class NodeAgent:
             seccomp_default=config.seccomp_default,
             seccomp_root=str(config.root.absolute() / "seccomp"),
             apparmor=has_apparmor(),
+            allowed_unsafe_sysctls=config.allowed_unsafe_sysctls,
         )
         facts = NodeFacts(
             identity.name,
@@ -173,6 +183,9 @@ class NodeAgent:
             facts,
             self._alone,
         )
+        self._registries = NodeRegistries(
+            config.registries, config.root, api, runtime, clock, rng, self._warn
+        )
         parts = AgentParts(
             runtime=runtime,
             host=host,
@@ -181,11 +194,19 @@ class NodeAgent:
             offer=lambda: self.resources.offer(),
             checkpoint=checkpoint,
             statuses=self._statuses,
+            logins=self._registries.logins,
             event=self._recorder.event,
         )
         agent_config = AgentConfig(identity, settings)
-        self.agent = Agent(agent_config, api, clock, rng, parts, self._pods, self._nodes)
-        self._pods.add_listener(self.agent.pod_changed)
+        self.agent = Agent(
+            agent_config, api, clock, rng, parts, WithoutMirrors(self._pods), self._nodes
+        )
+        mirrors = MirrorPods(api, self._pods, self.agent, self._statuses)
+        self._pods.add_listener(mirrors.pod_changed)
+        manifests = config.pod_manifest_path or config.root / "pod-manifests"
+        self._static = StaticPods(manifests, self.agent, mirrors)
+        self._shutdown = GracefulShutdown(config.shutdown, self.agent, Logind())
+        self.agent.plugins.append(self._shutdown)
         self.agent.plugins.append(self.storage)
         self._heartbeats = Heartbeats([self.agent.heartbeat], rng)
         self.resources: NodeResources = NodeResources(
@@ -212,6 +233,9 @@ class NodeAgent:
         """Tell whether no master has answered for `ALONE_S` since the agent started."""
         return not self._pods.synced.is_set() and self._clock.monotonic() - self._began > ALONE_S
 
+    def _warn(self, reason: str, message: str) -> None:
+        self.agent.node_event("Warning", reason, message)
+
     def _references_changed(self, uid: str) -> None:
         self.agent.references_changed(uid)
 
@@ -234,6 +258,9 @@ class NodeAgent:
                 self._recorder,
                 self._statuses,
                 self._heartbeats,
+                self._registries,
+                self._static,
+                self._shutdown,
                 self._orphans,
                 self.resources,
                 self.storage,

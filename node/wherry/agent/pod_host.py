@@ -12,7 +12,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Protocol
 
-from wherry.agent.configure import MESSAGE_POLICY, PodSettings, hosts_file, pod_ref
+from wherry.agent.configure import (
+    MESSAGE_POLICY,
+    PodSettings,
+    host_network_hosts_file,
+    hosts_file,
+    pod_ref,
+)
+from wherry.agent.env_file import read_env_file
 from wherry.agent.environment import (
     ContainerConfigError,
     NodeFacts,
@@ -20,7 +27,6 @@ from wherry.agent.environment import (
     environment,
 )
 from wherry.agent.log_files import LogFiles
-from wherry.agent.logins import logins
 from wherry.agent.logs import LogOptions, read_log, select, tail_of_log
 from wherry.agent.node_cgroups import NodeCgroups
 from wherry.agent.projection import (
@@ -32,6 +38,7 @@ from wherry.agent.projection import (
     wanted_tokens,
 )
 from wherry.agent.references import ReferenceCache
+from wherry.agent.registries.logins import logins
 from wherry.agent.runtime import ContainerRecord, ImageAuth, RuntimePod
 from wherry.agent.runtime_config import Mount, PodRef
 from wherry.agent.tokens import TokenSource
@@ -79,8 +86,8 @@ class PodHost(Protocol):
         """
         ...
 
-    async def image_auths(self, pod: Pod, image: str) -> list[ImageAuth]:
-        """Return the logins that the pod has for the image's registry."""
+    async def image_auths(self, pod: Pod, image: str) -> tuple[list[ImageAuth], list[str]]:
+        """Return the pod's logins for the image, and its imagePullSecrets that do not exist."""
         ...
 
     async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
@@ -126,9 +133,9 @@ class HollowPodHost:
         """Return nothing."""
         return Prepared({}, ())
 
-    async def image_auths(self, pod: Pod, image: str) -> list[ImageAuth]:
+    async def image_auths(self, pod: Pod, image: str) -> tuple[list[ImageAuth], list[str]]:
         """Return none."""
-        return []
+        return [], []
 
     async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
         """Return none."""
@@ -232,7 +239,10 @@ class LinuxPodHost:
         spec = pod.spec
         for container in (*spec.init_containers, *spec.containers, *spec.ephemeral_containers):
             (logs / container.name).mkdir(parents=True, exist_ok=True)
-        if pod_ip and not pod.spec.host_network:
+        if pod.spec.host_network:
+            of_node = Path("/etc/hosts").read_text(errors="replace")
+            self._volumes.write_hosts(pod.metadata.uid, host_network_hosts_file(pod, of_node))
+        elif pod_ip:
             text = hosts_file(pod, pod_ip, self._settings)
             self._volumes.write_hosts(pod.metadata.uid, text)
 
@@ -260,17 +270,29 @@ class LinuxPodHost:
     ) -> Prepared:
         """Return environment and mounts of an attempt."""
         references = replace(await self._refer(pod), services=await self._services())
+        if any(v.value_from and v.value_from.file_key_ref for v in container.env):
+            files = await asyncio.to_thread(self._env_files, pod, container)
+            references = replace(references, files=files)
         env = environment(pod, container, references, self._node, pod_ip)
         mounts = await asyncio.to_thread(self._volumes.mounts, pod, container, attempt, env)
         return Prepared(env, mounts)
 
-    async def image_auths(self, pod: Pod, image: str) -> list[ImageAuth]:
-        """Read the pod's imagePullSecrets of type kubernetes.io/dockerconfigjson."""
+    def _env_files(self, pod: Pod, container: Container) -> dict[tuple[str, str], dict[str, str]]:
+        refs = [v.value_from.file_key_ref for v in container.env if v.value_from is not None]
+        return {
+            (volume.name, path): read_env_file(self._volumes.path(pod, volume), path)
+            for volume in pod.spec.volumes
+            for path in {ref.path for ref in refs if ref and ref.volume_name == volume.name}
+        }
+
+    async def image_auths(self, pod: Pod, image: str) -> tuple[list[ImageAuth], list[str]]:
+        """Read the pod's imagePullSecrets."""
         if not pod.spec.image_pull_secrets:
-            return []
-        references = await self._refer(pod)
-        secrets = [references.secrets.get(ref.name) for ref in pod.spec.image_pull_secrets]
-        return [auth for s in secrets if s is not None for auth in logins(s.data, image)]
+            return [], []
+        secrets = (await self._refer(pod)).secrets
+        names = [ref.name for ref in pod.spec.image_pull_secrets if ref.name]
+        auths = [auth for n in names if n in secrets for auth in logins(secrets[n].data, image)]
+        return auths, [name for name in names if name not in secrets]
 
     async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
         """Read the message file; by policy FallbackToLogsOnError the end of the log."""

@@ -22,5 +22,5 @@ def decode_pod(raw: bytes) -> Pod:
 def pod_json(pod: Pod) -> dict[str, Any]:
     """Return the pod as it came; hollow nodes keep only the fields of the view."""
     whole: dict[str, Any] = msgspec.json.decode(pod.raw or msgspec.json.encode(pod))
-    parts = {key: whole[key] for key in ("metadata", "spec", "status") if key in whole}
+    parts = {key: part for key, part in whole.items() if key not in ("raw", "rejection")}
     return {"kind": "Pod", "apiVersion": "v1", **parts}

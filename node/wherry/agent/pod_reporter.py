@@ -64,6 +64,7 @@ class PodReporter:
             revision=pod.metadata.resource_version if guarded else "",
             remove=plan.settled and pod.metadata.deleting,
             starting=bool(plan.actions) and status["phase"] == "Pending",
+            static=pod.static,
             conflicted=self._conflicted,
         )
 

@@ -140,10 +140,12 @@ class Image:
 
 @dataclass(frozen=True, slots=True)
 class ImageAuth:
-    """A registry login."""
+    """A registry login; with `server`, a URL, the runtime shows it to no other mirror or registry."""
 
     username: str
-    password: str
+    password: str = field(repr=False)
+    identity_token: str = field(default="", repr=False)
+    server: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,6 +205,8 @@ class RuntimeFeatures:
     image_volumes: bool = False
     cdi: bool = False
     selinux: bool = False
+    registry_directory: str = ""
+    """Where it looks for mirrors and authorities of registries."""
 
     def of(self, handler: str = "") -> HandlerFeatures:
         """Return the features of a handler."""
@@ -330,6 +334,10 @@ class Runtime(Protocol):
 
     async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:
         """Fetch an image; return its id."""
+        ...
+
+    async def import_images(self, archive: AsyncIterator[bytes]) -> None:
+        """Take the images of a tar archive; every failure is an `UnavailableError`."""
         ...
 
     async def image(self, image: str) -> Image | None:

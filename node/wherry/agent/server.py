@@ -3,6 +3,7 @@
     GET  /containerLogs/{namespace}/{pod}/{container}  ?follow previous tailLines ...
     any  /exec/... /attach/... /portForward/{namespace}/{pod}  upgrades, passed on unchanged
     GET  /dial/{namespace}/{pod}  ?port; becomes a TCP connection to the pod's address
+    POST /images  ?bytes; becomes the upload of an image archive
     GET  /pods /stats/summary /configz /healthz
     GET  /metrics /metrics/resource /metrics/cadvisor /metrics/probes
 
@@ -25,6 +26,7 @@ from wherry.agent.logs import LogOptions
 from wherry.agent.node_resources import NodeResources
 from wherry.agent.pod_json import pod_json
 from wherry.agent.pod_worker import PodWorker
+from wherry.agent.registries.load import load_images
 from wherry.agent.restart import will_restart
 from wherry.agent.runtime import (
     ContainerRecord,
@@ -119,7 +121,7 @@ class AgentServer:
                 return status_response(NotImplementedStatusError(message))
             return status_response(InternalError(str(error)))
 
-    async def _route(self, request: Asked) -> Reply:
+    async def _route(self, request: Asked) -> Reply:  # noqa: PLR0911 - one for each path
         parts = request.parts
         match parts:
             case ["healthz"]:
@@ -134,6 +136,10 @@ class AgentServer:
                 return _json(await pages.summary(only_cpu_and_memory=brief))
             case ["configz"]:
                 return _json(await configz(self._node(request), self._settings))
+            case ["images"]:
+                return load_images(
+                    request.whole, request.text("bytes"), self._node(request).runtime
+                )
             case [_, namespace, pod, *rest]:
                 return await self._pod_route(request, parts[0], namespace, pod, rest)
             case _:

@@ -66,6 +66,7 @@ class StatusWriter:
         self._gather_s = gather_s
         self._queue = WorkQueue(rng, most_delay_s=MOST_RETRY_S)
         self._entries: dict[str, _Entry] = {}
+        self._mirrors: dict[str, str] = {}
 
     def set(
         self,
@@ -75,6 +76,7 @@ class StatusWriter:
         revision: str = "",
         remove: bool = False,
         starting: bool = False,
+        static: bool = False,
         conflicted: Callable[[], None],
     ) -> None:
         """Have `status` written; with `remove`, the pod deleted for good after that.
@@ -85,8 +87,11 @@ class StatusWriter:
             revision: resourceVersion that it was rendered from, "" not to insist.
             remove: The pod has ended and is being deleted.
             starting: The agent is starting the pod, so a newer status will follow.
+            static: The status is for the pod's mirror pod, once there is one.
             conflicted: Called if the pod has changed meanwhile.
         """
+        if static:
+            self._mirrors.setdefault(pod.uid, "")
         entry = self._entries.get(pod.uid)
         if entry is None:
             entry = self._entries[pod.uid] = _Entry(pod, status, revision, conflicted)
@@ -95,6 +100,12 @@ class StatusWriter:
         entry.status, entry.revision, entry.remove = status, revision, remove
         wait_s = self._gather_s * (_STARTING if starting else 1)
         self._queue.add_after(pod.uid, 0.0 if remove else wait_s)
+
+    def mirror(self, uid: str, mirror_uid: str) -> None:
+        """Write the status of a static pod to this mirror pod from now on."""
+        if self._mirrors.get(uid) != mirror_uid:
+            self._mirrors[uid] = mirror_uid
+            self._queue.add(uid)
 
     def seen(self, uid: str, revision: int, conditions: Mapping[str, str]) -> None:
         """Compare what the API server has with what was written.
@@ -115,6 +126,7 @@ class StatusWriter:
     def forget(self, uid: str) -> None:
         """The pod is gone."""
         self._entries.pop(uid, None)
+        self._mirrors.pop(uid, None)
 
     async def run(self) -> None:
         """Write until cancelled."""
@@ -142,10 +154,11 @@ class StatusWriter:
 
     async def _write(self, entry: _Entry) -> None:
         pod, status, remove = entry.pod, entry.status, entry.remove
-        body = orjson.dumps(status)
+        uid = self._mirrors.get(pod.uid, pod.uid)
+        body = orjson.dumps((uid, status))
         try:
-            if body != entry.written:
-                meta = {"uid": pod.uid}
+            if uid and body != entry.written:
+                meta = {"uid": uid}
                 if entry.revision:
                     meta["resourceVersion"] = entry.revision
                 patch = orjson.dumps({"metadata": meta, "status": status})
@@ -156,7 +169,8 @@ class StatusWriter:
             if remove:
                 await self._api.delete(POD, pod.name, pod.namespace, uid=pod.uid, grace_s=0)
         except NotFoundError:
-            self.forget(pod.uid)
+            if uid == pod.uid:  # a mirror pod is made again
+                self.forget(uid)
         except (ConflictError, InvalidError) as error:
             if isinstance(error, InvalidError) and not is_of_another(error):
                 raise

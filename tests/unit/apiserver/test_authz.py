@@ -108,7 +108,7 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
         (NODE, on("delete", "pods", "mine"), True),
         (NODE, on("update", "pods", "mine"), False),
         (NODE, on("create", "pods/binding", "mine"), False),
-        (NODE, on("create", "pods", "mine"), False),
+        (NODE, on("create", "pods", "mine"), True),  # NodeRestriction lets only mirror pods pass
         (NODE, on("patch", "nodes/status", "n1", ""), True),
         *((NODE, on("watch", "secrets", n), True) for n in ("env", "pull", "projected")),
         (NODE, on("get", "secrets", "env", "kube-system"), False),

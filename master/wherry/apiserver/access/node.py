@@ -22,6 +22,8 @@ OWN_CSI_NODE: Final = "can only access CSINode with the same name as the request
 _LEASES: Final = "kube-node-lease"
 _READ: Final = ("get", "list", "watch")
 _CHANGE: Final = ("update", "patch")
+_REGISTRIES: Final = ("secrets", "kube-system", "wherry-registries")
+"""The registries.yaml of all nodes."""
 
 _Verbs = dict[tuple[str, str, str], tuple[str, ...]]
 """By group, resource and subresource."""
@@ -30,7 +32,7 @@ _ON_ANY: Final[_Verbs] = {
     ("", "events", ""): ("create", *_CHANGE),
     ("", "nodes", ""): ("create", *_CHANGE),
     ("", "nodes", "status"): _CHANGE,
-    ("", "pods", ""): ("delete",),
+    ("", "pods", ""): ("create", "delete"),
     ("", "pods", "eviction"): ("create",),
     ("", "pods", "status"): _CHANGE,
     ("", "services", ""): _READ,
@@ -95,7 +97,8 @@ def _why_unrelated(node: str, asked: Attributes, related: Related) -> str:
     if not asked.name:
         by_node = "can only list/watch pods with spec.nodeName field selector"
         return by_node if asked.resource == "pods" else "No Object name found"
-    if related(node, (asked.resource, asked.namespace, asked.name)):
+    reference = (asked.resource, asked.namespace, asked.name)
+    if reference == _REGISTRIES or related(node, reference):
         return ""
     return f"no relationship found between node '{node}' and this object"
 

@@ -12,9 +12,12 @@ import orjson
 from wherry.api import kinds
 from wherry.apiserver import refusal
 from wherry.apiserver.access.node import OWN_CSI_NODE, OWN_LEASE, node_of
+from wherry.apiserver.access.references import of_pod
 from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
 from wherry.apiserver.admission.subnet_lease import mark_lease, why_not_lease
+from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.certificate import decode
+from wherry.kinds.pod import MIRROR
 from wherry.pki.node import HELPERS, NODE_PREFIX
 from wherry.pki.request import parse_request
 
@@ -114,6 +117,8 @@ def _without_size(claim: Object) -> list[Object]:
 
 async def _pod(node: str, request: Request, view: View) -> str:
     action, new, old = request.action, request.object, request.old
+    if request.operation is Operation.CREATE and not action.subresource:
+        return await _mirror_pod(node, new, view)
     if old is None and action.subresource == "eviction":
         found = await view.find(action.resource, action.namespace, action.name, fresh=True)
         if found is None:
@@ -126,9 +131,23 @@ async def _pod(node: str, request: Request, view: View) -> str:
         return f'node "{node}" can only {does or "delete"} pods with spec.nodeName set to itself'
     if action.subresource == "status" and _differ(new, old, "metadata", "labels"):
         return f'node "{node}" cannot update labels through pod status'
-    if action.subresource == "status" and _differ(new, old, "status", "resourceClaimStatuses"):
-        return f'node "{node}" cannot update resource claim statuses'
-    return ""
+    claims = action.subresource == "status" and _differ(new, old, "status", "resourceClaimStatuses")
+    return f'node "{node}" cannot update resource claim statuses' if claims else ""
+
+
+async def _mirror_pod(node: str, pod: Object, view: View) -> str:
+    meta, only = pod["metadata"], f'node "{node}" can only create'
+    if MIRROR not in meta.get("annotations", {}):
+        return f'pod does not have "{MIRROR}" annotation, {only} mirror pods'
+    if pod["spec"].get("nodeName") != node:
+        return f"{only} pods with spec.nodeName set to itself"
+    found = await view.find(BUILT_IN[kinds.NODE], "", node, fresh=True)
+    uid = orjson.loads(found.object)["metadata"]["uid"] if found else ""
+    own = {"apiVersion": "v1", "kind": "Node", "name": node, "uid": uid, "controller": True}
+    if [{k: v for k, v in ref.items() if v} for ref in meta.get("ownerReferences", ())] != [own]:
+        return f"{only} pods with a controller owner reference set to itself"
+    used = {ref[0] for ref in of_pod({**pod, "metadata": {"name": "", "namespace": ""}}) if ref[2]}
+    return f'node "{node}" can not create pods that reference {min(used)}' if used else ""
 
 
 def _new_node(node: str, new: Object) -> str:

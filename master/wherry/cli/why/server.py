@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, BinaryIO, Final
 from urllib.parse import quote, urlencode, urlsplit
 
 import msgspec
@@ -27,6 +27,7 @@ from wherry.cli.rest import status_of
 from wherry.cli.why.ask import Served
 
 TIMEOUT_S: Final = 60.0
+UPLOAD_TIMEOUT_S: Final = 900.0
 _DISCOVERY: Final = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 _NOT_SUPPORTED: Final = ("exec", "auth-provider")
 
@@ -66,7 +67,7 @@ def find_access(files: Sequence[tuple[Path, Kubeconfig]], context: str = "") -> 
         raise ConfigError(f"context {name!r} names no cluster with a server")
     if cluster.get("proxy-url") or any(user.get(key) for key in _NOT_SUPPORTED):
         raise ConfigError(
-            f"context {name!r} logs in by a program or goes through a proxy, which 'wherry why' "
+            f"context {name!r} logs in by a program or goes through a proxy, which wherry "
             "does not support: run 'kubectl proxy', and use a kubeconfig with its address"
         )
     return Access(str(cluster["server"]), cluster, user, str(chosen.get("namespace") or "default"))
@@ -131,25 +132,41 @@ class Server:
     def served(self) -> Iterator[Served]:
         """Yield the kinds, the core ones first, of each group the preferred version first."""
         for path in ("/api", "/apis"):
-            document = msgspec.json.decode(self._ask(path, _DISCOVERY))
+            document = msgspec.json.decode(self._ask(path, {"Accept": _DISCOVERY}))
             for group in document.get("items", ()):
                 name = group["metadata"].get("name") or ""
                 for version in group["versions"]:
                     for entry in version["resources"]:
                         yield _served(name, version["version"], entry)
 
-    def _ask(self, path: str, accept: str = "") -> bytes:
-        """Send a GET request.
+    def upload(self, path: str, source: BinaryIO) -> bytes:
+        """Upgrade the connection, send a file over it, and return the line that is answered."""
+        self._ask(path, {"Connection": "Upgrade", "Upgrade": "tcp"}, "POST")
+        raw = self._connection.sock
+        try:
+            raw.settimeout(UPLOAD_TIMEOUT_S)
+            while piece := source.read(1 << 20):
+                raw.sendall(piece)
+            with raw.makefile("rb") as answer:
+                line: bytes = answer.readline()
+        except OSError as error:
+            raise UnavailableError(f"the upload broke off: {error}") from error
+        if not line.endswith(b"\n"):
+            raise UnavailableError("the upload got no answer")
+        return line
+
+    def _ask(self, path: str, more: Mapping[str, str] | None = None, method: str = "GET") -> bytes:
+        """Send a request without a body.
 
         Raises:
             ConfigError: the certificate is not the cluster's.
             UnavailableError: no answer.
             StatusError: a refusal.
         """
-        headers = {**self._headers, **({"Accept": accept} if accept else {})}
+        headers = {**self._headers, **(more or {})}
         server = self._access.server
         try:
-            self._connection.request("GET", self._prefix + path, headers=headers)
+            self._connection.request(method, self._prefix + path, headers=headers)
             response = self._connection.getresponse()
             status, answer = response.status, response.read()
         except ssl.SSLCertVerificationError as error:

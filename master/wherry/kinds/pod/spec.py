@@ -109,7 +109,21 @@ def validate_spec(path: str, spec: Object, meta: Object | None = None) -> list[C
     wrong += _dns(path, spec)
     wrong += _GATES(path, spec)
     wrong += validate_host_users(path, spec)
+    if "hostnameOverride" in spec:
+        wrong += _hostname_override(f"{path}.hostnameOverride", spec)
     return wrong + _REST(path, spec) + validate_os(path, spec)
+
+
+def _hostname_override(path: str, spec: Object) -> list[Cause]:
+    name = spec["hostnameOverride"]
+    wrong = [
+        fields.forbidden(path, f"may not be specified when {other} is true")
+        for other in ("setHostnameAsFQDN", "hostNetwork")
+        if spec.get(other)
+    ]
+    if len(name) > 64:
+        wrong.append(fields.too_long(path, 64))
+    return wrong + names.check(path, name, names.dns1123_subdomain)
 
 
 def _scheduling_gates(path: str, gates: list[Object]) -> list[Cause]:

@@ -98,14 +98,19 @@ def time(text: str) -> str | None:
     if len(text) == 20 and text[19] == "Z" and text[10] == "T" and text[:4] > "0001":
         _parsed(text)
         return text
-    moment = _parsed(text)
-    return None if moment.year <= 1 else moment.strftime("%Y-%m-%dT%H:%M:%SZ")
+    return _written(_parsed(text), "seconds")
 
 
 def micro_time(text: str) -> str | None:
     """Return a metav1.MicroTime: UTC, six digits (fewer are accepted, Go clients need six)."""
-    moment = _parsed(text)
-    return None if moment.year <= 1 else moment.strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    return _written(_parsed(text), "microseconds")
+
+
+def _written(moment: datetime, precision: str) -> str | None:
+    """Go's zero time is null; `strftime` would write the second after it as `1-01-01`."""
+    if moment == datetime.min.replace(tzinfo=UTC):
+        return None
+    return moment.isoformat(timespec=precision).replace("+00:00", "Z")
 
 
 def _parsed(text: str) -> datetime:

@@ -55,10 +55,7 @@ class NodeSelectorTerm(View, frozen=True, kw_only=True):
 
     def matches(self, node: ObjectMeta) -> bool:
         """Tell whether all requirements hold for a node; an empty term matches none."""
-        labels = LabelSelector(match_expressions=self.match_expressions).compiled()
-        fields = LabelSelector(match_expressions=self.match_fields).compiled()
-        holds = labels.matches(node.labels) and fields.matches({"metadata.name": node.name})
-        return holds and bool(self.match_expressions or self.match_fields)
+        return self.compiled()(node)
 
 
 class NodeSelector(View, frozen=True, kw_only=True):

@@ -237,14 +237,15 @@ def _strings(value: Wire) -> list[str]:
     return [_string(item) for number, item in _fields(_bytes(value)) if number == 1]
 
 
-def _time(value: Wire, form: str) -> str | None:
+def _time(value: Wire, precision: str) -> str | None:
     parts = dict(_fields(_bytes(value)))
     seconds, nanos = _integer(parts.get(1, 0)), _integer(parts.get(2, 0))
     if seconds in (0, _ZERO_TIME_S) and not nanos:
         return None
     if not _ZERO_TIME_S <= seconds <= _MAX_TIME_S or not 0 <= nanos < 10**9:
         raise MalformedError("timestamp out of range")
-    return (_EPOCH + timedelta(seconds=seconds, microseconds=nanos // 1000)).strftime(form)
+    moment = _EPOCH + timedelta(seconds=seconds, microseconds=nanos // 1000)
+    return moment.replace(tzinfo=None).isoformat(timespec=precision) + "Z"
 
 
 def _parse_numbers(tokens: Iterator[str]) -> Numbers:
@@ -329,8 +330,8 @@ def _special(name: str) -> Decode | None:
         f"{JSON_SCHEMA}OrBool": _schema_or_bool,
         QUANTITY: _quantity,
         INT_OR_STRING: _int_or_string,
-        TIME: lambda value: _time(value, "%Y-%m-%dT%H:%M:%SZ"),
-        MICRO_TIME: lambda value: _time(value, "%Y-%m-%dT%H:%M:%S.%fZ"),
+        TIME: lambda value: _time(value, "seconds"),
+        MICRO_TIME: lambda value: _time(value, "microseconds"),
     }.get(name)
 
 

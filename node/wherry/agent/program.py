@@ -1,0 +1,100 @@
+"""Runs other programs; none outlives the block that started it."""
+
+import asyncio
+import contextlib
+import os
+import signal
+from asyncio.subprocess import PIPE, Process
+from collections.abc import AsyncIterator, Mapping, Sequence
+from typing import Final, cast
+
+from wherry.api.errors import UnavailableError
+
+MOST_ERROR: Final = 1024
+
+
+class Program:
+    """A process with pipes."""
+
+    def __init__(self, name: str, process: Process) -> None:
+        self._name = name
+        self._process = process
+        self._stdin = cast("asyncio.StreamWriter", process.stdin)
+        self._stdout = cast("asyncio.StreamReader", process.stdout)
+
+    async def feed(self, data: bytes) -> None:
+        """Write to its input; what a program that has ended does not take is dropped."""
+        if not self._stdin.is_closing():
+            with contextlib.suppress(ConnectionError):
+                self._stdin.write(data)
+                await self._stdin.drain()
+
+    async def finish(self) -> bytes:
+        """End its input, and return the rest of its output.
+
+        Raises:
+            UnavailableError: it failed.
+        """
+        self._stdin.close()
+        output, errors = await self._process.communicate()
+        if code := self._process.returncode:
+            said = errors[-MOST_ERROR:].decode(errors="replace").strip()
+            raise UnavailableError(f"{self._name}: exit status {code}: {said}")
+        return output
+
+    async def read(self) -> bytes:
+        """Return the next output of a program that is meant to go on.
+
+        Raises:
+            UnavailableError: it has ended.
+        """
+        if data := await self._stdout.read(1 << 16):
+            return data
+        await self.finish()
+        raise UnavailableError(f"{self._name} has ended")
+
+
+@contextlib.asynccontextmanager
+async def running(*command: str, env: Mapping[str, str] | None = None) -> AsyncIterator[Program]:
+    """Start a program, with `env` added to the agent's; kill it and its children in the end.
+
+    Raises:
+        UnavailableError: it cannot be started.
+    """
+    try:
+        process = await asyncio.create_subprocess_exec(
+            *command,
+            stdin=PIPE,
+            stdout=PIPE,
+            stderr=PIPE,
+            env={**os.environ, **(env or {})},
+            start_new_session=True,
+        )
+    except (OSError, ValueError) as error:
+        raise UnavailableError(f"cannot run {command[0]}: {error}") from error
+    try:
+        yield Program(command[0], process)
+    finally:
+        if process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            await process.wait()
+
+
+async def output_of(
+    command: Sequence[str],
+    timeout_s: float,
+    given: bytes = b"",
+    env: Mapping[str, str] | None = None,
+) -> bytes:
+    """Run a program with the input `given`.
+
+    Raises:
+        UnavailableError: it failed, or took too long.
+    """
+    try:
+        async with asyncio.timeout(timeout_s), running(*command, env=env) as program:
+            await program.feed(given)
+            return await program.finish()
+    except TimeoutError as error:
+        raise UnavailableError(f"{command[0]} did not end within {timeout_s:g} s") from error
