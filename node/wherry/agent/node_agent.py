@@ -48,7 +48,7 @@ from wherry.client.events import EventRecorder
 from wherry.client.informer import Informer
 from wherry.host.resolver import ResolvConf
 
-GATHER_S: Final = 0.05
+GATHER_S: Final = 0.005
 ALONE_S: Final = 15.0
 """After this time without a master, pods start without ServiceAccount tokens."""
 ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - the API server connects from other hosts, by mTLS
@@ -121,7 +121,7 @@ class NodeAgent:
         )
         self._nodes = Informer(api, NODE, Node, fields=f"metadata.name={identity.name}", rng=rng)
         self._services = Informer(api, SERVICE, Service, rng=rng)
-        self._recorder = EventRecorder(api, clock, "kubelet", identity.name, rng=rng)
+        self._recorder = EventRecorder(api, clock, "kubelet", identity.name, rng=rng, gather_s=0.5)
         self._statuses = StatusWriter(api, rng, gather_s=GATHER_S)
         checkpoint = DiskCheckpoint(config.root, adapters.mounter)
         tokens = TokenSource(api, clock)

@@ -33,8 +33,8 @@ from wherry.client.workqueue import WorkQueue
 log = logging.getLogger(__name__)
 _decode = Decoder(Meta)
 MOST_RETRY_S: Final = 10.0
-_STARTING: Final = 20
-"""How many times longer the status of a pod that is being started waits for a newer one."""
+_STARTING_S: Final = 2.0
+"""How long the status of a pod that is being started waits for a newer one."""
 
 
 @dataclass(slots=True)
@@ -98,7 +98,7 @@ class StatusWriter:
         elif entry.status == status and entry.remove == remove and entry.written:
             return
         entry.status, entry.revision, entry.remove = status, revision, remove
-        wait_s = self._gather_s * (_STARTING if starting else 1)
+        wait_s = _STARTING_S if starting and self._gather_s else self._gather_s
         self._queue.add_after(pod.uid, 0.0 if remove else wait_s)
 
     def mirror(self, uid: str, mirror_uid: str) -> None:

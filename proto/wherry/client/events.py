@@ -72,16 +72,26 @@ class EventRecorder:
         component: `source.component`, such as `kubelet` or `default-scheduler`.
         host: `source.host`, "" for none.
         rng: Names of the Event objects.
+        gather_s: How long an event waits for others. Those about different objects are then written
+            concurrently, so that they share a call; with 0, one after the other.
     """
 
     def __init__(
-        self, api: Api, clock: Clock, component: str, host: str = "", *, rng: Random
+        self,
+        api: Api,
+        clock: Clock,
+        component: str,
+        host: str = "",
+        *,
+        rng: Random,
+        gather_s: float = 0.0,
     ) -> None:
         self._api = api
         self._clock = clock
         self._component = component
         self._host = host
         self._rng = rng
+        self._gather_s = gather_s
         self._queue: deque[_Recorded] = deque()
         self._dropping = False  # one warning, until the queue has been empty
         self._wake = asyncio.Event()
@@ -120,7 +130,23 @@ class EventRecorder:
                 self._dropping = False
                 self._wake.clear()
                 await self._wake.wait()
+            if self._gather_s:
+                await self._write_gathered()
+            else:
+                await self._write_in_order([self._queue.popleft()])
+
+    async def _write_gathered(self) -> None:
+        await asyncio.sleep(self._gather_s)
+        by_object: dict[str, list[_Recorded]] = {}
+        while self._queue:
             entry = self._queue.popleft()
+            by_object.setdefault(entry.ref.get("name", ""), []).append(entry)
+        async with asyncio.TaskGroup() as tasks:
+            for entries in by_object.values():
+                tasks.create_task(self._write_in_order(entries))
+
+    async def _write_in_order(self, entries: list[_Recorded]) -> None:
+        for entry in entries:
             try:
                 await self._write(entry)
             except (StatusError, UnavailableError) as error:
@@ -147,7 +173,7 @@ class EventRecorder:
             try:
                 await self._api.patch(EVENT, known.name, orjson.dumps(patch), namespace)
             except NotFoundError:  # it expired meanwhile
-                del self._series[key]
+                self._series.pop(key, None)
             else:
                 known.count += 1
                 return

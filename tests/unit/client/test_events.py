@@ -36,6 +36,25 @@ def test_repeats_are_counted_and_others_are_new() -> None:
     virtual_loop.run(main())
 
 
+def test_gathered_events_keep_their_order_and_their_counts() -> None:
+    async def main() -> None:
+        clock = VirtualClock()
+        api = FakeApi(clock)
+        recorder = EventRecorder(api, clock, "kubelet", rng=Random(1), gather_s=0.5)
+        task = asyncio.ensure_future(recorder.run())
+        for reason in ("Pulled", "Pulled", "Started"):
+            for name in "ab":
+                recorder.event({**REF, "name": name}, "Normal", reason, "same")
+        await until(lambda: len(api.objects(EVENT)) == 4)
+        events = sorted(api.objects(EVENT), key=lambda e: int(e["metadata"]["resourceVersion"]))
+        for name in "ab":
+            own = [(e["reason"], e["count"]) for e in events if e["involvedObject"]["name"] == name]
+            assert own == [("Pulled", 2), ("Started", 1)]
+        task.cancel()
+
+    virtual_loop.run(main())
+
+
 def test_an_event_that_expired_is_written_anew() -> None:
     async def main() -> None:
         clock = VirtualClock()
