@@ -39,6 +39,7 @@ class NodeOptions:
 
     disk_bytes: int = 0
     agent_args: tuple[str, ...] = ()
+    proxy_mode: str = "iptables"
 
 
 def up(
@@ -113,6 +114,7 @@ def _hosts(lab: str, masters: int, nodes: int, runtime: Runtime, steps: Steps) -
 def _prepare_nodes(layout: Layout, options: NodeOptions) -> None:
     layout.data.mkdir(parents=True, exist_ok=True, mode=0o700)
     components.agent_args(layout).write_text("\n".join(options.agent_args))
+    components.proxy_config(layout).write_text(f"proxy-mode: {options.proxy_mode}\n")
     if layout.runtime is Runtime.CRI:
         for host in layout.of(Role.NODE):
             mounts.create(layout, host, options.disk_bytes)

@@ -73,6 +73,12 @@ cli.add_command(chaos)
     metavar="MIB",
     help="Give each node a file system of its own, of this size.",
 )
+@click.option(
+    "--proxy-mode",
+    type=click.Choice(["iptables", "nftables"]),
+    default="iptables",
+    show_default=True,
+)
 @click.option("--agent-arg", multiple=True, metavar="--FLAG=VALUE", help="A flag for every agent.")
 def up(
     lab: str,
@@ -83,11 +89,12 @@ def up(
     demo: bool,
     node_disk: int | None,
     agent_arg: tuple[str, ...],
+    proxy_mode: str,
 ) -> None:
     """Start a lab; clears away a half-dead one of that name first."""
     out, _ = consoles()
     steps = Steps(out)
-    options = bringup.NodeOptions((node_disk or 0) << 20, agent_arg)
+    options = bringup.NodeOptions((node_disk or 0) << 20, agent_arg, proxy_mode)
     layout = bringup.up(lab, masters, nodes, Runtime(runtime), steps, options=options)
     steps.note(f"ready after {steps.elapsed_s:.1f} s")
     if demo and nodes and layout.runtime is Runtime.CRI:

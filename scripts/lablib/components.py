@@ -80,9 +80,16 @@ def agent_args(layout: Layout) -> Path:
     return layout.data / "agent-args"
 
 
+def proxy_config(layout: Layout) -> Path:
+    """The proxies' `--config`; a lab of an older version has none."""
+    return layout.data / "proxy.yaml"
+
+
 def _extra(layout: Layout, host: Host, process: str) -> list[str]:
     if process == "agent":
         return _agent_flags(layout, host)
+    if process == "proxy" and os.access(proxy_config(layout), os.R_OK):
+        return ["--config", str(proxy_config(layout))]
     if process == "overlay":
         return [
             *("--cni-conf-dir", str(containerd.cni_conf(layout, host))),

@@ -108,7 +108,8 @@ def test_a_machine_becomes_a_node(cluster: HollowCluster, tmp_path: Path) -> Non
 
 def test_the_node_runs_with_what_it_got(cluster: HollowCluster, tmp_path: Path) -> None:
     named = ["--name", "n2"]  # it stays Ready for a while: no other machine can be n2 then
-    assert join([*arguments(cluster, tmp_path), *named]).returncode == 0
+    assert join([*arguments(cluster, tmp_path), *named, "--proxy-mode", "nftables"]).returncode == 0
+    assert "proxy-mode: nftables" in (tmp_path / "machine.yaml").read_text()
     flags = ["--data-dir", str(tmp_path), "--runtime", "hollow"]
     ports = ["--ports-from", str(first_port())]
     argv = [sys.executable, "-m", "wherry.cli", "up", *flags, *ports]

@@ -40,6 +40,7 @@ from wherry.cli.machine_file import (
     doors,
     format_machine,
     parse_machine,
+    with_flag,
 )
 from wherry.cli.obtain import TIMEOUT_S, obtain
 from wherry.cli.pairs import Pairs, Write
@@ -242,6 +243,11 @@ def _read(path: Path) -> bytes:
     default=TIMEOUT_S,
     help="Seconds to wait for each certificate of a node.",
 )
+@click.option(
+    "--proxy-mode",
+    type=click.Choice(["iptables", "nftables"]),
+    help="How this node programs Services.  [default: iptables]",
+)
 def command(
     token: str,
     server: str,
@@ -250,6 +256,7 @@ def command(
     name: str,
     address: str,
     timeout_s: float,
+    proxy_mode: str | None,
 ) -> None:
     """Make this machine a node, or a master, of the cluster that TOKEN is for.
 
@@ -274,14 +281,28 @@ def command(
     wanted = (have.host.name, address or have.host.address) if have and as_now else (name, address)
     if master:
         _join_master(directory, reach, parsed, tuple(dict.fromkeys(roles)), *wanted)
-        return
-    join = Join(
-        directory, reach, parsed, clock=SystemClock(), rng=SystemRandom(), timeout_s=timeout_s
-    )
+    else:
+        join = Join(
+            directory, reach, parsed, clock=SystemClock(), rng=SystemRandom(), timeout_s=timeout_s
+        )
+        _join_node(directory, join, *wanted)
+    if proxy_mode:
+        _set_proxy_mode(directory / FILE_NAME, proxy_mode)
+
+
+def _set_proxy_mode(file: Path, mode: str) -> None:
+    try:
+        atomic_write(file, with_flag(file.read_bytes(), "proxy-mode", mode))
+    except OSError as error:
+        raise ConfigError(f"cannot write {file}: {error.strerror}") from error
+    click.echo(f"'wherry up' will use --proxy-mode {mode}")
+
+
+def _join_node(directory: Path, join: Join, name: str, address: str) -> None:
     if join.complete(name, address):
         click.echo(f"{directory} is complete; nothing to do")
         return
-    host = _run(join.run(wanted[0] or _host_name(), wanted[1]), directory).host
+    host = _run(join.run(name or _host_name(), address), directory).host
     click.echo(f"{host.name} is a node now; start it: wherry up --data-dir {directory}")
 
 

@@ -46,6 +46,11 @@ def format_machine(machine: JoinedMachine) -> bytes:
     return (_HEAD + yaml.safe_dump(values, sort_keys=False)).encode()
 
 
+def with_flag(data: bytes, flag: str, value: str) -> bytes:
+    """Return a complete file with one flag set."""
+    return (_HEAD + yaml.safe_dump({**yaml.safe_load(data), flag: value}, sort_keys=False)).encode()
+
+
 def parse_machine(data: bytes) -> JoinedMachine | None:
     """Read the file; None where it is not there (b"") or is not ours."""
     try:

@@ -21,7 +21,7 @@ SUBCOMMANDS: Final = {
     "controller-manager": ("wherry.controllers.command", "Runs the controllers."),
     "agent": ("wherry.agent.command", "Node agent (as the kubelet)."),
     "overlay": ("wherry.overlay.command", "Pod network between nodes (as flannel)."),
-    "proxy": ("wherry.proxy.command", "Services as iptables rules (as kube-proxy)."),
+    "proxy": ("wherry.proxy.command", "Services as packet filter rules (as kube-proxy)."),
     "dns": ("wherry.dns.command", "Cluster DNS on every node (as CoreDNS)."),
     "image": ("wherry.cli.image", "Give images to nodes without a registry."),
     "init": ("wherry.cli.init", "Make a cluster's authority, certificates and kubeconfig."),

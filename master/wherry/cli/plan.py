@@ -88,6 +88,8 @@ class Machine:
     apiserver_flags: tuple[str, ...] = ()
     """Further flags of the API server; they come last, so they win."""
     agent_flags: tuple[str, ...] = ()
+    proxy_flags: tuple[str, ...] = ()
+    """Further flags of the proxy."""
     context: str = ""
     """Name of the cluster's context in the user's kubeconfig, "" for none."""
 
@@ -326,6 +328,7 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--cluster-cidr", machine.cluster_cidr),
                 *("--service-cidr", machine.service_cidr),
                 *_client(machine, "proxy"),
+                *machine.proxy_flags,
             ],
         ),
         _planned(machine, "dns", ["--state-dir", directory / "dns", *_client(machine, "dns")]),

@@ -141,6 +141,14 @@ class Flags:
         "A flag of 'wherry agent', as shutdown-grace-period=30s; repeat for several.",
         Flag(metavar="FLAG=VALUE"),
     ] = ()
+    proxy_mode: Annotated[Literal["iptables", "nftables"], "How this node programs Services."] = (
+        "iptables"
+    )
+    kube_proxy_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry proxy', as nodeport-addresses=primary; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
     kubeconfig_context: Annotated[
         str,
         "While it runs, have this context in the kubeconfig that kubectl reads ($KUBECONFIG, "
@@ -185,6 +193,10 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         snapshots=flags.snapshots.arguments(),
         apiserver_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kube_apiserver_arg),
         agent_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kubelet_arg),
+        proxy_flags=(
+            f"--proxy-mode={flags.proxy_mode}",
+            *(f"--{each.lstrip('-')}" for each in flags.kube_proxy_arg),
+        ),
         sans=parse_sans(flags.tls_san),
         context=flags.kubeconfig_context,
     )

@@ -163,13 +163,15 @@ def _endpoints(experiment: Experiment) -> set[str]:
 
 
 def _balanced(layout: Layout, *, besides: Host) -> set[str]:
-    """The endpoints in the nodes' iptables rules for a Service."""
+    """The endpoints in the nodes' rules for a Service, in either proxy mode."""
     tables = [
-        run(in_netns(layout.netns(host), ["iptables-save", "-t", "nat"]))
+        run(in_netns(layout.netns(host), listing))
+        for listing in (["iptables-save", "-t", "nat"], ["nft", "list", "ruleset", "ip"])
         for host in layout.of(Role.NODE)
         if host != besides
     ]
-    return {found for table in tables for found in re.findall(r"--to-destination ([0-9.]+)", table)}
+    endpoint = re.compile(r"(?:--to-destination|dnat to| :) ([0-9.]+)")
+    return {found for table in tables for found in endpoint.findall(table)}
 
 
 async def _demo_again(experiment: Experiment) -> None:

@@ -46,6 +46,11 @@ def values(arguments: list[str], flag: str) -> list[str]:
     return [arguments[i + 1] for i, a in enumerate(arguments) if a == flag]
 
 
+def test_the_proxy_gets_the_flags_of_the_user() -> None:
+    node = replace(MASTER, roles=frozenset({"node"}), runtime="cri", proxy_flags=("--resync=5",))
+    assert "--resync=5" in flags(node, "proxy")
+
+
 def test_a_client_follows_a_list_that_begins_with_the_master_beside_it() -> None:
     assert values(flags(MASTER, "scheduler"), "--apiserver") == ["file:///d/apiservers"]
     assert MASTER.doors == ["10.0.0.1:6444", "10.0.0.2:6444"]
