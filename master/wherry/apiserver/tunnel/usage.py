@@ -179,7 +179,8 @@ class NodeUsage:
         if not host:
             return None
         name = node.metadata.name
-        address, target = AgentAddress(name, host, port), f"/stats/summary?node={quote(name)}"
+        address = AgentAddress(name, host, port)
+        target = f"/stats/summary?only_cpu_and_memory=true&node={quote(name)}"
         try:
             async with asyncio.timeout(self._answer_s):
                 answer = await request(
