@@ -6,6 +6,7 @@
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -90,7 +91,8 @@ class World:
         """Return what another node's agent shows."""
         return client_context(self._pki.files("system:node:n2", NODES))
 
-    async def start(self) -> None:
+    async def start(self, **changes: Any) -> None:
+        """Start the agent; `changes` are fields of its `NodeConfig`."""
         config = NodeConfig(
             identity=NodeIdentity("n1", "10.88.0.1", port=0),
             root=self.host.directory / "agent",
@@ -99,6 +101,7 @@ class World:
             host="127.0.0.1",
             tls=self._tls,
         )
+        config = replace(config, **changes)
         started = asyncio.Event()
 
         async def run() -> None:
