@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -18,7 +19,7 @@ from wherry.client.fake import FakeApi
 from wherry.dns.dns import Dns, DnsConfig
 from wherry.dns.listener import SocketListener
 from wherry.dns.upstream import SocketUpstream
-from wherry.host.file import DiskFile, File
+from wherry.host.file import DiskFile, File, MemoryFile
 from wherry.host.iptables import IptablesCommand
 from wherry.process.clock import SystemClock
 
@@ -31,7 +32,9 @@ def dns_of(place: Place, api: FakeApi, state: File) -> tuple[Dns, SocketListener
     iptables = IptablesCommand(place.thread)
     listener = SocketListener(place.thread, [(ADDRESS, 53)], iptables=iptables)
     upstream = SocketUpstream(place.thread, lambda: [("192.168.77.2", 53)], Random(1), timeout_s=10)
-    return Dns(DnsConfig(servers=(ADDRESS,)), api, listener, upstream, state, Random(1)), listener
+    config, clock = DnsConfig(servers=(ADDRESS,)), SystemClock()
+    dns = Dns(config, api, listener, upstream, state, Random(1), settings=MemoryFile(), clock=clock)
+    return dns, listener
 
 
 @asynccontextmanager
@@ -130,12 +133,34 @@ def test_other_names_are_forwarded_and_aliases_followed(tmp_path: Path) -> None:
                         await eventually(lambda: is_serving(upstream))
                         answer = await dig(host, "+short", "www.example.org")
                         assert answer.split() == ["192.0.2.80"]
-                        by_tcp = await dig(host, "+short", "+tcp", "www.example.org")
+                        by_tcp = await dig(host, "+short", "+tcp", "ftp.example.org")
                         assert by_tcp.split() == ["192.0.2.80"]
                         alias = await dig(host, "+short", WEB)
                         assert alias.split() == ["www.example.org.", "192.0.2.80"]
                     finally:
                         serving.cancel()
+
+    asyncio.run(main())
+
+
+def test_a_stub_domain_is_asked_at_its_ipv6_address(tmp_path: Path) -> None:
+    async def answer_once(server: socket.socket) -> None:
+        message, client = await asyncio.get_running_loop().sock_recvfrom(server, 512)
+        server.sendto(await example_org(message, tcp=False), client)
+
+    async def main() -> None:
+        api = FakeApi(SystemClock())
+        body = {"metadata": {"name": "kube-dns"}, "data": {"stubDomains": '{"corp": ["::1"]}'}}
+        await api.create(kinds.CONFIG_MAP, json.dumps(body).encode(), "kube-system")
+        async with lab(tmp_path, 1) as made:
+            host = made.hosts[0]
+            with await host.call(socket.socket, socket.AF_INET6, socket.SOCK_DGRAM) as server:
+                server.settimeout(0)
+                server.bind(("::1", 53))
+                async with running(host, api, MemoryFile()), asyncio.TaskGroup() as tasks:
+                    tasks.create_task(answer_once(server))
+                    for _ in range(2):
+                        assert (await dig(host, "+short", "a.corp")).split() == ["192.0.2.80"]
 
     asyncio.run(main())
 

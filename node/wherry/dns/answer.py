@@ -9,6 +9,8 @@
     dns-version.cluster.local                  TXT    1.1.0
     3.1.244.10.in-addr.arpa                    PTR    the service or endpoint of that address
 
+IPv6 addresses have AAAA records, labels such as `fd00--3`, and PTR records in `ip6.arpa`.
+
 A name that exists without the wanted type is answered with nothing (NODATA), which is not
 "no such name" (NXDOMAIN): resolvers that ask for AAAA first give up on the latter. Both carry
 the SOA, whose last number says how long the "no" may be remembered.
@@ -19,8 +21,10 @@ Names are tuples of lower-case labels, most specific first, without the root.
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import IntEnum
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, ip_address
 
+from wherry.api.families import IpAddress
+from wherry.dns.address import from_dashed, from_reverse
 from wherry.dns.zone import EndpointRecord, PortRecord, ServiceRecord, Zone
 
 Name = tuple[str, ...]
@@ -70,7 +74,7 @@ class Soa:
     minimum_s: int
 
 
-Data = IPv4Address | Name | Srv | Soa | str
+Data = IpAddress | Name | Srv | Soa | str
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +141,7 @@ def answer(name: Name, wanted: int, zone: Zone, domain: Domain) -> Answer | None
     if name[-len(domain.name) :] == domain.name:
         relative = name[: len(name) - len(domain.name)]
         return _select(wanted, _lookup(relative, zone, domain), zone, domain)
-    if name[-2:] == ("in-addr", "arpa") and (found := _reverse(name, zone, domain)):
+    if (address := from_reverse(name)) and (found := _reverse(name, str(address), zone, domain)):
         return _select(wanted, found, zone, domain)
     return None
 
@@ -162,7 +166,7 @@ def _targets(records: Iterable[Record], zone: Zone, domain: Domain) -> tuple[Rec
     found: list[Record] = []
     for target in targets:
         relative = target[: len(target) - len(domain.name)]
-        found += [r for r in _lookup(relative, zone, domain) or () if r.type is Type.A]
+        found += [r for r in _lookup(relative, zone, domain) or () if r.type is not Type.SRV]
     return tuple(found)
 
 
@@ -180,8 +184,8 @@ def _lookup(name: Name, zone: Zone, domain: Domain) -> list[Record] | None:
             found = [Record(full, Type.A, domain.ttl_s, address) for address in domain.servers]
         case ("dns",) | ("svc",) | ("pod",) | (_, "pod"):
             found = []
-        case (spelled, _, "pod") if address := _spelled(spelled):
-            found = [Record(full, Type.A, domain.ttl_s, address)]
+        case (spelled, _, "pod") if address := from_dashed(spelled):
+            found = [_address(full, address, domain)]
         case (namespace, "svc") if zone.has_namespace(namespace):
             found = []
         case (*rest, service, namespace, "svc") if record := zone.get(namespace, service):
@@ -189,23 +193,20 @@ def _lookup(name: Name, zone: Zone, domain: Domain) -> list[Record] | None:
     return found
 
 
-def _spelled(label: str) -> IPv4Address | None:
-    try:
-        return IPv4Address(label.replace("-", "."))
-    except ValueError:
-        return None
+def _address(name: Name, address: IpAddress, domain: Domain) -> Record:
+    return Record(name, Type.A if address.version == 4 else Type.AAAA, domain.ttl_s, address)
 
 
 def _service(rest: Name, full: Name, service: ServiceRecord, domain: Domain) -> list[Record] | None:
     """Return the records below a Service's name; `rest` is what stands before it."""
     match rest:
-        case ():
-            return _service_itself(full, service, domain)
+        case ():  # a headless Service without ready endpoints is NXDOMAIN (section 2.4.1)
+            return _service_itself(full, service, domain) or None
         case (protocol,) if protocol.startswith("_"):
             there = any(f"_{port.protocol}" == protocol for port, _ in _ports(service))
             return [] if there else None
         case (label,):
-            those = [endpoint for endpoint in service.endpoints if endpoint.label == label]
+            those = [endpoint.address for endpoint in service.endpoints if endpoint.label == label]
             return _addresses(full, those, domain) or None
         case (port_name, protocol) if port_name.startswith("_") and protocol.startswith("_"):
             found = [
@@ -221,16 +222,12 @@ def _service(rest: Name, full: Name, service: ServiceRecord, domain: Domain) -> 
 def _service_itself(full: Name, service: ServiceRecord, domain: Domain) -> list[Record]:
     if service.external_name:
         return [Record(full, Type.CNAME, domain.ttl_s, name_of(service.external_name))]
-    services = _srv(full, list(_ports(service)), service, domain)
-    if service.headless:
-        return [*_addresses(full, service.endpoints, domain), *services]
-    address = IPv4Address(service.cluster_ip)
-    return [Record(full, Type.A, domain.ttl_s, address), *services]
+    addresses = service.cluster_ips or [endpoint.address for endpoint in service.endpoints]
+    return [*_addresses(full, addresses, domain), *_srv(full, _ports(service), service, domain)]
 
 
-def _addresses(full: Name, endpoints: Iterable[EndpointRecord], domain: Domain) -> list[Record]:
-    unique = dict.fromkeys(endpoint.address for endpoint in endpoints)
-    return [Record(full, Type.A, domain.ttl_s, IPv4Address(a)) for a in unique]
+def _addresses(full: Name, addresses: Iterable[str], domain: Domain) -> list[Record]:
+    return [_address(full, ip_address(each), domain) for each in dict.fromkeys(addresses)]
 
 
 def _ports(service: ServiceRecord) -> list[tuple[PortRecord, EndpointRecord | None]]:
@@ -247,28 +244,17 @@ def _srv(
     domain: Domain,
 ) -> list[Record]:
     base = (service.name, service.namespace, "svc", *domain.name)
-    weight = 100 // len(ports) if ports else 0
-    return [
-        Record(
-            full,
-            Type.SRV,
-            domain.ttl_s,
-            Srv(weight, port.port, (endpoint.label, *base) if endpoint else base),
-        )
-        for port, endpoint in ports
-    ]
+    # A dual-stack pod is two endpoints of one hostname.
+    targets = dict.fromkeys((port.port, (e.label, *base) if e else base) for port, e in ports)
+    return [Record(full, Type.SRV, domain.ttl_s, Srv(100 // len(targets), *to)) for to in targets]
 
 
-def _reverse(name: Name, zone: Zone, domain: Domain) -> list[Record]:
+def _reverse(name: Name, address: str, zone: Zone, domain: Domain) -> list[Record]:
     """Return the PTR records of an address; none where the address is not of this cluster."""
-    try:
-        address = str(IPv4Address(".".join(reversed(name[:-2]))))
-    except ValueError:
-        return []
     names: list[Name] = []
     for service in zone.by_address(address):
         base = (service.name, service.namespace, "svc", *domain.name)
-        if service.cluster_ip == address:
+        if address in service.cluster_ips:
             names = [base]
             break
         names += [(e.label, *base) for e in service.endpoints if e.address == address]

@@ -2,14 +2,16 @@
 
 import logging
 from dataclasses import dataclass
-from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Annotated
 
+import click
+
 from wherry.api.errors import ConfigError
+from wherry.dns.address import Server, parse_server
 from wherry.dns.dns import Dns, DnsConfig
 from wherry.dns.listener import SocketListener
-from wherry.dns.upstream import Server, Servers, SocketUpstream
+from wherry.dns.upstream import Servers, SocketUpstream
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
 from wherry.host.resolver import ResolvConf
@@ -43,6 +45,12 @@ class Flags:
         Path | None,
         "Where the host's own servers stand.",
     ] = None
+    cache_size: Annotated[
+        int, click.IntRange(min=0), "Replies of upstream servers to keep; 0 for no cache."
+    ] = 10_000
+    cache_ttl: Annotated[
+        int, click.IntRange(1, 86_400), "Longest TTL, in seconds, of names outside of the cluster."
+    ] = 30
     state_dir: Annotated[Path, DIRECTORY] = Path("/var/lib/wherry/dns")
 
 
@@ -61,12 +69,19 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             host, listening, interface=flags.interface, iptables=IptablesCommand(host)
         )
         dns = Dns(
-            DnsConfig(flags.cluster_domain, tuple(address for address, _ in listening)),
+            DnsConfig(
+                flags.cluster_domain,
+                tuple(address for address, _ in listening),
+                cache_size=flags.cache_size,
+                cache_ttl_s=flags.cache_ttl,
+            ),
             api,
             listener,
             SocketUpstream(host, servers, runtime.rng),
             DiskFile(flags.state_dir / "services.json"),
             runtime.rng,
+            settings=DiskFile(flags.state_dir / "settings.json"),
+            clock=runtime.clock,
         )
         runtime.health.add_check("services", dns.not_ready)
         runtime.health.add_check("listening", lambda: None if listener.serving else "not yet")
@@ -80,12 +95,10 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 
 
 def _server(flag: str, text: str) -> Server:
-    address, _, port = text.partition(":")
     try:
-        number = int(port or "53")
-        IPv4Address(address)
+        server = parse_server(text)
     except ValueError as error:
-        raise ConfigError(f"{flag}: {text!r} is not ADDRESS[:PORT] with an IPv4 address") from error
-    if not 0 <= number <= 65535:
-        raise ConfigError(f"{flag}: {text!r}: no such port")
-    return address, number
+        raise ConfigError(f"{flag}: {error}") from error
+    if flag == "--listen" and ":" in server[0]:
+        raise ConfigError(f"{flag}: {text!r} is not ADDRESS[:PORT] with an IPv4 address")
+    return server

@@ -1,6 +1,6 @@
 """The DNS component: answers cluster names from memory and forwards all others.
 
-    services, slices --informers--> records --> zone --answer()--> reply
+    services, slices --informers--> records --> resolver <-- settings <-- ConfigMap
                                        `--every few seconds, if changed--> file
 
 Queries never wait for an API server. Until both informers have listed, the component answers from its
@@ -10,7 +10,7 @@ cache.
 
 import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from random import Random
@@ -18,29 +18,22 @@ from random import Random
 import msgspec
 
 from wherry.api import kinds
-from wherry.api.errors import UnavailableError
+from wherry.api.clock import Clock
 from wherry.api.objects import EndpointSlice, Service
 from wherry.client.api import Api
 from wherry.client.informer import Informer
-from wherry.dns.answer import Answer, Domain, Name, Rcode, Record, answer, name_of
+from wherry.dns.answer import Domain, name_of
+from wherry.dns.cache import Cache
+from wherry.dns.config_map import ConfigMapWatch
 from wherry.dns.listener import Listener
-from wherry.dns.message import (
-    EDNS_BYTES,
-    Query,
-    Refusal,
-    build_query,
-    build_reply,
-    parse_query,
-    upstream_records,
-)
+from wherry.dns.resolver import Resolver
+from wherry.dns.settings import parse_settings
 from wherry.dns.upstream import Upstream
-from wherry.dns.zone import SERVICE_NAME_LABEL, ServiceRecord, Zone, service_record
+from wherry.dns.zone import SERVICE_NAME_LABEL, ServiceRecord, service_record
 from wherry.host.file import File
 from wherry.host.thread import HostError
 
 log = logging.getLogger(__name__)
-_CHAIN = 8
-"""How many CNAMEs may follow each other."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,16 +45,20 @@ class DnsConfig:
         servers: The zone's own addresses, as `ns.dns.<zone>` tells them.
         ttl_s: How long answers of the zone hold.
         save_s: Least time between two writes of the last known state.
+        cache_size: How many replies of upstream servers are kept.
+        cache_ttl_s: How long at most they count as fresh.
     """
 
     cluster_domain: str = "cluster.local"
     servers: tuple[str, ...] = ()
     ttl_s: int = 5
     save_s: float = 3.0
+    cache_size: int = 10_000
+    cache_ttl_s: int = 30
 
 
 class Dns:
-    """One per node."""
+    """One per node; `state` and `settings` keep the last known Services and ConfigMap."""
 
     def __init__(
         self,
@@ -71,6 +68,9 @@ class Dns:
         upstream: Upstream,
         state: File,
         rng: Random,
+        *,
+        settings: File,
+        clock: Clock,
     ) -> None:
         self._config = config
         self._domain = Domain(
@@ -79,10 +79,12 @@ class Dns:
             config.ttl_s,
         )
         self._listener = listener
-        self._upstream = upstream
         self._state = state
-        self._rng = rng
-        self._zone: Zone | None = None
+        self._cache = Cache(
+            upstream, size=config.cache_size, most_ttl_s=config.cache_ttl_s, clock=clock, rng=rng
+        )
+        self.resolver = Resolver(self._domain, upstream, self._cache, clock=clock, rng=rng)
+        self._config_map = ConfigMapWatch(api, settings, self._configure, clock=clock, rng=rng)
         self._live = False
         self._dirty = asyncio.Event()
         self._services = Informer(api, kinds.SERVICE, Service, rng=rng)
@@ -93,27 +95,35 @@ class Dns:
 
     def not_ready(self) -> str | None:
         """Return why names of the cluster cannot be answered, None when they can."""
-        return "no Services known yet" if self._zone is None else None
+        return None if self.resolver.loaded else "no Services known yet"
 
     async def run(self) -> None:
         """Answer until cancelled."""
         self._recall()
+        self._config_map.recall()
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._services.run(), name="dns-services")
                 tasks.create_task(self._slices.run(), name="dns-slices")
                 tasks.create_task(self._go_live(), name="dns-live")
                 tasks.create_task(self._save_changes(), name="dns-save")
-                tasks.create_task(self._listener.serve(self.handle), name="dns-listen")
+                tasks.create_task(self._config_map.run(), name="dns-settings")
+                tasks.create_task(self._cache.run(), name="dns-cache")
+                serving = self._listener.serve(self.resolver.handle, self.resolver.at_once)
+                tasks.create_task(serving, name="dns-listen")
         finally:
             self._save()
+
+    def _configure(self, data: Mapping[str, str]) -> None:
+        own = [(address, 53) for address in self._config.servers]
+        self.resolver.configure(parse_settings(data, self._domain.name, own))
 
     # -- the zone ----------------------------------------------------------------
 
     async def _go_live(self) -> None:
         await self._services.synced.wait()
         await self._slices.synced.wait()
-        self._zone = Zone(self._record(service) for service in self._services.values())
+        self.resolver.load(self._record(service) for service in self._services.values())
         self._live = True
         self._dirty.set()
 
@@ -131,14 +141,11 @@ class Dns:
                 self._refresh(key)
 
     def _refresh(self, key: str) -> None:
-        if not self._live or self._zone is None:
+        if not self._live:
             return
         service = self._services.get(key)
-        if service is None:
-            namespace, _, name = key.partition("/")
-            self._zone.remove((namespace, name))
-        else:
-            self._zone.put(self._record(service))
+        namespace, _, name = key.partition("/")
+        self.resolver.change((namespace, name), None if service is None else self._record(service))
         self._dirty.set()
 
     # -- last known state --------------------------------------------------------
@@ -152,7 +159,7 @@ class Dns:
         except msgspec.DecodeError as error:
             log.warning("last known state cannot be read: %s", error)
             return
-        self._zone = Zone(records)
+        self.resolver.load(records)
         log.info("recalled %d services", len(records))
 
     async def _save_changes(self) -> None:
@@ -163,84 +170,14 @@ class Dns:
             await asyncio.sleep(self._config.save_s)
 
     def _save(self) -> None:
-        if not self._live or self._zone is None:
+        if not self._live:
             return
         try:
-            data = msgspec.json.encode(self._zone.records())
+            data = msgspec.json.encode(self.resolver.records())
             if data != self._state.load():
                 self._state.save(data)
         except HostError as error:
             log.warning("last known state not saved: %s", error)
-
-    # -- queries -----------------------------------------------------------------
-
-    async def handle(self, message: bytes, *, tcp: bool) -> bytes | None:
-        """Return the reply to a message, None for silence."""
-        query = parse_query(message, tcp=tcp)
-        if isinstance(query, Refusal):
-            return query.reply
-        found = self._ask_zone(query.name, query.type)
-        if found is None:
-            return await self._forward(query, message, tcp=tcp)
-        if found.chase is not None:
-            return await self._follow(query, found)
-        return build_reply(query, found)
-
-    def _ask_zone(self, name: Name, wanted: int) -> Answer | None:
-        zone = self._zone if self._zone is not None else Zone()
-        found = answer(name, wanted, zone, self._domain)
-        if self._zone is None and found is not None:
-            return Answer(Rcode.SERVFAIL)
-        return None if found is None else self._shuffled(found)
-
-    def _shuffled(self, found: Answer) -> Answer:
-        """Return the records in random order: most clients use only the first address."""
-        if len(found.records) < 2:
-            return found
-        records = list(found.records)
-        self._rng.shuffle(records)
-        return Answer(found.rcode, tuple(records), found.additional, found.authority, found.chase)
-
-    async def _forward(self, query: Query, message: bytes, *, tcp: bool) -> bytes:
-        if not self._upstream.available:
-            return build_reply(query, Answer(Rcode.REFUSED), authoritative=False)
-        try:
-            return await self._upstream.exchange(message, tcp=tcp)
-        except UnavailableError as error:
-            log.debug("%s: %s", ".".join(query.name), error)
-            return build_reply(query, Answer(Rcode.SERVFAIL), authoritative=False)
-
-    async def _follow(self, query: Query, found: Answer) -> bytes:
-        """Resolve the target of a CNAME: clients expect its address in the same reply."""
-        records: list[Record] = list(found.records)
-        target: Name | None = found.chase
-        for _ in range(_CHAIN):
-            if target is None:
-                break
-            step = self._ask_zone(target, query.type)
-            if step is None:
-                return await self._follow_upstream(query, records, target)
-            records += step.records
-            found, target = step, step.chase
-        else:
-            return build_reply(query, Answer(Rcode.SERVFAIL, tuple(records)))
-        whole = Answer(found.rcode, tuple(records), found.additional, found.authority)
-        return build_reply(query, whole)
-
-    async def _follow_upstream(
-        self, query: Query, records: Iterable[Record], target: Name
-    ) -> bytes:
-        known = tuple(records)
-        asked = build_query(self._rng.getrandbits(16), target, query.type)
-        if asked is None or not self._upstream.available:
-            return build_reply(query, Answer(Rcode.SERVFAIL, known))
-        try:
-            reply = await self._upstream.exchange(asked, tcp=query.reply_bytes > EDNS_BYTES)
-        except UnavailableError as error:
-            log.debug("%s: %s", ".".join(target), error)
-            return build_reply(query, Answer(Rcode.SERVFAIL, known))
-        rcode, extra = upstream_records(reply)
-        return build_reply(query, Answer(rcode, known), extra=extra)
 
 
 def _service_of(one: EndpointSlice) -> list[str]:

@@ -9,7 +9,7 @@ import asyncio
 import logging
 import socket
 import struct
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address
 from typing import Any, Final, Protocol
 
@@ -17,8 +17,8 @@ from pyroute2 import IPRoute
 from pyroute2.netlink.exceptions import NetlinkError
 
 from wherry.api.errors import ConfigError
+from wherry.dns.address import Server
 from wherry.dns.firewall import OWNED_CHAINS, input_rules
-from wherry.dns.upstream import Server
 from wherry.host.iptables import Iptables
 from wherry.host.ruleset import diff
 from wherry.host.thread import HostError, HostThread
@@ -38,11 +38,15 @@ class Handler(Protocol):
         ...
 
 
+AtOnce = Callable[[bytes], bytes | None]
+"""Returns the reply to a datagram if that needs no waiting, and so no task."""
+
+
 class Listener(Protocol):
     """A source of queries."""
 
-    async def serve(self, handler: Handler) -> None:
-        """Answer queries by `handler` until cancelled."""
+    async def serve(self, handler: Handler, at_once: AtOnce) -> None:
+        """Answer queries by `at_once`, or else by `handler`, until cancelled."""
         ...
 
 
@@ -69,7 +73,7 @@ class SocketListener:
         self._connections = 0
         self.serving = False
 
-    async def serve(self, handler: Handler) -> None:
+    async def serve(self, handler: Handler, at_once: AtOnce = lambda _: None) -> None:
         """Listen until cancelled.
 
         Raises:
@@ -82,7 +86,7 @@ class SocketListener:
                 sockets.append(await self._bind(address))  # noqa: PERF401  closed if the next fails
             async with asyncio.TaskGroup() as tasks:
                 for udp, tcp in sockets:
-                    tasks.create_task(self._serve_udp(udp, handler), name="dns-udp")
+                    tasks.create_task(self._serve_udp(udp, handler, at_once), name="dns-udp")
                     tasks.create_task(self._serve_tcp(tcp, handler), name="dns-tcp")
                 self.serving = True
                 while True:
@@ -130,10 +134,10 @@ class SocketListener:
                 "server running there? choose another address by --listen"
             ) from error
 
-    async def _serve_udp(self, bound: socket.socket, handler: Handler) -> None:
+    async def _serve_udp(self, bound: socket.socket, handler: Handler, at_once: AtOnce) -> None:
         loop = asyncio.get_running_loop()
         async with asyncio.TaskGroup() as tasks:
-            protocol = _Datagrams(tasks, handler)
+            protocol = _Datagrams(tasks, handler, at_once)
             transport, _ = await loop.create_datagram_endpoint(lambda: protocol, sock=bound)
             try:
                 await asyncio.Event().wait()
@@ -165,9 +169,10 @@ def _is_clusters(address: str) -> bool:
 
 
 class _Datagrams(asyncio.DatagramProtocol):
-    """Answers each datagram in a task; too many are dropped, and clients ask again."""
+    """Answers datagrams; of those that need a task, too many are dropped, and clients ask again."""
 
-    def __init__(self, tasks: asyncio.TaskGroup, handler: Handler) -> None:
+    def __init__(self, tasks: asyncio.TaskGroup, handler: Handler, at_once: AtOnce) -> None:
+        self._at_once = at_once
         self._tasks = tasks
         self._handler = handler
         self._in_flight = 0
@@ -177,7 +182,9 @@ class _Datagrams(asyncio.DatagramProtocol):
         self._transport = transport
 
     def datagram_received(self, data: bytes, addr: tuple[str | Any, int]) -> None:
-        if self._in_flight < _IN_FLIGHT:
+        if reply := self._at_once(data):
+            self._transport.sendto(reply, addr)
+        elif self._in_flight < _IN_FLIGHT:
             self._in_flight += 1
             self._tasks.create_task(self._answer(data, addr))
 

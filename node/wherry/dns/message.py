@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from dnslib import (
+    AAAA,
     CNAME,
     EDNS0,
     NS,
@@ -43,7 +44,13 @@ _KEPT_FLAGS: Final = 0x7900
 """Opcode and RD: what a reply repeats of its query."""
 _CLASS_IN: Final = 1
 _CLASS_ANY: Final = 255
+_ADDRESS_BYTES: Final = {QTYPE.A: 16, QTYPE.AAAA: 28}
+"""Size of a record whose name is a pointer to the question."""
+_COMMON_TYPES: Final = frozenset(
+    getattr(QTYPE, name) for name in ("A", "AAAA", "CNAME", "MX", "NS", "PTR", "SOA", "SRV", "TXT")
+)
 _MALFORMED = (
+    AttributeError,  # a record without data
     DNSError,
     DNSLabelError,
     BimapError,
@@ -52,6 +59,7 @@ _MALFORMED = (
     IndexError,
     KeyError,
     TypeError,
+    RecursionError,
     struct.error,
 )
 """What dnslib raises for malformed messages and for names that cannot be encoded."""
@@ -59,7 +67,11 @@ _MALFORMED = (
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """A query that can be answered; `reply_bytes` is how long the reply may be."""
+    """A query that can be answered.
+
+    Records of `name` get the name in `question` as their owner. `reply_bytes` is how long the reply
+    may be. `verbatim` says that an upstream's reply must not be decoded and encoded again.
+    """
 
     id: int
     question: Any
@@ -68,6 +80,30 @@ class Query:
     recursion_desired: bool
     edns: bool
     reply_bytes: int
+    verbatim: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class UpstreamReply:
+    """The sections of an upstream's reply, as dnslib's records; `authority` is the SOA of a "no"."""
+
+    rcode: Rcode = Rcode.SERVFAIL
+    records: Sequence[Any] = ()
+    authority: Sequence[Any] = ()
+    additional: Sequence[Any] = ()
+
+    @property
+    def conclusive(self) -> bool:
+        """Tell whether it says something about the name, and not about the server."""
+        return self.rcode in (Rcode.NOERROR, Rcode.NXDOMAIN)
+
+    @property
+    def ttl_s(self) -> int:
+        """Return how long it may be cached."""
+        return min((int(rr.ttl) for rr in (*self.records, *self.authority)), default=0)
+
+
+_NO_REPLY: Final = UpstreamReply()
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,13 +121,13 @@ def parse_query(message: bytes, *, tcp: bool) -> Query | Refusal:
     try:
         parsed = DNSRecord.parse(message)
         (question,) = parsed.questions
-        # Labels are bytes: latin-1 keeps every one of them apart.
-        name = tuple(label.decode("latin-1").lower() for label in question.qname.label)
+        name = _name(question.qname)
     except _MALFORMED:
         return Refusal(_bare(identifier, flags, Rcode.FORMERR))
     option = next((rr for rr in parsed.ar if rr.rtype == QTYPE.OPT), None)
     if option is not None and option.edns_ver != 0:
         return Refusal(_bad_version(identifier, parsed))
+    dnssec = bool(parsed.header.cd or (option is not None and option.edns_do))
     query = Query(
         id=identifier,
         question=question,
@@ -100,6 +136,7 @@ def parse_query(message: bytes, *, tcp: bool) -> Query | Refusal:
         recursion_desired=bool(parsed.header.rd),
         edns=option is not None,
         reply_bytes=TCP_BYTES if tcp else _udp_bytes(option),
+        verbatim=dnssec or question.qtype not in _COMMON_TYPES,
     )
     if question.qclass not in (_CLASS_IN, _CLASS_ANY):
         return Refusal(build_reply(query, Answer(Rcode.REFUSED), authoritative=False))
@@ -134,9 +171,9 @@ def _bad_version(identifier: int, parsed: Any) -> bytes:
 
 
 def build_reply(
-    query: Query, answer: Answer, *, authoritative: bool = True, extra: Sequence[Any] = ()
+    query: Query, answer: Answer, *, authoritative: bool = True, extra: UpstreamReply = _NO_REPLY
 ) -> bytes:
-    """Write the reply to `query`; `extra` are records of an upstream's answer, as they came.
+    """Write the reply to `query`; the records of `extra` follow those of `answer`.
 
     A name that cannot be written (the target of an ExternalName, which nobody checks against
     the limits of DNS) makes it SERVFAIL.
@@ -144,9 +181,9 @@ def build_reply(
     try:
         draft = _Draft(
             header=_header(query, answer.rcode, authoritative=authoritative),
-            records=[*_resource_records(answer.records, query), *extra],
-            authority=_resource_records(answer.authority, query),
-            additional=_resource_records(answer.additional, query),
+            records=[*_resource_records(answer.records, query), *_as_asked(extra.records, query)],
+            authority=[*_resource_records(answer.authority, query), *extra.authority],
+            additional=[*_resource_records(answer.additional, query), *extra.additional],
         )
         return _fit(query, draft)
     except _MALFORMED:
@@ -216,6 +253,14 @@ def _resource_records(records: Iterable[Record], query: Query) -> list[Any]:
     ]
 
 
+def _as_asked(records: Iterable[Any], query: Query) -> list[Any]:
+    asked = query.question.qname
+    return [
+        RR(asked, rr.rtype, rr.rclass, rr.ttl, rr.rdata) if _name(rr.rname) == query.name else rr
+        for rr in records
+    ]
+
+
 _OF_NAME: Final = {2: NS, 5: CNAME, 12: PTR}
 
 
@@ -231,31 +276,59 @@ def _rdata(record: Record) -> Any:
         case tuple() as name:
             return _OF_NAME[int(record.type)](_label(name))
         case address:
-            return A(str(address))
+            return (A if address.version == 4 else AAAA)(tuple(address.packed))
+
+
+def _name(label: Any) -> Name:
+    # Labels are bytes: latin-1 keeps every one of them apart.
+    return tuple(each.lower().decode("latin-1") for each in label.label)
 
 
 def _label(name: Name) -> Any:
     return DNSLabel([label.encode("latin-1") for label in name])
 
 
-def build_query(identifier: int, name: Name, wanted: int) -> bytes | None:
+def build_query(identifier: int, name: Name, wanted: int, *, edns: bool = True) -> bytes | None:
     """Encode a query for an upstream server; None if the name cannot be encoded."""
     try:
         header = DNSHeader(id=identifier, rd=1)
         record = DNSRecord(header, questions=[DNSQuestion(_label(name), wanted)])
-        record.add_ar(EDNS0(udp_len=EDNS_BYTES))
+        if edns:
+            record.add_ar(EDNS0(udp_len=EDNS_BYTES))
         return bytes(record.pack())
     except _MALFORMED:
         return None
 
 
-def upstream_records(reply: bytes) -> tuple[Rcode, list[Any]]:
-    """Return the outcome and answer section of an upstream's reply; SERVFAIL if it is none."""
+def parse_reply(reply: bytes, *, most_ttl_s: int) -> UpstreamReply:
+    """Read an upstream's reply, and lower its TTLs to `most_ttl_s`; SERVFAIL if it is none."""
     try:
         parsed = DNSRecord.parse(reply)
-        return Rcode(parsed.header.rcode), list(parsed.rr)
+        rcode = Rcode(parsed.header.rcode)
     except _MALFORMED:
-        return Rcode.SERVFAIL, []
+        return UpstreamReply()
+    authority = [rr for rr in parsed.auth if isinstance(rr.rdata, SOA)]
+    additional = [rr for rr in parsed.ar if rr.rtype in _ADDRESS_BYTES]
+    for rr in authority:
+        rr.ttl = min(rr.ttl, rr.rdata.times[-1])
+    for rr in (*parsed.rr, *authority, *additional):
+        rr.ttl = min(rr.ttl, most_ttl_s)
+    return UpstreamReply(rcode, parsed.rr, authority, additional)
+
+
+def is_truncated(reply: bytes) -> bool:
+    """Tell whether a reply has the flag TC."""
+    return bool(reply[2] & 0x02)
+
+
+def split_addresses(query: Query, reply: bytes) -> tuple[bytes, bytes, bytes] | None:
+    """Cut a reply of the zone before and after its addresses; None unless it has all of them."""
+    (count,) = struct.unpack_from("!H", reply, 6)
+    if query.type not in _ADDRESS_BYTES or is_truncated(reply) or not count:
+        return None
+    start = HEADER_BYTES + sum(len(label) + 1 for label in query.question.qname.label) + 5
+    end = start + count * _ADDRESS_BYTES[query.type]
+    return reply[:start], reply[start:end], reply[end:]
 
 
 def same_question(query: bytes, reply: bytes) -> bool:

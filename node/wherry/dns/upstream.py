@@ -11,14 +11,16 @@ import socket
 import struct
 from collections.abc import Callable, Iterable, Sequence
 from random import Random
-from typing import Protocol
+from typing import Final, Protocol
 
 from wherry.api.errors import UnavailableError
+from wherry.dns import metrics
+from wherry.dns.address import Server, format_server, parse_address
 from wherry.dns.message import TCP_BYTES, same_question
 from wherry.host.resolver import name_servers
 from wherry.host.thread import HostThread
 
-Server = tuple[str, int]
+_SILENT_S: Final = 10.0
 
 
 class Upstream(Protocol):
@@ -29,8 +31,8 @@ class Upstream(Protocol):
         """Tell whether there is any server to ask."""
         ...
 
-    async def exchange(self, message: bytes, *, tcp: bool) -> bytes:
-        """Send a query and return the reply, with the query's identifier.
+    async def exchange(self, message: bytes, *, tcp: bool, servers: Sequence[Server] = ()) -> bytes:
+        """Send a query to `servers`, or else the node's; the reply has the query's identifier.
 
         Raises:
             UnavailableError: no server answered.
@@ -43,13 +45,17 @@ class NoUpstream:
 
     available = False
 
-    async def exchange(self, message: bytes, *, tcp: bool) -> bytes:
+    async def exchange(self, message: bytes, *, tcp: bool, servers: Sequence[Server] = ()) -> bytes:
         """Refuse."""
-        raise UnavailableError(f"no upstream server for {len(message)} bytes, tcp {tcp}")
+        del message, tcp, servers
+        raise UnavailableError("no upstream server")
 
 
 class SocketUpstream:
-    """Asks the servers in order, each for `timeout_s`, and all of them twice."""
+    """Asks the servers in order, each for `timeout_s`, and all of them twice.
+
+    A server that did not answer is asked last for `_SILENT_S`.
+    """
 
     def __init__(
         self,
@@ -63,28 +69,38 @@ class SocketUpstream:
         self._servers = servers
         self._rng = rng
         self._timeout_s = timeout_s
+        self._silent_until_s: dict[Server, float] = {}
 
     @property
     def available(self) -> bool:
         """Tell whether there is any server to ask."""
         return bool(self._servers())
 
-    async def exchange(self, message: bytes, *, tcp: bool) -> bytes:
+    async def exchange(self, message: bytes, *, tcp: bool, servers: Sequence[Server] = ()) -> bytes:
         """Ask one server after the other until one replies, whatever the reply says."""
         sent = struct.pack("!H", self._rng.getrandbits(16)) + message[2:]
         problem: Exception | None = None
-        for server in 2 * tuple(self._servers()):
+        loop = asyncio.get_running_loop()
+        silent = {each for each, until_s in self._silent_until_s.items() if loop.time() < until_s}
+        for server in 2 * sorted(servers or self._servers(), key=silent.__contains__):
+            began_s = loop.time()
             try:
                 async with asyncio.timeout(self._timeout_s):
                     ask = self._ask_tcp if tcp else self._ask_udp
-                    return message[:2] + (await ask(server, sent))[2:]
+                    reply = await ask(server, sent)
             except (OSError, TimeoutError, asyncio.IncompleteReadError) as error:
                 problem = error
+                self._silent_until_s[server] = loop.time() + _SILENT_S
+            else:
+                self._silent_until_s.pop(server, None)
+                metrics.forwarded(server, reply, loop.time() - began_s)
+                return message[:2] + reply[2:]
+        metrics.UPSTREAMS_DOWN.inc()
         raise UnavailableError(f"no upstream server answered: {problem!r}") from problem
 
     async def _ask_udp(self, server: Server, message: bytes) -> bytes:
         loop = asyncio.get_running_loop()
-        with await self._host.call(_socket, socket.SOCK_DGRAM) as asking:
+        with await self._host.call(_socket, server, socket.SOCK_DGRAM) as asking:
             await loop.sock_connect(asking, server)
             await loop.sock_sendall(asking, message)
             while True:
@@ -94,7 +110,7 @@ class SocketUpstream:
 
     async def _ask_tcp(self, server: Server, message: bytes) -> bytes:
         loop = asyncio.get_running_loop()
-        asking = await self._host.call(_socket, socket.SOCK_STREAM)
+        asking = await self._host.call(_socket, server, socket.SOCK_STREAM)
         try:
             await loop.sock_connect(asking, server)
         except BaseException:
@@ -112,8 +128,8 @@ class SocketUpstream:
         return reply
 
 
-def _socket(kind: int) -> socket.socket:
-    made = socket.socket(socket.AF_INET, kind)
+def _socket(server: Server, kind: int) -> socket.socket:
+    made = socket.socket(socket.AF_INET6 if ":" in server[0] else socket.AF_INET, kind)
     made.settimeout(0)
     return made
 
@@ -145,7 +161,7 @@ class Servers:
         """Return the servers in their order."""
         if self._read is not None and (text := self._read()) != self._text:
             self._text = text
-            found = [(address, 53) for address in name_servers(text) if ":" not in address]
+            found = [(address, 53) for address in name_servers(text) if parse_address(address)]
             self._servers = without_loops(found, self._listening, self._warn)
             if not self._servers:
                 self._warn("no upstream server: only names of the cluster can be answered")
@@ -160,7 +176,7 @@ def without_loops(
     kept = []
     for server in servers:
         if server in ours:
-            warn(f"upstream {server[0]}:{server[1]} is this server itself; not used")
+            warn(f"upstream {format_server(server)} is this server itself; not used")
         else:
             kept.append(server)
     return kept

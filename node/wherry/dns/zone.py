@@ -6,11 +6,11 @@ master is dead.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from ipaddress import IPv4Address
 
 import msgspec
 
 from wherry.api.objects import Endpoint, EndpointSlice, Service
+from wherry.dns.address import dashed, parse_address
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
 Key = tuple[str, str]
@@ -34,7 +34,7 @@ class EndpointRecord(msgspec.Struct, frozen=True):
 
 
 class ServiceRecord(msgspec.Struct, frozen=True):
-    """A Service's data for DNS; `cluster_ip` and `external_name` are "" if it has none."""
+    """A Service's data for DNS; cluster IPs and `external_name` are "" if it has none."""
 
     namespace: str
     name: str
@@ -42,6 +42,12 @@ class ServiceRecord(msgspec.Struct, frozen=True):
     external_name: str = ""
     ports: tuple[PortRecord, ...] = ()
     endpoints: tuple[EndpointRecord, ...] = ()
+    cluster_ipv6: str = ""
+
+    @property
+    def cluster_ips(self) -> list[str]:
+        """Return the cluster IP of each family."""
+        return [address for address in (self.cluster_ip, self.cluster_ipv6) if address]
 
     @property
     def key(self) -> Key:
@@ -51,7 +57,7 @@ class ServiceRecord(msgspec.Struct, frozen=True):
     @property
     def headless(self) -> bool:
         """Tell whether the name stands for the endpoints themselves."""
-        return not self.cluster_ip and not self.external_name
+        return not self.cluster_ips and not self.external_name
 
 
 def service_record(service: Service, slices: Iterable[EndpointSlice]) -> ServiceRecord:
@@ -59,10 +65,12 @@ def service_record(service: Service, slices: Iterable[EndpointSlice]) -> Service
     spec, meta = service.spec, service.metadata
     if spec.type == "ExternalName":
         return ServiceRecord(meta.namespace, meta.name, external_name=spec.external_name)
+    addresses = _valid([spec.cluster_ip, *spec.cluster_ips])
     return ServiceRecord(
         namespace=meta.namespace,
         name=meta.name,
-        cluster_ip=spec.cluster_ip if _is_ipv4(spec.cluster_ip) else "",
+        cluster_ip=next((each for each in addresses if ":" not in each), ""),
+        cluster_ipv6=next((each for each in addresses if ":" in each), ""),
         ports=tuple(PortRecord(p.name, p.protocol.lower(), p.port) for p in spec.ports),
         endpoints=tuple(sorted(_endpoints(slices), key=lambda e: (e.address, e.label))),
     )
@@ -72,7 +80,7 @@ def _endpoints(slices: Iterable[EndpointSlice]) -> Iterator[EndpointRecord]:
     """Merge slices: an endpoint may stand in several, with other ports in each."""
     ports: dict[tuple[str, str], list[PortRecord]] = {}
     for one in slices:
-        if one.address_type != "IPv4":
+        if one.address_type == "FQDN":
             continue
         its_ports = [
             PortRecord(p.name or "", (p.protocol or "TCP").lower(), p.port)
@@ -81,22 +89,19 @@ def _endpoints(slices: Iterable[EndpointSlice]) -> Iterator[EndpointRecord]:
         ]
         for endpoint in one.endpoints:
             if endpoint.conditions.ready is not False:
-                for address in endpoint.addresses:
+                for address in _valid(endpoint.addresses):
                     ports.setdefault((address, _label(endpoint, address)), []).extend(its_ports)
     for (address, label), found in ports.items():
         yield EndpointRecord(address, label, tuple(dict.fromkeys(found)))
 
 
 def _label(endpoint: Endpoint, address: str) -> str:
-    return (endpoint.hostname or address.replace(".", "-")).lower()
+    return (endpoint.hostname or dashed(address)).lower()
 
 
-def _is_ipv4(text: str) -> bool:
-    try:
-        IPv4Address(text)
-    except ValueError:
-        return False
-    return True
+def _valid(texts: Iterable[str]) -> list[str]:
+    """Return those that are IP addresses, in their canonical form."""
+    return [str(address) for text in texts if (address := parse_address(text))]
 
 
 class Zone:
@@ -146,4 +151,4 @@ class Zone:
 
 
 def _addresses(record: ServiceRecord) -> set[str]:
-    return {record.cluster_ip, *(e.address for e in record.endpoints)} - {""}
+    return {*record.cluster_ips, *(e.address for e in record.endpoints)}

@@ -1,7 +1,7 @@
 """What names of the cluster resolve to: the Kubernetes DNS specification, as a table."""
 
 from dataclasses import dataclass
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv6Address
 
 import msgspec
 import pytest
@@ -42,6 +42,14 @@ ZONE = Zone(
             {"addresses": ["10.244.2.3"]},
             {"addresses": ["10.244.2.4"], "conditions": NOT_READY},
         ),
+        record("six", {"clusterIP": "fd00::6"}),
+        record("dual", {"clusterIP": "fd00::7", "clusterIPs": ["fd00::7", "10.96.0.7"]}),
+        record(
+            "pair",
+            {"clusterIP": "None"},
+            {"addresses": ["10.244.3.3", "FD01::0003", "nonsense"], "hostname": "p"},
+            {"addresses": ["fd01::4"]},
+        ),
         record("empty", {"clusterIP": "None", "ports": []}),
         record("out", {"type": "ExternalName", "externalName": "www.Example.org."}),
     ]
@@ -70,6 +78,19 @@ class Case:
 
 
 YES = [
+    Case("six.ns.svc.cluster.local", Type.AAAA, ("fd00::6",)),
+    Case("dual.ns.svc.cluster.local", Type.A, ("10.96.0.7",)),
+    Case("dual.ns.svc.cluster.local", Type.AAAA, ("fd00::7",)),
+    Case("pair.ns.svc.cluster.local", Type.AAAA, ("fd01::3", "fd01::4")),
+    Case("fd01--4.pair.ns.svc.cluster.local", Type.AAAA, ("fd01::4",)),
+    Case("fd01--9.ns.pod.cluster.local", Type.AAAA, ("fd01::9",)),
+    Case(
+        "_http._tcp.pair.ns.svc.cluster.local",
+        Type.SRV,
+        ("0 50 8080 p.pair.ns.svc.cluster.local", "0 50 8080 fd01--4.pair.ns.svc.cluster.local"),
+    ),
+    Case(IPv6Address("fd00::7").reverse_pointer, Type.PTR, ("dual.ns.svc.cluster.local",)),
+    Case(IPv6Address("fd01::3").reverse_pointer, Type.PTR, ("p.pair.ns.svc.cluster.local",)),
     Case("web.ns.svc.cluster.local", Type.A, ("10.96.0.5",)),
     Case("WEB.NS.svc.Cluster.Local", Type.A, ("10.96.0.5",)),
     Case("_http._tcp.web.ns.svc.cluster.local", Type.SRV, ("0 100 80 web.ns.svc.cluster.local",)),
@@ -112,7 +133,7 @@ NO_DATA = [
     ("web.ns.svc.cluster.local", Type.AAAA),
     ("web.ns.svc.cluster.local", Type.TXT),
     ("db.ns.svc.cluster.local", Type.AAAA),
-    ("empty.ns.svc.cluster.local", Type.A),
+    ("six.ns.svc.cluster.local", Type.A),
     ("_tcp.web.ns.svc.cluster.local", Type.A),
     ("_http._tcp.web.ns.svc.cluster.local", Type.A),
     ("ns.svc.cluster.local", Type.A),
@@ -122,6 +143,7 @@ NO_DATA = [
     ("5.0.96.10.in-addr.arpa", Type.A),
 ]
 NO_NAME = [
+    "empty.ns.svc.cluster.local",
     "nope.ns.svc.cluster.local",
     "web.nope.svc.cluster.local",
     "nope.svc.cluster.local",

@@ -7,14 +7,17 @@ from contextlib import asynccontextmanager
 from random import Random
 from typing import Any
 
-from dnslib import RR, A, DNSRecord
+import pytest
+from default_rights import Rights
+from dnslib import EDNS0, RR, A, DNSRecord
+from prometheus_client import REGISTRY
 from virtual_loop import VirtualClock, run, until
 
 from wherry.api import kinds
 from wherry.api.errors import UnavailableError
 from wherry.client.fake import FakeApi
 from wherry.dns.dns import Dns, DnsConfig
-from wherry.dns.listener import Handler
+from wherry.dns.listener import AtOnce, Handler
 from wherry.dns.message import build_query
 from wherry.dns.upstream import NoUpstream, Upstream
 from wherry.host.file import MemoryFile
@@ -25,26 +28,36 @@ WEB = "web.ns.svc.cluster.local"
 class NoListener:
     """Nobody asks but the test."""
 
-    async def serve(self, handler: Handler) -> None:
+    async def serve(self, handler: Handler, at_once: AtOnce) -> None:
         await asyncio.Event().wait()
 
 
 class OneAddress:
-    """An upstream that knows one address for everything, while it is alive."""
+    """An upstream that knows one address for everything but `gone.*`, while it is alive."""
 
     available = True
 
     def __init__(self) -> None:
         self.asked: list[str] = []
+        self.servers: Any = None
         self.dead = False
+        self.takes_s = 0.0
 
-    async def exchange(self, message: bytes, *, tcp: bool) -> bytes:
+    async def exchange(self, message: bytes, *, tcp: bool, servers: Any = ()) -> bytes:
         parsed = DNSRecord.parse(message)
         self.asked.append(str(parsed.q.qname))
+        self.servers = servers
+        await asyncio.sleep(self.takes_s)
         if self.dead:
             raise UnavailableError("no upstream server answered")
         reply = parsed.reply()
-        reply.add_answer(RR(parsed.q.qname, rdata=A("192.0.2.80"), ttl=60))
+        if parsed.q.qname.label[0] == b"gone":
+            reply.header.rcode = 3
+            reply.add_auth(*RR.fromZone("org. 3600 SOA ns.org. mail.org. 1 1 1 1 10"))
+        elif parsed.q.qname.label[0] == b"large" and not tcp:
+            reply.header.tc = 1
+        else:
+            reply.add_answer(RR(parsed.q.qname, rdata=A("192.0.2.80"), ttl=60))
         return bytes(reply.pack())
 
 
@@ -53,9 +66,23 @@ class DeadApi(FakeApi):
         raise UnavailableError("no API server answers")
 
 
-def component(api: FakeApi, state: MemoryFile, upstream: Upstream | None = None) -> Dns:
-    config = DnsConfig(servers=("10.96.0.10",))
-    return Dns(config, api, NoListener(), upstream or NoUpstream(), state, Random(1))
+def component(
+    api: Any,
+    state: MemoryFile,
+    upstream: Upstream | None = None,
+    settings: MemoryFile | None = None,
+) -> Dns:
+    config = DnsConfig(servers=("10.96.0.10",), cache_size=2)
+    return Dns(
+        config,
+        api,
+        NoListener(),
+        upstream or NoUpstream(),
+        state,
+        Random(1),
+        settings=settings or MemoryFile(),
+        clock=VirtualClock(),
+    )
 
 
 @asynccontextmanager
@@ -71,7 +98,7 @@ async def running(dns: Dns) -> AsyncIterator[None]:
 async def ask(dns: Dns, name: str = WEB, wanted: int = 1) -> DNSRecord:
     message = build_query(7, tuple(name.split(".")), wanted)
     assert message is not None
-    reply = await dns.handle(message, tcp=False)
+    reply = await dns.resolver.handle(message, tcp=False)
     assert reply is not None
     return DNSRecord.parse(reply)
 
@@ -183,7 +210,7 @@ def test_other_names_go_upstream_and_failures_are_told() -> None:
             assert (await ask(dns, "nope.ns.svc.cluster.local")).header.rcode == 3
             assert upstream.asked == ["example.org."], "names of the cluster stay here"
             upstream.dead = True
-            assert (await ask(dns, "example.org")).header.rcode == 2
+            assert (await ask(dns, "example.net")).header.rcode == 2
         lonely = component(api, MemoryFile())
         async with running(lonely):
             assert (await ask(lonely, "example.org")).header.rcode == 5
@@ -222,5 +249,171 @@ def test_aliases_are_followed_here_and_upstream_and_not_for_ever() -> None:
             assert rcode == 2
             assert await follow("long") == (2, [])
             assert await follow("nowhere") == (3, ["nope.ns.svc.cluster.local."])
+
+    run(main())
+
+
+def test_a_reply_stays_prepared_until_its_own_service_changes() -> None:
+    async def main() -> None:
+        api = FakeApi(VirtualClock())
+        await add_service(api)
+        dns = component(api, MemoryFile())
+        again = build_query(8, tuple(WEB.split(".")), 1)
+        reverse = "5.0.96.10.in-addr.arpa"
+        async with running(dns):
+            await until(lambda: dns.not_ready() is None)
+            first = await ask(dns)
+            await add_service(api, "other", clusterIP="10.96.0.6")
+            await asyncio.sleep(0.1)
+            assert dns.resolver.at_once(again) == again[:2] + first.pack()[2:]
+            assert (await ask(dns, reverse, 12)).rr
+            await api.delete(kinds.SERVICE, "web", "ns")
+            await asyncio.sleep(0.1)
+            assert dns.resolver.at_once(again) is None
+            assert not (await ask(dns, reverse, 12)).rr
+
+    run(main())
+
+
+def counted(name: str, **labels: str) -> float:
+    return (
+        REGISTRY.get_sample_value(f"coredns_{name}_total", {"server": "dns://:53", **labels}) or 0
+    )
+
+
+@pytest.mark.parametrize(
+    ("name", "ttl_s", "kind", "rcode"),
+    [("example.org", 30, "success", "NOERROR"), ("gone.org", 10, "denial", "NXDOMAIN")],
+)
+def test_an_answer_is_asked_for_once_within_its_ttl(name, ttl_s, kind, rcode) -> None:
+    async def main() -> None:
+        upstream = OneAddress()
+        dns = component(FakeApi(VirtualClock()), MemoryFile(), upstream)
+        hits = counted("cache_hits", zones=".", type=kind)
+        replies = counted("dns_responses", zone=".", rcode=rcode)
+        async with running(dns):
+            await asyncio.gather(*(ask(dns, name) for _ in range(5)))
+            await asyncio.sleep(ttl_s - 2.5)
+            late = await ask(dns, name.upper())
+            assert [rr.ttl for rr in (*late.rr, *late.auth)] == [2]
+            assert len(upstream.asked) == 1
+            await asyncio.sleep(3)
+            await ask(dns, name)
+            assert len(upstream.asked) == 2
+        assert counted("cache_hits", zones=".", type=kind) == hits + 1
+        assert counted("dns_responses", zone=".", rcode=rcode) == replies + 7
+
+    run(main())
+
+
+def test_expired_answers_serve_for_an_hour_while_the_upstream_is_down() -> None:
+    async def main() -> None:
+        clock, upstream = VirtualClock(), OneAddress()
+        dns = component(FakeApi(clock), MemoryFile(), upstream)
+        async with running(dns):
+            await ask(dns, "example.org")
+            upstream.dead, upstream.takes_s = True, 8.0
+            for waited_s in (1, 0):
+                await asyncio.sleep(60)
+                began_s = clock.monotonic()
+                assert [rr.ttl for rr in (await ask(dns, "example.org")).rr] == [5]
+                assert clock.monotonic() - began_s == pytest.approx(waited_s, abs=0.01)
+            await asyncio.sleep(3600)
+            assert (await ask(dns, "example.org")).header.rcode == 2
+            upstream.dead = False
+            assert [rr.ttl for rr in (await ask(dns, "example.org")).rr] == [30]
+
+    run(main())
+
+
+def test_the_cache_is_bounded_and_keeps_no_truncated_or_signed_answers() -> None:
+    async def main() -> None:
+        upstream = OneAddress()
+        dns = component(FakeApi(VirtualClock()), MemoryFile(), upstream)
+        async with running(dns):
+            for name in "abacab":
+                await ask(dns, name)
+            assert upstream.asked == ["a.", "b.", "c.", "b."]
+            signed = DNSRecord.question("b")
+            signed.add_ar(EDNS0(flags="do", udp_len=1232))
+            await dns.resolver.handle(bytes(signed.pack()), tcp=False)
+            assert len(upstream.asked) == 5
+            assert await addresses(dns, "large.org") == {"192.0.2.80"}
+
+    run(main())
+
+
+async def configure(api: FakeApi, **data: str) -> None:
+    body = json.dumps({"metadata": {"name": "kube-dns"}, "data": data}).encode()
+    await api.apply(kinds.CONFIG_MAP, "kube-dns", body, "kube-system", manager="test")
+    await asyncio.sleep(1)
+
+
+def test_the_config_map_chooses_servers_and_rewrites_names_also_without_masters() -> None:
+    async def check(dns: Dns, upstream: OneAddress) -> None:
+        for name, asked, server in (
+            ("a.corp", "a.corp.", ("192.0.2.1", 53)),
+            ("a.lab.corp", "a.lab.corp.", ("fd00::1", 5353)),
+            ("acorp", "acorp.", ("fd00::2", 53)),
+            ("x.y.old", "x.y.corp.", ("192.0.2.1", 53)),
+        ):
+            assert [str(rr.rname) for rr in (await ask(dns, name)).rr] == [f"{name}."]
+            assert (upstream.asked[-1], upstream.servers) == (asked, (server,))
+        (record,) = (await ask(dns, "shop.old")).rr
+        assert (str(record.rname), str(record.rdata)) == ("shop.old.", "10.96.0.5")
+
+    async def main() -> None:
+        api, upstream = FakeApi(VirtualClock()), OneAddress()
+        state, settings = MemoryFile(), MemoryFile()
+        await add_service(api)
+        async with running(dns := component(api, state, upstream, settings)):
+            await ask(dns, "a.corp")
+            await configure(
+                api,
+                stubDomains='\ufeff{"corp": ["192.0.2.1"],\r\n"Lab.corp.": ["[fd00::1]:5353"]}',
+                upstreamNameservers='["fd00::2"]',
+                rewrites=json.dumps({"*.old": "*.corp", "shop.old": WEB}),
+            )
+            await check(dns, upstream)
+        async with running(dns := component(DeadApi(VirtualClock()), state, upstream, settings)):
+            await asyncio.sleep(1)
+            await check(dns, upstream)
+        await api.delete(kinds.CONFIG_MAP, "kube-dns", "kube-system")
+        async with running(dns := component(api, state, upstream, settings)):
+            await asyncio.sleep(1)
+            assert await addresses(dns, "shop.old") == {"192.0.2.80"}
+
+    run(main())
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "said"),
+    [
+        ("stubDomains", "corp: x", "JSON is malformed"),
+        ("stubDomains", '{"corp": "192.0.2.1"}', "Expected `array`"),
+        ("stubDomains", '{"corp": []}', "'corp' has no server"),
+        (
+            "stubDomains",
+            '{"a.cluster.local": ["192.0.2.1"]}',
+            "'a.cluster.local' is in the cluster's",
+        ),
+        ("upstreamNameservers", '["ns.example"]', "'ns.example' is not ADDRESS[:PORT]"),
+        ("upstreamNameservers", '["10.96.0.10"]', "10.96.0.10:53 is the cluster's DNS itself"),
+        ("rewrites", '{"a": "*.b"}', "'*.b' is not a domain name"),
+        ("Corefile", ".:53 {}", "the keys are"),
+    ],
+)
+def test_an_invalid_config_map_gets_an_event_and_changes_nothing(key, value, said) -> None:
+    async def main() -> None:
+        api = FakeApi(VirtualClock())
+        rights = Rights(api, "system:kube-dns", set())
+        await add_service(api)
+        async with running(dns := component(rights, MemoryFile())):
+            await configure(api, rewrites=json.dumps({"shop": WEB}))
+            await configure(api, **{key: value})
+            assert await addresses(dns, "shop") == {"10.96.0.5"}
+        (event,) = api.objects(kinds.EVENT, "kube-system")
+        assert event["message"].startswith(f"{key}: {said}")
+        assert not rights.lacking
 
     run(main())

@@ -15,8 +15,8 @@ from wherry.dns.message import (
     build_query,
     build_reply,
     parse_query,
+    parse_reply,
     same_question,
-    upstream_records,
 )
 from wherry.dns.upstream import Servers, without_loops
 
@@ -157,7 +157,7 @@ def test_a_reply_must_be_to_the_question() -> None:
     assert not same_question(asked, other)
     assert not same_question(asked, asked), "a query is no reply"
     assert not same_question(asked, b"nonsense")
-    assert upstream_records(b"nonsense") == (Rcode.SERVFAIL, [])
+    assert parse_reply(b"nonsense", most_ttl_s=30).rcode is Rcode.SERVFAIL
 
 
 def test_upstream_servers_are_the_hosts_as_they_are_now() -> None:
@@ -167,7 +167,7 @@ def test_upstream_servers_are_the_hosts_as_they_are_now() -> None:
     assert servers() == servers() == []
     assert said == ["no upstream server: only names of the cluster can be answered"]
     text = "# c\nsearch x\nnameserver 192.0.2.1 # one\nnameserver fd00::1\nnameserver\nnameserver 192.0.2.1\n"
-    assert servers() == [("192.0.2.1", 53)]
+    assert servers() == [("192.0.2.1", 53), ("fd00::1", 53)]
     assert len(said) == 1
 
 

@@ -1,0 +1,62 @@
+"""IP addresses as they are spelled in names, flags and the ConfigMap. Pure."""
+
+from ipaddress import ip_address
+
+from wherry.api.families import IpAddress
+
+Server = tuple[str, int]
+"""Address and port of a name server."""
+
+
+def parse_address(text: str) -> IpAddress | None:
+    """Return the address, None if the text is none."""
+    try:
+        return ip_address(text)
+    except ValueError:
+        return None
+
+
+def dashed(address: str) -> str:
+    """Return an address as a label: `10-244-1-3`, `fd00--3`."""
+    return address.replace(".", "-").replace(":", "-")
+
+
+def from_dashed(label: str) -> IpAddress | None:
+    """Return the address that a label spells."""
+    if not label.replace("-", "").isalnum():
+        return None
+    return parse_address(label.replace("-", ".")) or parse_address(label.replace("-", ":"))
+
+
+def from_reverse(name: tuple[str, ...]) -> IpAddress | None:
+    """Return the address of a name in `in-addr.arpa` or `ip6.arpa`."""
+    match name[::-1]:
+        case ("arpa", "in-addr", *octets):
+            return parse_address(".".join(octets))
+        case ("arpa", "ip6", *digits) if len(digits) == len("".join(digits)) == 32:
+            return parse_address(":".join("".join(digits[at : at + 4]) for at in range(0, 32, 4)))
+        case _:
+            return None
+
+
+def parse_server(text: str) -> Server:
+    """Read `192.0.2.1`, `192.0.2.1:5353`, `fd00::1` or `[fd00::1]:5353`.
+
+    Raises:
+        ValueError: the text is none of these.
+    """
+    if address := parse_address(text):
+        return str(address), 53
+    host, _, port = text.rpartition(":")
+    address = parse_address(host.removeprefix("[").removesuffix("]"))
+    if address is None or not port.isdecimal():
+        raise ValueError(f"{text!r} is not ADDRESS[:PORT] with an IP address")
+    if int(port) > 65535:
+        raise ValueError(f"{text!r}: no such port")
+    return str(address), int(port)
+
+
+def format_server(server: Server) -> str:
+    """Return `192.0.2.1:53` or `[fd00::1]:53`."""
+    address, port = server
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"

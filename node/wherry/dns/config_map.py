@@ -1,0 +1,85 @@
+"""Follows the ConfigMap kube-system/kube-dns, and keeps its last valid content in a file."""
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from random import Random
+
+import msgspec
+
+from wherry.api import kinds
+from wherry.api.clock import Clock
+from wherry.api.objects import ObjectMeta
+from wherry.api.objects.view import View
+from wherry.client.api import Api
+from wherry.client.events import EventRecorder, reference
+from wherry.client.informer import Informer
+from wherry.dns import metrics
+from wherry.host.file import File
+from wherry.host.thread import HostError
+
+log = logging.getLogger(__name__)
+
+
+class _ConfigMap(View, frozen=True, kw_only=True):
+    api_version: str = "v1"
+    kind: str = "ConfigMap"
+    metadata: ObjectMeta = ObjectMeta()
+    data: dict[str, str] | None = None
+
+
+class ConfigMapWatch:
+    """Calls `configure` with the data; a ValueError of it becomes an Event on the ConfigMap."""
+
+    def __init__(
+        self,
+        api: Api,
+        state: File,
+        configure: Callable[[Mapping[str, str]], None],
+        *,
+        clock: Clock,
+        rng: Random,
+    ) -> None:
+        self._state = state
+        self._configure = configure
+        self._events = EventRecorder(api, clock, "kube-dns", rng=rng)
+        self._informer = Informer(
+            api,
+            kinds.CONFIG_MAP,
+            _ConfigMap,
+            namespace="kube-system",
+            fields="metadata.name=kube-dns",
+            rng=rng,
+        )
+        self._informer.add_listener(lambda _old, new: self._apply(new or _ConfigMap()))
+
+    def recall(self) -> None:
+        """Apply the content of the file."""
+        try:
+            self._configure(msgspec.json.decode(self._state.load() or b"{}", type=dict[str, str]))
+        except (ValueError, msgspec.DecodeError) as error:
+            log.warning("last known ConfigMap cannot be read: %s", error)
+
+    async def run(self) -> None:
+        """Follow until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._informer.run(), name="dns-config-map")
+            tasks.create_task(self._events.run(), name="dns-events")
+            await self._informer.synced.wait()
+            if not self._informer.items:  # it may have been deleted while this process was down
+                self._apply(_ConfigMap())
+
+    def _apply(self, config_map: _ConfigMap) -> None:
+        data = config_map.data or {}
+        try:
+            self._configure(data)
+            if (encoded := msgspec.json.encode(data)) != (self._state.load() or b"{}"):
+                self._state.save(encoded)
+        except ValueError as error:
+            message = f"{error}; the last valid settings stay in use"
+            log.warning("ConfigMap kube-system/kube-dns: %s", message)
+            metrics.RELOAD_FAILED.inc()
+            about = reference(msgspec.to_builtins(config_map))
+            self._events.event(about, "Warning", "InvalidConfiguration", message)
+        except HostError as error:
+            log.warning("last known ConfigMap not saved: %s", error)

@@ -1,0 +1,140 @@
+"""From a query to its reply.
+
+    query --> prepared reply?
+      `--> rewrite --> zone --not ours, or a CNAME that leads outside--> cache --> upstream servers
+
+Queries for DNSSEC and for rare types pass the cache by, and reach the upstream servers unchanged.
+"""
+
+import logging
+from collections.abc import Iterable
+from dataclasses import replace
+from random import Random
+from typing import Final
+
+from wherry.api.clock import Clock
+from wherry.api.errors import UnavailableError
+from wherry.dns import metrics
+from wherry.dns.answer import Answer, Domain, Name, Rcode, answer
+from wherry.dns.cache import Cache, Question
+from wherry.dns.message import Query, Refusal, build_reply, parse_query
+from wherry.dns.prepared import PreparedReplies
+from wherry.dns.settings import Settings
+from wherry.dns.upstream import Upstream
+from wherry.dns.zone import Key, ServiceRecord, Zone
+
+log = logging.getLogger(__name__)
+_CHAIN: Final = 8
+"""How many CNAMEs may follow each other."""
+
+
+class Resolver:
+    """Owns the zone and the settings, so that no prepared reply outlives a change of them."""
+
+    def __init__(
+        self, domain: Domain, upstream: Upstream, cache: Cache, *, clock: Clock, rng: Random
+    ) -> None:
+        self._domain = domain
+        self._upstream = upstream
+        self._cache = cache
+        self._clock = clock
+        self._rng = rng
+        self._settings = Settings()
+        self._prepared = PreparedReplies(domain.name)
+        self._zone = Zone()
+        self.loaded = False
+
+    def load(self, records: Iterable[ServiceRecord]) -> None:
+        """Replace the zone."""
+        self._zone, self.loaded = Zone(records), True
+        self._prepared.clear()
+
+    def change(self, key: Key, record: ServiceRecord | None) -> None:
+        """Replace the record of a Service; None removes it."""
+        if record is None:
+            self._zone.remove(key)
+        else:
+            self._zone.put(record)
+        self._prepared.forget(key)
+
+    def records(self) -> list[ServiceRecord]:
+        """Return the zone."""
+        return self._zone.records()
+
+    def configure(self, settings: Settings) -> None:
+        """Replace stub domains and rewrites."""
+        self._settings = settings
+        self._prepared.clear()
+
+    def at_once(self, message: bytes) -> bytes | None:
+        """Return the reply to a datagram, if it is prepared."""
+        began_s = self._clock.monotonic()
+        prepared = self._prepared.get(message)
+        if prepared is None:
+            return None
+        reply = prepared.reply_to(message)
+        metrics.answered(prepared.type, reply, self._clock.monotonic() - began_s, tcp=False)
+        return reply
+
+    async def handle(self, message: bytes, *, tcp: bool) -> bytes | None:
+        """Return the reply to a message, None for silence."""
+        if not tcp and (prepared := self.at_once(message)):
+            return prepared
+        began_s = self._clock.monotonic()
+        query = parse_query(message, tcp=tcp)
+        if isinstance(query, Refusal):
+            wanted, reply = 0, query.reply
+        else:
+            wanted, reply = query.type, await self._reply(query, message, tcp=tcp)
+        if reply is not None:
+            metrics.answered(wanted, reply, self._clock.monotonic() - began_s, tcp=tcp)
+        return reply
+
+    async def _reply(self, query: Query, message: bytes, *, tcp: bool) -> bytes:
+        if (name := self._settings.rewritten(query.name)) != query.name:
+            query = replace(query, name=name, verbatim=False)
+        found = self._ask_zone(name, query.type)
+        if found is None:
+            return await self._forward(query, message, tcp=tcp)
+        if found.chase is not None:
+            return await self._follow(query, found, tcp=tcp)
+        reply = build_reply(query, found)
+        if not tcp:
+            self._prepared.put(message, query, reply, len(found.records))
+        return reply
+
+    def _ask_zone(self, name: Name, wanted: int) -> Answer | None:
+        found = answer(name, wanted, self._zone, self._domain)
+        if found is None:
+            return None
+        if not self.loaded:
+            return Answer(Rcode.SERVFAIL)
+        records = list(found.records)
+        self._rng.shuffle(records)  # most clients use only the first address
+        return replace(found, records=tuple(records))
+
+    async def _forward(self, query: Query, message: bytes, *, tcp: bool) -> bytes:
+        servers = self._settings.servers_of(query.name)
+        if not servers and not self._upstream.available:
+            return build_reply(query, Answer(Rcode.REFUSED), authoritative=False)
+        if not query.verbatim:
+            outside = await self._cache.resolve(Question(query.name, query.type, servers), tcp=tcp)
+            return build_reply(query, Answer(outside.rcode), authoritative=False, extra=outside)
+        try:
+            return await self._upstream.exchange(message, tcp=tcp, servers=servers)
+        except UnavailableError as error:
+            log.debug("%r: %s", ".".join(query.name), error)
+            return build_reply(query, Answer(Rcode.SERVFAIL), authoritative=False)
+
+    async def _follow(self, query: Query, found: Answer, *, tcp: bool) -> bytes:
+        """Resolve the target of a CNAME: clients expect its address in the same reply."""
+        for _ in range(_CHAIN):
+            if found.chase is None:
+                return build_reply(query, found)
+            step = self._ask_zone(found.chase, query.type)
+            if step is None:
+                question = Question(found.chase, query.type, self._settings.servers_of(found.chase))
+                outside = await self._cache.resolve(question, tcp=tcp)
+                return build_reply(query, Answer(outside.rcode, found.records), extra=outside)
+            found = replace(step, records=(*found.records, *step.records))
+        return build_reply(query, Answer(Rcode.SERVFAIL, found.records))

@@ -1,0 +1,113 @@
+"""Answers for cluster names in a second of the DNS process' CPU, over UDP on loopback.
+
+Each Service is asked for as a pod's resolver does: A and AAAA, and a name of the search path that
+does not exist.
+"""
+
+import argparse
+import asyncio
+import multiprocessing
+import socket
+import sys
+from collections.abc import Sequence
+from multiprocessing.synchronize import Event
+from pathlib import Path
+from random import Random
+
+import orjson
+import uvloop
+from _report import Report, cpu_s
+from ports import claim
+
+from wherry.api import kinds
+from wherry.client.fake import FakeApi
+from wherry.dns.answer import Rcode, Type, name_of
+from wherry.dns.dns import Dns, DnsConfig
+from wherry.dns.listener import SocketListener
+from wherry.dns.message import build_query
+from wherry.dns.upstream import NoUpstream
+from wherry.host.file import MemoryFile
+from wherry.host.thread import HostThread
+from wherry.process.clock import SystemClock
+
+WINDOW = 60
+"""Queries under way; more could overflow a socket's buffer."""
+KINDS = (
+    ("shop.svc.cluster.local", Type.A, (Rcode.NOERROR, 1)),
+    ("shop.svc.cluster.local", Type.AAAA, (Rcode.NOERROR, 0)),
+    ("shop.default.svc.cluster.local", Type.A, (Rcode.NXDOMAIN, 0)),
+)
+"""Domain, type, and the expected rcode and number of records; a query's identifier is its index."""
+
+
+async def serve(port: int, services: int, ready: Event) -> None:
+    clock = SystemClock()
+    api = FakeApi(clock)
+    for n in range(services):
+        body = {"metadata": {"name": f"s{n}"}, "spec": {"clusterIP": f"10.97.{n >> 8}.{n & 255}"}}
+        await api.create(kinds.SERVICE, orjson.dumps(body), "shop")
+    listener = SocketListener(HostThread(), [("127.0.0.1", port)])
+    rng = Random(1)  # noqa: S311
+    dns = Dns(
+        DnsConfig(),
+        api,
+        listener,
+        NoUpstream(),
+        MemoryFile(),
+        rng,
+        settings=MemoryFile(),
+        clock=clock,
+    )
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(dns.run())
+        while dns.not_ready() or not listener.serving:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        ready.set()
+
+
+def rate(port: int, pid: int, queries: Sequence[bytes]) -> float:
+    """Ask, check each reply, and return the answers in a second of the server's CPU."""
+    before_s = cpu_s(pid)
+    with socket.socket(type=socket.SOCK_DGRAM) as client:
+        client.connect(("127.0.0.1", port))
+        client.settimeout(30)
+        for at in range(0, len(queries), WINDOW):
+            batch = queries[at : at + WINDOW]
+            for query in batch:
+                client.send(query)
+            for _ in batch:
+                reply = client.recv(512)
+                if (reply[3] & 0xF, reply[7]) != KINDS[reply[1]][2]:
+                    raise SystemExit(f"wrong reply: {reply!r}")
+    return len(queries) / (cpu_s(pid) - before_s)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--json", type=Path)
+    parser.add_argument("--services", type=int, default=2000)
+    options = parser.parse_args()
+    queries = [
+        build_query(index, name_of(f"s{n}.{domain}"), wanted) or b""
+        for n in range(options.services)
+        for index, (domain, wanted, _) in enumerate(KINDS)
+    ]
+    (port,), context = claim(1), multiprocessing.get_context("fork")
+    ready = context.Event()
+    server = context.Process(target=lambda: uvloop.run(serve(port, options.services, ready)))
+    server.start()
+    report = Report("dns")
+    try:
+        if not ready.wait(60) or server.pid is None:
+            raise SystemExit("the server did not start")
+        first, again = (rate(port, server.pid, times * queries) for times in (1, 30))
+        report.add("cluster names, first query after a change", first, "/s a core")
+        report.add("cluster names, later queries", again, "/s a core", ">= 20000")
+    finally:
+        server.terminate()
+        server.join()
+    return report.finish(options.json)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
