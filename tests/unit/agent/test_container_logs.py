@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 import virtual_loop
+from agent_objects import REF, exited, has
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -206,3 +207,39 @@ def test_a_log_that_cannot_be_reopened_stays_where_it_is(tmp_path: Path) -> None
 def test_there_is_no_log(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         asyncio.run(collect(tmp_path / "none", LogOptions()))
+
+
+@pytest.mark.usefixtures("real_loop")
+def test_a_slow_follower_loses_nothing_over_several_rotations(tmp_path: Path) -> None:
+    path = tmp_path / "0.log"
+    path.write_text(line(0, "0"))
+    steps = ["", "1 rotate 2 rotate 3 rotate", *[""] * 8, "4"]  # a while without a current file
+
+    async def running() -> bool:
+        for number, word in enumerate(steps.pop(0).split() if steps else ()):
+            if word == "rotate":
+                rotate(path, str(number), most_files=3)  # also deletes the file that is being read
+            else:
+                with path.open("a") as file:
+                    file.write(line(0, word))
+        return bool(steps)
+
+    async def main() -> bytes:
+        return b"".join([p async for p in read_log(path, LogOptions(follow=True), running)])
+
+    assert asyncio.run(main()) == b"0\n1\n2\n3\n4\n"
+    assert asyncio.run(collect(path, LogOptions(tail_lines=2))) == "3\n4\n"
+
+
+def test_logs_of_an_older_agent_are_linked_and_removed(tmp_path: Path) -> None:
+    old = tmp_path / "agent/logs/ns_p_u/c/0.log"
+    old.parent.mkdir(parents=True)
+    old.write_text("before")
+    files = LogFiles(tmp_path / "log/pods")
+    files.adopt(tmp_path / "agent/logs")
+    files.link(has(exited(), exited(attempt=1)))
+    files.remove(REF, "c", 1)
+    [link] = (tmp_path / "log/containers").iterdir()
+    assert (link.name, link.read_text()) == ("p_ns_c-c0.log", "before")
+    files.remove_pod("u")
+    assert not list(tmp_path.glob("*/*/*"))

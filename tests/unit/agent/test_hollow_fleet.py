@@ -403,3 +403,65 @@ def test_a_hundred_nodes_run_a_thousand_pods() -> None:
         assert len(writes) <= 2000
 
     play(scenario, nodes=100)
+
+
+def asking(requests: Json, **more: Any) -> list[Json]:
+    return [{"name": "c", "image": "nginx", "resources": {"requests": requests}, **more}]
+
+
+@pytest.mark.parametrize("resource", ["cpu", "example.com/dongle"])
+def test_a_pod_without_room_is_refused(resource: str) -> None:
+    async def advertise(bench: Bench, count: str | None) -> None:
+        patch = orjson.dumps({"status": {"capacity": {"example.com/dongle": count}}})
+        await bench.api.patch(NODE, "hollow-0", patch, subresource="status")
+        await asyncio.sleep(15)
+        assert (
+            bench.api.objects(NODE)[0]["status"]["allocatable"].get("example.com/dongle") == count
+        )
+
+    async def scenario(bench: Bench) -> None:
+        await bench.fleet.agents["hollow-0"].heartbeat.registered.wait()
+        await advertise(bench, "32")
+        for name, count in (("first", "30"), ("p", "3"), ("last", "2")):
+            await bench.create(
+                name,
+                containers=asking({resource: count}),
+                nodeSelector={"beta.kubernetes.io/os": "linux"},
+            )
+        refused = await bench.until(lambda p: phase(p) == "Failed")
+        assert refused["status"]["reason"] == f"OutOf{resource}"
+        await bench.until(ready, "last")
+        await advertise(bench, None)
+
+    play(scenario)
+
+
+class Graceful(HollowRuntime):
+    """Its containers end with 0 when they are told to."""
+
+    async def stop_container(self, container_id: str, grace_s: float) -> None:
+        self.crash(container_id, 0)
+
+
+def test_restarts_and_resizes() -> None:
+    policy = [{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]
+
+    async def resize(bench: Bench, cpu: str) -> None:
+        patch = {"spec": {"containers": asking({"cpu": cpu}, resizePolicy=policy)}}
+        await bench.api.patch(POD, "p", orjson.dumps(patch), "default")
+
+    async def scenario(bench: Bench) -> None:
+        await bench.kill()
+        runtime = bench.runtimes["hollow-0"] = Graceful(bench.clock)
+        bench.start()
+        await bench.create("p", containers=asking({"cpu": "1"}), restartPolicy="OnFailure")
+        await bench.until(ready)
+        await resize(bench, "2")  # its exit code 0 does not complete the pod
+        await bench.until(lambda p: restart_count(p) == 1 and ready(p))
+        await resize(bench, "99")
+        pod = await bench.until(lambda p: "Infeasible" in str(p["status"]))
+        runtime.crash(container(pod)["containerID"].removeprefix("hollow://"))
+        pod = await bench.until(lambda p: restart_count(p) == 2 and ready(p))
+        assert container(pod)["resources"] == {"requests": {"cpu": "2"}}
+
+    play(scenario)

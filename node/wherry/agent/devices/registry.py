@@ -58,8 +58,9 @@ class DeviceRegistry(rpc.RegistrationServicer):
             log.warning("device plugins cannot register: %s; see --kubelet-dir", error)
             return
         watches: dict[str, asyncio.Task[None]] = {}
+        starting = asyncio.ensure_future(server.start())
         try:
-            await server.start()
+            await asyncio.shield(starting)  # gRPC cannot stop a server whose start was cancelled
             async with asyncio.TaskGroup() as tasks:
                 while True:
                     request = await self._requests.get()
@@ -67,6 +68,7 @@ class DeviceRegistry(rpc.RegistrationServicer):
                         earlier.cancel()
                     watches[request.resource_name] = tasks.create_task(self._watch(request))
         finally:
+            await starting
             await server.stop(None)
 
     def _clear(self) -> None:

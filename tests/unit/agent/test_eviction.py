@@ -1,0 +1,208 @@
+"""Eviction: flags, thresholds over time, the choice of a pod, and the loop on a hollow node."""
+
+import asyncio
+from random import Random
+from typing import Any
+
+import click
+import orjson
+import pytest
+import virtual_loop
+from agent_objects import pod, running
+
+from wherry.agent.eviction.evictor import Evictor
+from wherry.agent.eviction.thresholds import Pressure
+from wherry.agent.eviction.victims import has_storage_limit, over_limit, rank, refusal
+from wherry.agent.fleet import FleetConfig, HollowFleet
+from wherry.agent.garbage import GarbageCollector
+from wherry.agent.hollow import HollowRuntime
+from wherry.agent.machine import Filesystem, Supply
+from wherry.agent.node_object import NodeIdentity
+from wherry.agent.resource_flags import ResourceFlags
+from wherry.agent.stats.inspector import Inspector
+from wherry.agent.stats.model import CgroupStats, Files, PodStats, RunningContainer, Space
+from wherry.api.kinds import POD
+from wherry.client.fake import FakeApi
+
+CRITICAL = 2_000_000_000
+
+
+@pytest.mark.parametrize(
+    ("flag", "text", "message"),
+    [
+        ("eviction_hard", "memory.available>1Gi", "--eviction-hard: expected NAME<VALUE"),
+        ("eviction_hard", "memory<1Gi", "names: memory.available"),
+        ("eviction_hard", "memory.available<much", "much"),
+        ("eviction_hard", "memory.available<-1", "is negative"),
+        ("eviction_hard", "memory.available<nan%", "between 0% and 100%"),
+        ("eviction_soft", "pid.available<5%", "grace-period: none for pid.available"),
+        ("eviction_pressure_transition_period", "5", "missing unit"),
+        ("system_reserved", "gpu=1", "--system-reserved: expected NAME=VALUE"),
+        ("image_gc_low_threshold", 90, "must not be above"),
+    ],
+)
+def test_a_bad_flag_is_named(flag: str, text: Any, message: str) -> None:
+    with pytest.raises(click.BadParameter, match=message):
+        ResourceFlags(**{flag: text}).settings()
+
+
+@pytest.mark.parametrize(
+    ("signal", "supply", "conditions"),
+    [
+        ("nodefs.available", Supply(1 << 40, 2 << 30), []),
+        ("nodefs.available", Supply(1 << 40, 1000 << 20), ["DiskPressure"]),
+        ("nodefs.available", Supply(500 << 20, 51 << 20), []),
+        ("nodefs.available", Supply(500 << 20, 49 << 20), ["DiskPressure"]),
+        ("nodefs.inodesFree", Supply(1000, 49), ["DiskPressure"]),
+        ("nodefs.inodesFree", Supply(0, 0), []),
+        ("memory.available", Supply(1 << 30, 99 << 20), ["MemoryPressure"]),
+        ("pid.available", Supply(32768, 99), ["PIDPressure"]),
+    ],
+)
+def test_default_thresholds(signal: str, supply: Supply, conditions: list[str]) -> None:
+    thresholds = ResourceFlags().settings().eviction.thresholds
+    assert list(Pressure().step(thresholds, {signal: supply}, 0, 300).conditions) == conditions
+
+
+def test_a_soft_threshold_over_time() -> None:
+    flags = ResourceFlags(
+        eviction_hard="",
+        eviction_soft="pid.available<10%",
+        eviction_soft_grace_period="pid.available=1m",
+        eviction_minimum_reclaim="pid.available=50",
+    )
+    thresholds, state = flags.settings().eviction.thresholds, Pressure()
+    for now, free, due, reported in [
+        (0, 100, False, False),
+        (10, 99, False, True),
+        (20, 100, False, True),  # the grace period begins again
+        (30, 99, False, True),
+        (89, 99, False, True),
+        (90, 99, True, True),
+        (100, 149, True, True),
+        (110, 150, False, True),
+        (399, 100, False, True),
+        (400, 100, False, False),
+    ]:
+        state = state.step(thresholds, {"pid.available": Supply(1000, free)}, now, 300)
+        assert (bool(state.due), bool(state.conditions)) == (due, reported), now
+
+
+def using(name: str, used: int, request: int = 0, priority: int = 0, rootfs: int = 0) -> PodStats:
+    resources = {"requests": {"memory": request, "ephemeral-storage": request}}
+    spec = {"containers": [{"name": "c", "resources": resources}], "priority": priority}
+    cgroup = CgroupStats(working_set_bytes=used, threads=used)
+    inside = [RunningContainer(running(), cgroup, Space(rootfs))]
+    files = Files(logs={"c": Space(used, used)})
+    return PodStats(pod(spec, metadata={"name": name}), cgroup, inside, files=files)
+
+
+@pytest.mark.parametrize(
+    ("signal", "order"),
+    [
+        ("memory.available", "far near important within"),
+        ("nodefs.available", "far near important within"),
+        ("imagefs.available", "near far within important"),
+        ("nodefs.inodesFree", "within near far important"),
+        ("pid.available", "within near far important"),
+    ],
+)
+def test_who_goes_first(signal: str, order: str) -> None:
+    pods = [
+        using("within", 900, request=1000),
+        using("important", 500, priority=1),
+        using("near", 110, request=100, rootfs=500),
+        using("far", 50),
+        using("critical", 9999, priority=CRITICAL),
+    ]
+    assert [s.pod.metadata.name for s in rank(pods, signal, one_disk=False)] == order.split()
+
+
+@pytest.mark.parametrize(
+    ("logs", "message"),
+    [
+        (24, ""),
+        (25, 'Container c exceeded its local ephemeral storage limit "1Ki". '),
+        (1049, "Pod ephemeral local storage usage exceeds the total limit of containers 2Ki. "),
+    ],
+)
+def test_logs_and_the_writable_layer_count_against_limits(logs: int, message: str) -> None:
+    limits = {"limits": {"ephemeral-storage": "1Ki"}}
+    made = pod({"containers": [{"name": name, "resources": limits} for name in "cd"]})
+    stats = using("p", logs, rootfs=1000)
+    assert (has_storage_limit(made), has_storage_limit(stats.pod)) == (True, False)
+    assert over_limit(PodStats(made, stats.cgroup, stats.containers, files=stats.files)) == message
+
+
+@pytest.mark.parametrize(
+    ("spec", "condition", "refused"),
+    [
+        ({}, "MemoryPressure", True),
+        ({"resources": {"requests": {"cpu": "1"}}}, "MemoryPressure", False),
+        ({"tolerations": [{"operator": "Exists"}]}, "MemoryPressure", False),
+        ({"tolerations": [{"operator": "Exists"}]}, "DiskPressure", True),
+        ({"priority": CRITICAL}, "PIDPressure", False),
+    ],
+)
+def test_new_pods_under_pressure(spec: dict[str, Any], condition: str, refused: bool) -> None:
+    assert (refusal(pod(spec), [condition]) is not None) == refused
+
+
+class SmallDisk(Inspector):
+    """A disk on which each image and container takes an inode."""
+
+    inodes = 100
+
+    def __init__(self, runtime: HollowRuntime) -> None:
+        self.runtime = runtime
+
+    async def image_filesystem(self) -> Filesystem:
+        used = sum(len(p.containers) for p in await self.runtime.list_pods())
+        used += len(await self.runtime.list_images())
+        return Filesystem(
+            Supply(1 << 30, 1 << 30), Supply(self.inodes, self.inodes - used), 1 << 29
+        )
+
+
+def test_garbage_goes_before_pods_and_no_more_pods_than_needed() -> None:
+    async def main() -> None:
+        clock = virtual_loop.VirtualClock()
+        api, events = FakeApi(clock), list[str]()
+        fleet = HollowFleet(FleetConfig((NodeIdentity("n", "127.0.0.1"),)), api, clock, Random(1))
+        agent, disk = fleet.agents["n"], SmallDisk(fleet.runtimes["n"])
+        settings = ResourceFlags(eviction_hard="imagefs.inodesFree<1").settings()
+        garbage = GarbageCollector(settings.images, agent, disk, clock)
+        evictor = Evictor(
+            settings.eviction, agent, disk, garbage, lambda *e: events.append(e[2]), clock
+        )
+        for name, priority in (("done", 0), ("high", 2), ("low", 1)):
+            ends = {"wherry.io/hollow-exit-code": "0"} if name == "done" else {}
+            spec = {
+                "nodeName": "n",
+                "priority": priority,
+                "restartPolicy": "OnFailure",
+                "containers": [{"name": "c", "image": "used:1"}],
+            }
+            body = {"metadata": {"name": name, "annotations": ends}, "spec": spec}
+            await api.create(POD, orjson.dumps(body), "default")
+        await agent.runtime.pull_image("unused:1")
+        async with asyncio.TaskGroup() as tasks:
+            parts = [tasks.create_task(run()) for run in (fleet.run, garbage.run, evictor.run)]
+            for disk.inodes, images, low in (
+                (6, 2, "Running"),
+                (4, 1, "Running"),
+                (3, 1, "Failed"),
+            ):
+                await asyncio.sleep(200)
+                statuses = [p["status"] for p in api.objects(POD)]
+                assert [s["phase"] for s in statuses] == ["Succeeded", "Running", low]
+                assert len(await agent.runtime.list_images()) == images
+            for part in parts:
+                part.cancel()
+        done, _, evicted = (p["status"] for p in api.objects(POD))
+        assert done["containerStatuses"][0]["state"]["terminated"]["reason"] == "Completed"
+        assert evicted["message"].startswith("The node was low on resource: inodes. ")
+        assert "DisruptionTarget" in [c["type"] for c in evicted["conditions"]]
+        assert events == ["Evicted"]
+
+    virtual_loop.run(main())

@@ -1,0 +1,104 @@
+"""What a node offers, and what pod-level resources, overhead and huge pages become in cgroups."""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from agent_objects import pod
+
+from wherry.agent.allocatable import quantities
+from wherry.agent.cgroups import LinuxCgroups
+from wherry.agent.environment import NodeFacts, resource_value
+from wherry.agent.machine import HollowMachine, hugepages
+from wherry.agent.resource_flags import ResourceFlags
+from wherry.agent.resources import (
+    NodeLimits,
+    PodCgroup,
+    class_cgroups,
+    container_resources,
+    oom_score_adj,
+    pod_cgroup,
+)
+from wherry.agent.runtime_config import CgroupDriver
+from wherry.agent.stats.kernel import KernelCounters
+from wherry.agent.stats.model import CgroupStats
+from wherry.api.errors import ConfigError
+
+CGROUPFS = CgroupDriver.CGROUPFS
+
+
+def test_reservations_thresholds_and_huge_pages_are_not_allocatable(tmp_path: Path) -> None:
+    (tmp_path / "hugepages-2048kB").mkdir()
+    (tmp_path / "hugepages-2048kB/nr_hugepages").write_text("512\n")
+    machine = HollowMachine(4, 8 << 30)
+    flags = ResourceFlags(system_reserved="cpu=0.5, memory=1Gi", kube_reserved="cpu=1,pid=304")
+    offer = flags.settings().offer(replace(machine.info(), hugepages=hugepages(tmp_path)))
+    assert quantities(offer.allocatable) == {
+        "cpu": "2500m",
+        "memory": f"{(6 * 1024 - 100) << 10}Ki",
+        "ephemeral-storage": f"{1023 << 20}Ki",
+        "hugepages-2Mi": "1Gi",
+    }
+    top = class_cgroups([], flags.settings().limits(machine), "", CGROUPFS)[0]
+    assert top == PodCgroup("/kubepods", 2560, 0, 7 << 30, 4_194_000)
+    with pytest.raises(ConfigError, match="leave no memory"):
+        ResourceFlags(kube_reserved="memory=8Gi").settings().limits(machine)
+
+
+def test_containers_share_the_pods_resources_and_the_overhead_is_added() -> None:
+    own = {"cpu": "1", "memory": "100Mi"}
+    overhead = {"cpu": "250m", "memory": "20Mi"}
+    made = pod({"resources": {"requests": own, "limits": own}, "overhead": overhead})
+    assert pod_cgroup(made, "", CGROUPFS) == PodCgroup("/kubepods/podu", 1280, 125_000, 120 << 20)
+    [container] = made.spec.containers
+    inside = container_resources(made, container, 1 << 30, oom_group=True)
+    assert (inside.cpu_quota_us, inside.memory_limit_bytes) == (100_000, 100 << 20)
+    assert inside.unified == (("memory.oom.group", "1"),)
+    assert resource_value(container, "limits.memory", "1Mi", NodeFacts("n", ""), made) == "100"
+    assert pod_cgroup(pod({"overhead": overhead}), "", CGROUPFS).memory_limit_bytes == 0
+
+
+@pytest.mark.parametrize(
+    ("spec", "scores"),
+    [
+        ({}, [800, 800]),
+        ({"resources": {"requests": {"memory": 400}}}, [700, 700]),
+        ({"priorityClassName": "system-node-critical"}, [-997, -997]),
+    ],
+)
+def test_a_sidecar_is_not_killed_before_its_app(spec: dict[str, Any], scores: list[int]) -> None:
+    app = {"name": "c", "resources": {"requests": {"memory": 200}}}
+    sidecar = {"name": "s", "restartPolicy": "Always"}
+    made = pod({"containers": [app], "initContainers": [sidecar], **spec})
+    both = (*made.spec.sidecars, *made.spec.containers)
+    assert [oom_score_adj(made, c, 1000) for c in both] == scores
+
+
+@pytest.mark.parametrize(
+    ("marker", "file"), [("hugetlb", "limit_in_bytes"), ("cgroup.controllers", "max")]
+)
+def test_a_pod_gets_only_the_huge_pages_it_asks_for(tmp_path: Path, marker: str, file: str) -> None:
+    (tmp_path / marker).mkdir()
+    made = pod({"containers": [{"name": "c", "resources": {"limits": {"hugepages-2Mi": "4Mi"}}}]})
+    LinuxCgroups(tmp_path).ensure(pod_cgroup(made, "", CGROUPFS, NodeLimits(page_sizes=(1 << 30,))))
+    written = {path.name: path.read_text() for path in tmp_path.rglob("podu/hugetlb.*")}
+    assert written == {f"hugetlb.2MB.{file}": "4194304", f"hugetlb.1GB.{file}": "0"}
+
+
+def test_counters_of_cgroup_v2(tmp_path: Path) -> None:
+    for name, text in {
+        "cgroup.controllers": "",
+        "cpu.stat": "usage_usec 7\nnr_periods 5\nnr_throttled 2\nthrottled_usec 3\n",
+        "cpu.max": "50000 100000\n",
+        "memory.stat": "anon 60\nfile 40\ninactive_file 30\npgfault 9\npgmajfault 8\n",
+        "memory.current": "100\n",
+        "memory.max": "max\n",
+        "memory.events": "oom 2\noom_kill 1\n",
+        "pids.current": "4\n",
+    }.items():
+        (tmp_path / name).write_text(text)
+    kernel = KernelCounters(tmp_path)
+    cpu, memory = (7000, 5, 2, 3000), (100, 70, 60, 40, 9, 8, 1)
+    assert kernel.cgroup("/") == CgroupStats("/", *cpu, *memory, threads=4, quota_us=50_000)
+    assert kernel.cgroup("/gone") == CgroupStats("/gone")
