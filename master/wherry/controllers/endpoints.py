@@ -247,8 +247,8 @@ def _place(
         while new:
             group.append(_Slice(family, ports, None, new[:MAX_ENDPOINTS]))
             new = new[MAX_ENDPOINTS:]
-        placed += [item for item in group if item.endpoints] or group[:1]
-    return [item for item in placed if item.endpoints] or placed[:1] or [_Slice("IPv4", ())]
+        placed += [item for item in group if item.endpoints] or group[:1] or [_Slice(family, ports)]
+    return placed
 
 
 def _reuse(placed: Sequence[_Slice], slices: Sequence[EndpointSlice]) -> None:
