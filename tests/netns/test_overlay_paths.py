@@ -7,10 +7,11 @@ from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
-from netns_lab import Lab, lab
+from netns_lab import Lab, eventually, lab
 from overlay_hosts import programmed
 
 from wherry.host.iptables import IptablesCommand
+from wherry.host.netlink import NetlinkEvents
 from wherry.host.ruleset import diff
 from wherry.host.thread import HostError
 from wherry.overlay.kernel import NetlinkKernel
@@ -69,6 +70,27 @@ def test_a_kernel_without_wireguard_says_so_and_keeps_no_open_tunnel(tmp_path: P
             with pytest.raises(HostError, match="this kernel has no wireguard devices"):
                 await programmed(made, 1, type="wireguard")
             assert "flannel" not in await host.sh("ip", "link")
+
+    asyncio.run(main())
+
+
+def test_a_new_pod_wakes_nobody_but_a_change_of_the_underlay_does(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with lab(tmp_path, 1) as made:
+            (host,) = made.hosts
+            conflist = (await programmed(made, 1)).cni
+            # The kernel announces a link's carrier up to a second late.
+            await eventually(
+                lambda: host.sh("sh", "-c", "ip link show eth0 | sed -n '/state UP/p'")
+            )
+            events = NetlinkEvents(host.thread)
+            async with asyncio.TaskGroup() as tasks:
+                changed = tasks.create_task(events.changed())
+                await made.add_pod(host, conflist, "p1")
+                assert not changed.done()
+                await host.sh("ip", "link", "set", "eth0", "mtu", "1400")
+                await asyncio.wait_for(changed, 60)
+            events.close()
 
     asyncio.run(main())
 

@@ -1,11 +1,13 @@
 """Notifies when links, addresses or routes of the host change.
 
-An event does not say what changed: its receiver reads the current state.
+An event does not say what changed: its receiver reads the current state. Events that come
+with every pod are left out: those about its veth, the bridge, and link-local addresses.
 """
 
 import asyncio
 import errno
 import socket
+import sys
 from typing import Protocol
 
 from wherry.host.thread import HostThread
@@ -14,6 +16,13 @@ _RTMGRP_LINK = 0x1
 _RTMGRP_IPV4_IFADDR = 0x10
 _RTMGRP_IPV4_ROUTE = 0x40
 _RTMGRP_IPV6_IFADDR = 0x100
+_RTM_LINK = (16, 17)
+_RTM_ADDR = (20, 21)
+_RT_SCOPE_LINK = 253
+_SCOPE_AT = 19
+"""Offset of `ifa_scope` in a message about an address."""
+_NAME_AT = 36
+"""Offset of the name in a message about a link: IFLA_IFNAME is the first attribute."""
 
 
 class HostEvents(Protocol):
@@ -45,7 +54,8 @@ class NetlinkEvents:
             self._socket = await self._host.call(_open)
         loop = asyncio.get_running_loop()
         try:
-            await loop.sock_recv(self._socket, 65536)
+            while _is_about_a_pod(await loop.sock_recv(self._socket, 65536)):
+                pass
             while True:
                 self._socket.recv(65536)
         except BlockingIOError:
@@ -60,6 +70,13 @@ class NetlinkEvents:
         if self._socket is not None:
             self._socket.close()
             self._socket = None
+
+
+def _is_about_a_pod(message: bytes) -> bool:
+    kind = int.from_bytes(message[4:6], sys.byteorder)
+    if kind in _RTM_ADDR:
+        return message[_SCOPE_AT] == _RT_SCOPE_LINK
+    return kind in _RTM_LINK and message.startswith((b"veth", b"cni0\0"), _NAME_AT)
 
 
 def _open() -> socket.socket:
