@@ -18,7 +18,7 @@ from pyroute2 import netns as namespaces
 from lablib import components, containerd, kernel, kubectl, mounts, network, ranges, state, teardown
 from lablib.errors import LabError
 from lablib.images import build
-from lablib.layout import APISERVER_PORT, SERVICE_CIDR, Layout
+from lablib.layout import APISERVER_PORT, DEFAULT_RANGES, Layout
 from lablib.names import Host, Role, Runtime, hosts
 from lablib.processes import Processes, State
 from lablib.shell import run
@@ -26,6 +26,7 @@ from lablib.steps import Steps
 from lablib.waiting import until
 from wherry.cli.front_proxy import ensure_front_proxy
 from wherry.cli.lists import write_lists
+from wherry.cli.ranges import Ranges
 from wherry.process.clock import SystemClock
 
 READY_S: Final = 180.0
@@ -50,6 +51,7 @@ def up(
     steps: Steps,
     *,
     options: NodeOptions | None = None,
+    cidrs: Ranges = DEFAULT_RANGES,
 ) -> Layout:
     """Build the lab, start everything, wait until every node is Ready.
 
@@ -61,7 +63,7 @@ def up(
         _clear(lab, steps)
         with steps.step("kernel: namespaces, veth, bridge, vxlan, overlayfs, iptables"):
             kernel.check()
-        layout = _hosts(lab, masters, nodes, runtime, steps)
+        layout = _hosts(lab, masters, nodes, runtime, cidrs, steps)
         try:
             _prepare_nodes(layout, options or NodeOptions())
             _start(layout, steps)
@@ -97,10 +99,12 @@ def _is_whole(record: state.Record) -> bool:
     )
 
 
-def _hosts(lab: str, masters: int, nodes: int, runtime: Runtime, steps: Steps) -> Layout:
+def _hosts(
+    lab: str, masters: int, nodes: int, runtime: Runtime, cidrs: Ranges, steps: Steps
+) -> Layout:
     with steps.step(f"hosts: {masters} masters, {nodes} nodes"), state.exclusive("ranges"):
         chosen = ranges.choose(lab, network.routed_networks())
-        layout = Layout(lab, chosen, masters, nodes, runtime)
+        layout = Layout(lab, chosen, masters, nodes, runtime, cidrs)
         state.write(layout, state.Phase.STARTING)
         try:
             network.create(layout)
@@ -185,7 +189,7 @@ def _init(layout: Layout) -> None:
             command += [flag, f"{host.name}={layout.address(host)}"]
     if layout.runtime is Runtime.HOLLOW:
         command.append("--hollow")
-    run([*command, "--service-cidr", str(SERVICE_CIDR)])
+    run([*command, "--service-cidr", layout.cidrs.services])
     ensure_front_proxy(layout.pki, now_s=SystemClock().now())
     for host in layout.hosts:
         layout.run_of(host).mkdir(parents=True, exist_ok=True)

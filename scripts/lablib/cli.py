@@ -21,6 +21,8 @@ from lablib.names import Host, Role, Runtime, validate_lab
 from lablib.processes import Processes
 from lablib.shell import in_netns
 from lablib.steps import Steps, consoles, explain
+from wherry.api.errors import ConfigError
+from wherry.cli.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
 
 Function = Callable[..., None]
 
@@ -80,6 +82,8 @@ cli.add_command(chaos)
     show_default=True,
 )
 @click.option("--agent-arg", multiple=True, metavar="--FLAG=VALUE", help="A flag for every agent.")
+@click.option("--cluster-cidr", default=CLUSTER_CIDR, show_default=True, help=CLUSTER_HELP)
+@click.option("--service-cidr", default=SERVICE_CIDR, show_default=True, help=SERVICE_HELP)
 def up(
     lab: str,
     masters: int,
@@ -87,6 +91,8 @@ def up(
     runtime: str,
     *,
     demo: bool,
+    cluster_cidr: str,
+    service_cidr: str,
     node_disk: int | None,
     agent_arg: tuple[str, ...],
     proxy_mode: str,
@@ -95,7 +101,11 @@ def up(
     out, _ = consoles()
     steps = Steps(out)
     options = bringup.NodeOptions((node_disk or 0) << 20, agent_arg, proxy_mode)
-    layout = bringup.up(lab, masters, nodes, Runtime(runtime), steps, options=options)
+    try:
+        cidrs = Ranges.parse(cluster_cidr, service_cidr)
+    except ConfigError as error:
+        raise LabError(str(error)) from error
+    layout = bringup.up(lab, masters, nodes, Runtime(runtime), steps, options=options, cidrs=cidrs)
     steps.note(f"ready after {steps.elapsed_s:.1f} s")
     if demo and nodes and layout.runtime is Runtime.CRI:
         demo_of.run(layout, steps)

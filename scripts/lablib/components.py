@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from lablib import containerd, mounts
-from lablib.layout import REGISTRY_PORT, SERVICE_CIDR, Layout
+from lablib.layout import REGISTRY_PORT, Layout
 from lablib.names import Host, Role, Runtime
 from wherry.cli.layout import Host as ClusterHost
 from wherry.cli.plan import PORTS, Machine, Planned, plan
@@ -43,7 +43,9 @@ def machine(layout: Layout, host: Host) -> Machine:
         runtime=str(layout.runtime),
         masters=tuple(cluster_host(layout, master) for master in layout.of(Role.MASTER)),
         runtime_endpoint=f"unix://{layout.containerd_socket(host)}",
-        service_cidr=str(SERVICE_CIDR),
+        cluster_cidr=layout.cidrs.pods,
+        service_cidr=layout.cidrs.services,
+        ipv6_address=layout.ipv6_address(host),
         front_proxy=os.access(layout.pki / "front-proxy-client.crt", os.R_OK),
     )
 

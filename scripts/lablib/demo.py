@@ -14,9 +14,10 @@ from typing import Any, Final
 
 from lablib.errors import LabError
 from lablib.kubectl import Kubectl, has_condition
-from lablib.layout import CLUSTER_CIDR, Layout
+from lablib.layout import Layout
 from lablib.steps import Steps
 from lablib.waiting import until
+from wherry.cli.ranges import CLUSTER_CIDR
 
 MANIFEST: Final = Path(__file__).parents[2] / "examples" / "demo" / "echo.yaml"
 NAMESPACE: Final = "demo"
@@ -109,7 +110,7 @@ def proof(kubectl: Kubectl, nodes: int) -> list[str]:
     Raises:
         LabError: something does not hold.
     """
-    return prove(pods(kubectl), cluster_ip(kubectl), nodes, _asker(kubectl))
+    return prove(pods(kubectl), cluster_ip(kubectl), nodes, _asker(kubectl), layout.cidrs.pods)
 
 
 def deploy(kubectl: Kubectl, *, timeout_s: int = ROLLOUT_S) -> None:
@@ -161,7 +162,9 @@ def cluster_ip(kubectl: Kubectl) -> str:
     )
 
 
-def prove(found: Sequence[Pod], cluster_ip: str, nodes: int, ask: Asker) -> list[str]:
+def prove(
+    found: Sequence[Pod], cluster_ip: str, nodes: int, ask: Asker, cidr: str = CLUSTER_CIDR
+) -> list[str]:
     """Ask the four questions; the lines that report them.
 
     Raises:
@@ -175,21 +178,22 @@ def prove(found: Sequence[Pod], cluster_ip: str, nodes: int, ask: Asker) -> list
     )
     askers = list(by_node.values())
     lines = [f"  pod {pod.name}  {pod.address}  on {pod.node}" for pod in found]
-    lines += _pod_to_pod(askers[0], askers[-1], ask)
+    lines += _pod_to_pod(askers[0], askers[-1], ask, cidr)
     for pod in askers[:2]:
         lines += _service(pod, cluster_ip, set(by_node), ask)
         lines += _name(pod, cluster_ip, ask)
     return lines
 
 
-def _pod_to_pod(client: Pod, server: Pod, ask: Asker) -> list[str]:
+def _pod_to_pod(client: Pod, server: Pod, ask: Asker, cidr: str) -> list[str]:
     (answer,) = _requests(client, f"http://{server.address}:{PORT}/", 1, ask)
     _check(answer.pod == server.name, f"{server.address} is {answer.pod}, not {server.name}")
     _check(
         answer.peer == client.address,
         f"the server saw {answer.peer} instead of the client's own address {client.address}: NAT",
     )
-    _check(ipaddress.ip_address(client.address) in CLUSTER_CIDR, f"{client.address} is no pod's")
+    pod_network = ipaddress.ip_network(cidr.partition(",")[0])
+    _check(ipaddress.ip_address(client.address) in pod_network, f"{client.address} is no pod's")
     where = "on another host" if client.node != server.node else "on the same host"
     return [
         f"  pod to pod, {where}: {client.address} ({client.node}) asked {server.address} "

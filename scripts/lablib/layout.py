@@ -8,14 +8,14 @@ from typing import Final
 from lablib import ranges
 from lablib.errors import LabError
 from lablib.names import Host, Role, Runtime, hosts
+from wherry.cli.ranges import Ranges
 
 RUN: Final = Path("/run/wherry")
 DATA: Final = Path("/var/lib/wherry")
 CACHE: Final = Path("/var/cache/wherry")
 NETNS: Final = Path("/run/netns")
 
-CLUSTER_CIDR: Final = IPv4Network("10.244.0.0/16")
-SERVICE_CIDR: Final = IPv4Network("10.96.0.0/12")
+DEFAULT_RANGES: Final = Ranges()
 DNS_ADDRESS: Final = IPv4Address("10.96.0.10")
 
 APISERVER_PORT: Final = 6443
@@ -35,6 +35,7 @@ class Layout:
     masters: int
     nodes: int
     runtime: Runtime
+    cidrs: Ranges = DEFAULT_RANGES
 
     @property
     def hosts(self) -> tuple[Host, ...]:
@@ -79,6 +80,10 @@ class Layout:
             Role.NODE: ranges.FIRST_NODE_HOST,
         }[host.role]
         return ranges.address(self.network, first + host.index - 1)
+
+    def ipv6_address(self, host: Host) -> str:
+        """The host's second address in a dual-stack lab, else ""; the machine has no route to it."""
+        return f"fd00:172:30::{self.address(host).packed[-1]}" if self.cidrs.dual_stack else ""
 
     @property
     def root_address(self) -> IPv4Address:

@@ -59,6 +59,8 @@ def create(layout: Layout) -> None:
                 f"route add default via {layout.root_address}",
             ],
         )
+        if ipv6 := layout.ipv6_address(host):
+            _batch(layout.netns(host), [f"addr add {ipv6}/64 dev eth0 nodad"])
         run(in_netns(layout.netns(host), ["sysctl", "-qw", "net.ipv4.ip_forward=1"]))
 
 

@@ -17,8 +17,9 @@ from typing import Final
 import msgspec
 
 from lablib.errors import LabError
-from lablib.layout import RUN, Layout
+from lablib.layout import DEFAULT_RANGES, RUN, Layout
 from lablib.names import Runtime
+from wherry.cli.ranges import Ranges
 
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
@@ -41,12 +42,13 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     runtime: Runtime
     phase: Phase
     boot: str
+    cidrs: Ranges = DEFAULT_RANGES
 
     @property
     def layout(self) -> Layout:
         """The lab's layout."""
         network = IPv4Network(self.network)
-        return Layout(self.lab, network, self.masters, self.nodes, self.runtime)
+        return Layout(self.lab, network, self.masters, self.nodes, self.runtime, self.cidrs)
 
 
 def path(lab: str) -> Path:
@@ -69,6 +71,7 @@ def write(layout: Layout, phase: Phase) -> None:
         runtime=layout.runtime,
         phase=phase,
         boot=boot_id(),
+        cidrs=layout.cidrs,
     )
     file = path(layout.lab)
     file.parent.mkdir(parents=True, exist_ok=True)
