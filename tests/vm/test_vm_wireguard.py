@@ -1,0 +1,13 @@
+"""The wireguard backend, on a kernel that has it."""
+
+import pytest
+
+from vmlib.checks import ANSWERS_S, Cluster
+from vmlib.layout import PROJECT
+
+pytestmark = pytest.mark.vm
+
+
+def test_pods_reach_each_other_through_wireguard_alone(cluster: Cluster) -> None:
+    program = (f"{PROJECT}/.venv/bin/python", f"{PROJECT}/tests/support/wireguard_hosts.py")
+    assert cluster.machines[0].run(*program, timeout_s=ANSWERS_S).strip() == "passed"
