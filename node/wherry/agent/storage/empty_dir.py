@@ -56,11 +56,12 @@ def _source(request: Request) -> EmptyDirSource:
 
 def _page_bytes(pod: Pod, medium: str) -> int:
     """Return the page size of `HugePages` or `HugePages-2Mi`, which the pod must have asked for."""
+    containers = (*pod.spec.init_containers, *pod.spec.containers)
     sizes = {
         whole(name.removeprefix("hugepages-"))
-        for owner in (pod.spec, *pod.spec.init_containers, *pod.spec.containers)
-        if owner.resources is not None
-        for name in owner.resources.limits
+        for resources in (pod.spec.resources, *(each.resources for each in containers))
+        if resources is not None
+        for name in resources.limits
         if name.startswith("hugepages-")
     }
     if named := medium.partition("-")[2]:

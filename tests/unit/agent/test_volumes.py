@@ -1,0 +1,318 @@
+"""The volume drivers on plain directories; tests/integration has them with real mounts."""
+
+import asyncio
+import os
+import stat
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import orjson
+import pytest
+from agent_objects import pod, running
+from node_storage import FakeMounter, node_storage
+
+from wherry.agent.environment import ContainerConfigError
+from wherry.agent.projection import MountError, VolumeFile
+from wherry.agent.runtime import HandlerFeatures, Image, RuntimeFeatures
+from wherry.agent.runtime_config import Mount
+from wherry.agent.storage import tree
+from wherry.agent.storage.local_path import LocalPathDirectories
+from wherry.agent.storage.runtime_mounts import for_runtime, mount_annotations, mount_statuses
+from wherry.agent.views import Container, Pod
+from wherry.agent.volumes import Volumes
+from wherry.api import kinds, local_path
+from wherry.api.objects.storage import PROVISIONED_BY, PersistentVolume
+from wherry.client.fake import FakeApi
+from wherry.process.clock import SystemClock
+
+Json = dict[str, Any]
+EMPTY: Json = {"emptyDir": {}}
+CLAIMED: Json = {"persistentVolumeClaim": {"claimName": "p-v"}}
+
+
+def volumes(root: Path, mounter: FakeMounter | None = None, api: Any = None) -> Volumes:
+    return node_storage(root, mounter, api).volumes
+
+
+def using(source: Json, mount: Json | None = None, **spec: Any) -> Pod:
+    """A pod with the volume v at /m."""
+    container = {"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/m", **(mount or {})}]}
+    return pod(
+        {"nodeName": "n1", "volumes": [{"name": "v", **source}], "containers": [container], **spec}
+    )
+
+
+def mounted(of: Volumes, made: Pod, files: list[VolumeFile] | None = None, **env: str) -> Mount:
+    asyncio.run(of.set_up(made, made.spec.volumes[0], files))
+    return of.mounts(made, made.spec.containers[0], 0, env)[0]
+
+
+def mode(path: Path) -> int:
+    return stat.S_IMODE(path.stat().st_mode)
+
+
+def shown(path: Path) -> dict[str, bytes]:
+    """What a container sees in a volume."""
+    return {
+        str(p.relative_to(path)): p.read_bytes()
+        for p in path.rglob("*")
+        if p.is_file() and not str(p.relative_to(path)).startswith("..")
+    } | {p.name: p.read_bytes() for p in path.iterdir() if p.is_file() and p.name[:2] != ".."}
+
+
+def write(of: Volumes, *files: tuple[str, str]) -> Path:
+    content = [VolumeFile(name, text.encode(), 0o640) for name, text in files]
+    return Path(mounted(of, using({"configMap": {"name": "m"}}), content).host_path)
+
+
+def test_a_version_is_swapped_whole(tmp_path: Path) -> None:
+    of = volumes(tmp_path)
+    path = write(of, ("a", "1"), ("b", "2"))
+    assert shown(path) == {"a": b"1", "b": b"2"}
+    assert stat.S_IMODE((path / "a").stat().st_mode) == 0o640
+    first = (path / "..data").readlink()
+    write(of, ("a", "1"), ("b", "2"))
+    assert (path / "..data").readlink() == first, "nothing changed, so nothing is written"
+    write(of, ("a", "new"), ("c", "3"))
+    assert shown(path) == {"a": b"new", "c": b"3"}
+    versions = [p for p in path.iterdir() if p.is_dir() and not p.is_symlink()]
+    assert len(versions) == 1
+
+
+def test_what_a_killed_agent_left_half_written_is_mended(tmp_path: Path) -> None:
+    of = volumes(tmp_path)
+    path = write(of, ("a", "1"))
+    version = path / (path / "..data").readlink()
+    (version / "a").write_text("torn")
+    (path / "..data_tmp").symlink_to("nowhere")
+    assert shown(write(of, ("a", "1"))) == {"a": b"1"}
+
+
+def test_files_in_directories(tmp_path: Path) -> None:
+    path = write(volumes(tmp_path), ("x/y/z", "1"))
+    assert (path / "x/y/z").read_text() == "1"
+
+
+@pytest.mark.parametrize("kind", ["configMap", "secret", "downwardAPI", "projected", "emptyDir"])
+def test_what_the_api_keeps_cannot_be_written_by_containers(tmp_path: Path, kind: str) -> None:
+    assert mounted(volumes(tmp_path), using({kind: {}})).readonly == (kind != "emptyDir")
+
+
+def test_sub_paths_stay_inside(tmp_path: Path) -> None:
+    mounter = FakeMounter()
+    of, made = volumes(tmp_path, mounter), using(EMPTY, {"subPathExpr": "$(P)"})
+    base = Path(mounted(of, using(EMPTY)).host_path)
+    for name, target in {"out": tmp_path, "in": "deep", "loop": "loop"}.items():
+        (base / name).symlink_to(target)
+    for good in ("deep/dir", "in/dir"):
+        given = Path(mounted(of, made, P=good).host_path)
+        assert mounter.mounted == {given: base / "deep/dir"}
+        assert not given.is_relative_to(base)
+    assert mode(base / "deep") == mode(base / "deep/dir") == 0o777
+    for bad in ("../x", str(tmp_path), "out/x", "a/../../x", "loop/x", "", "a\0"):
+        with pytest.raises(ContainerConfigError):
+            mounted(of, made, P=bad)
+    assert not (tmp_path / "x").exists()
+    of.write_hosts("u", "")
+    _, *rest = of.mounts(made, made.spec.containers[0], 0, {"P": "deep"})
+    assert [m.container_path for m in rest] == ["/etc/hosts", "/dev/termination-log"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "works"),
+    [
+        ("", True),
+        ("Directory", False),
+        ("DirectoryOrCreate", True),
+        ("File", False),
+        ("FileOrCreate", True),
+        ("Socket", False),
+        ("BlockDevice", False),
+    ],
+)
+def test_host_path_types(tmp_path: Path, kind: str, works: bool) -> None:
+    made = using({"hostPath": {"path": str(tmp_path / "x"), "type": kind}})
+    if works:
+        assert mounted(volumes(tmp_path), made) == Mount("/m", str(tmp_path / "x"))
+        return
+    with pytest.raises(MountError, match="hostPath type check failed"):
+        mounted(volumes(tmp_path), made)
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        ({"emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}}, 1 << 20),
+        ({"emptyDir": {"medium": "Memory", "sizeLimit": "1Ti"}}, 1 << 30),
+        ({"emptyDir": {"medium": "HugePages"}}, 2 << 20),
+        ({"secret": {"secretName": "x"}}, 0),
+        (
+            {"nfs": {"server": "fd00::1", "path": "/a", "readOnly": True}},
+            ("[fd00::1]:/a", "nfs", "ro"),
+        ),
+    ],
+)
+def test_a_new_agent_unmounts_and_removes_all(tmp_path: Path, source: Json, expected: Any) -> None:
+    mounter = FakeMounter()
+    mounted(
+        volumes(tmp_path, mounter),
+        using(source, resources={"limits": {"hugepages-2Mi": "4Mi"}}),
+        [],
+    )
+    assert list(mounter.mounted.values()) == [expected]
+    of = volumes(tmp_path, mounter)
+    assert of.pods() == ["u"]
+    asyncio.run(of.remove("u"))
+    asyncio.run(of.remove("u"))
+    assert (mounter.mounted, of.pods()) == ({}, [])
+
+
+@pytest.mark.parametrize(
+    ("source", "message"),
+    [
+        ({"iscsi": {}}, 'volume "v" has no source that this node knows'),
+        ({"emptyDir": {"medium": "Tape"}}, 'unknown storage medium "Tape"'),
+        ({"emptyDir": {"medium": "HugePages-1Gi"}}, "no resource request for huge pages"),
+        (CLAIMED, '"p-v" not found'),
+    ],
+)
+def test_refused_sources(tmp_path: Path, source: Json, message: str) -> None:
+    with pytest.raises(MountError, match=message):
+        mounted(volumes(tmp_path), using(source))
+
+
+def test_usage_counts_a_file_once_and_follows_no_link(tmp_path: Path) -> None:
+    of, made = volumes(tmp_path), using(EMPTY)
+    base = Path(mounted(of, made).host_path)
+    for file in (base / "a", tmp_path / "outside"):
+        file.write_bytes(os.urandom(1 << 20))
+    (base / "b").hardlink_to(base / "a")
+    (base / "link").symlink_to(tmp_path)
+    [usage] = asyncio.run(of.usage(made))
+    assert (usage.name, usage.used_bytes >> 20, usage.inodes_used, usage.ephemeral) == (
+        "v",
+        1,
+        2,
+        True,
+    )
+    asyncio.run(of.remove("u"))
+    assert (tmp_path / "outside").exists()
+
+
+def test_no_tree_is_too_deep(tmp_path: Path) -> None:
+    top, above = tmp_path / "top", tmp_path / "above"
+    top.mkdir()
+    for _ in range(1200):
+        above.mkdir()
+        top.rename(above / "below")
+        above.rename(top)
+    assert tree.measure(top)[1] == 1200
+    tree.remove_tree(top)
+    assert not top.exists()
+
+
+def bound(path: Path, phase: str = "Bound", **spec: Any) -> FakeApi:
+    """An API with the claim p-v and its local volume."""
+
+    async def main() -> FakeApi:
+        api = FakeApi(SystemClock())
+        claim = {
+            "metadata": {"name": "p-v"},
+            "spec": {"volumeName": "pv"},
+            "status": {"phase": phase},
+        }
+        raw = await api.create(kinds.PERSISTENT_VOLUME_CLAIM, orjson.dumps(claim), "ns")
+        source = {"local": {"path": str(path)}, "claimRef": orjson.loads(raw)["metadata"]}
+        await api.create(
+            kinds.PERSISTENT_VOLUME,
+            orjson.dumps({"metadata": {"name": "pv"}, "spec": source | spec}),
+        )
+        await api.create(kinds.NODE, orjson.dumps({"metadata": {"name": "n1"}}))
+        return api
+
+    return asyncio.run(main())
+
+
+ELSEWHERE = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "a", "operator": "Exists"}]}]}
+
+
+@pytest.mark.parametrize(
+    ("source", "change", "message"),
+    [
+        (CLAIMED, {"phase": "Pending"}, "PVC is not bound"),
+        (CLAIMED, {"claimRef": {"uid": "another"}}, "PV pv is not bound to PVC ns/p-v"),
+        (CLAIMED, {"nodeAffinity": {"required": ELSEWHERE}}, "NodeAffinity check failed"),
+        (CLAIMED, {"volumeMode": "Block"}, "is not a block device"),
+        ({"ephemeral": {}}, {}, "pod is not owner"),
+    ],
+)
+def test_refused_claims(tmp_path: Path, source: Json, change: Json, message: str) -> None:
+    with pytest.raises(MountError, match=message):
+        mounted(volumes(tmp_path, api=bound(tmp_path, **change)), using(source))
+
+
+@pytest.mark.parametrize(("policy", "next_pod"), [("Always", 0o660), ("OnRootMismatch", 0o600)])
+def test_fs_group_is_applied_once_for_a_pod(tmp_path: Path, policy: str, next_pod: int) -> None:
+    data = tmp_path / "data"
+    data.mkdir(mode=0o700)
+    for file in (data / "file", tmp_path / "outside"):
+        file.touch(mode=0o600)
+    (data / "link").symlink_to(tmp_path / "outside")
+    made = using(CLAIMED, securityContext={"fsGroup": os.getgid(), "fsGroupChangePolicy": policy})
+    of = volumes(tmp_path, api=bound(data))
+    mounted(of, made)
+    assert [mode(data / name) for name in (".", "file", "link")] == [0o2770, 0o660, 0o600]
+    (data / "file").chmod(0o600)
+    assert mounted(volumes(tmp_path), made).host_path == str(data), "a new agent, and no master"
+    assert mode(data / "file") == 0o600
+    asyncio.run(of.remove("u"))
+    mounted(of, made)
+    assert mode(data / "file") == next_pod
+
+
+@pytest.mark.parametrize(
+    "change", [{}, {"path": "other"}, {"node": "n2"}, {"phase": "Bound"}, {"policy": "Retain"}]
+)
+def test_a_node_removes_only_its_own_released_volumes(tmp_path: Path, change: Json) -> None:
+    said = {"path": "pv", "node": "n1", "phase": "Released", "policy": "Delete"} | change
+    for name in ("pv", "other"):
+        (tmp_path / name).mkdir()
+    annotations = {PROVISIONED_BY: local_path.PROVISIONER, local_path.OWNER: said["node"]}
+    volume = {
+        "metadata": {"name": "pv", "annotations": annotations},
+        "spec": {
+            "local": {"path": str(tmp_path / said["path"])},
+            "persistentVolumeReclaimPolicy": said["policy"],
+            "claimRef": {"name": "data"},
+        },
+        "status": {"phase": said["phase"]},
+    }
+    answer = LocalPathDirectories("n1", tmp_path).remove(msgspec.convert(volume, PersistentVolume))
+    left = {path.name for path in tmp_path.iterdir()}
+    assert (answer == local_path.DONE, left) == (
+        (False, {"pv", "other"}) if change else (True, {"other"})
+    )
+
+
+def test_mounts_that_depend_on_the_runtime(tmp_path: Path) -> None:
+    async def pull(container: Container) -> Image:
+        return Image(f"id-of-{container.image}")
+
+    def given(made: Pod, features: RuntimeFeatures) -> tuple[Mount, ...]:
+        mounts = [mounted(volumes(tmp_path), made)]
+        return asyncio.run(for_runtime(made, made.spec.containers[0], mounts, features, "", pull))
+
+    old = RuntimeFeatures()
+    new = RuntimeFeatures({"": HandlerFeatures(recursive_readonly_mounts=True)}, image_volumes=True)
+    image = using({"image": {"reference": "model:1"}}, {"subPath": "a"})
+    assert given(image, new) == (Mount("/m", "", True, image="id-of-model:1", image_sub_path="a"),)
+    for made in (image, using(EMPTY, {"readOnly": True, "recursiveReadOnly": "Enabled"})):
+        with pytest.raises(ContainerConfigError, match="not supported by the runtime"):
+            given(made, old)
+    made = using(EMPTY, {"readOnly": True, "recursiveReadOnly": "IfPossible"})
+    for features, expected in ((old, "Disabled"), (new, "Enabled")):
+        record = replace(running(), annotations=mount_annotations(given(made, features)))
+        [status] = mount_statuses(made.spec.containers[0], record)["volumeMounts"]
+        assert status["recursiveReadOnly"] == expected

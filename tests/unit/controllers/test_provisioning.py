@@ -1,0 +1,168 @@
+"""The local-path provisioner with a hollow node, and what a class says to a CSI driver."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from random import Random
+
+import pytest
+import virtual_loop
+from agent_objects import ready
+from storage_story import CLAIM, VOLUME, Json, Masters, claim_spec, masters
+
+from wherry.agent.fleet import FleetConfig, HollowFleet
+from wherry.agent.node_object import NodeIdentity
+from wherry.api import local_path
+from wherry.api.kinds import NODE, POD, STORAGE_CLASS
+from wherry.api.objects import ObjectMeta
+from wherry.api.objects.storage import (
+    IS_DEFAULT_CLASS,
+    SELECTED_NODE,
+    PersistentVolumeClaim,
+    SecretReference,
+    StorageClass,
+)
+from wherry.controllers.provisioning import csi_parameters
+from wherry.controllers.provisioning.backend import BackendError, Order
+
+
+def play(story) -> None:
+    async def main() -> None:
+        async with masters() as m:
+            await story(m)
+
+    virtual_loop.run(main())
+
+
+@contextlib.asynccontextmanager
+async def node(m: Masters) -> AsyncIterator[None]:
+    config = FleetConfig((NodeIdentity("n1", "192.0.2.1"),))
+    async with asyncio.TaskGroup() as tasks:
+        running = tasks.create_task(HollowFleet(config, m.node_api, m.world.clock, Random(1)).run())
+        await m.until(NODE)
+        yield
+        running.cancel()
+
+
+async def selected_claim(m: Masters, name: str = "data", **spec: object) -> None:
+    meta = {"annotations": {SELECTED_NODE: "n1"}}
+    await m.create(CLAIM, name, metadata=meta, spec=claim_spec(**spec))
+
+
+async def bound_volume(m: Masters) -> str:
+    await selected_claim(m)
+    [claim] = await m.until(CLAIM, lambda found: found[0]["status"]["phase"] == "Bound")
+    return claim["spec"]["volumeName"]
+
+
+def requests(nodes: list[Json]) -> dict[str, str]:
+    return local_path.reclaims(nodes[0]["metadata"]["annotations"])
+
+
+def test_a_claim_without_a_class_is_bound_expanded_and_reclaimed() -> None:
+    async def story(m: Masters) -> None:
+        async with node(m):
+            claim = await m.create(CLAIM, "data", spec=claim_spec())
+            await m.event("waiting for first consumer")
+            assert await m.world.objects(VOLUME) == []
+            volumes = [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]
+            await m.create(
+                POD, "p", spec={"containers": [{"name": "c", "image": "i"}], "volumes": volumes}
+            )
+            await m.until(POD, lambda pods: ready(pods[0]))
+            await m.patch(CLAIM, "data", spec=claim_spec("3Gi"))
+            await m.until(CLAIM, lambda found: found[0]["status"]["capacity"] == {"storage": "3Gi"})
+            [volume] = await m.until(VOLUME)
+            assert volume["spec"]["capacity"] == {"storage": "3Gi"}
+            assert volume["spec"]["local"]["path"].endswith(
+                f"/storage/pvc-{claim['metadata']['uid']}"
+            )
+            await m.delete(POD, "p")
+            await m.delete(CLAIM, "data")
+            await m.none(VOLUME)
+            await m.until(NODE, lambda nodes: not requests(nodes))
+
+    play(story)
+
+
+@pytest.mark.parametrize("end", ["returns", "is deleted"])
+def test_a_volume_waits_for_its_node_even_if_it_was_deleted_first(end: str) -> None:
+    async def story(m: Masters) -> None:
+        async with node(m):
+            name = await bound_volume(m)
+        await m.delete(VOLUME, name)
+        await m.delete(CLAIM, "data")
+        await m.until(NODE, requests)
+        await m.patch(NODE, "n1", metadata={"annotations": {local_path.RECLAIM + name: "busy"}})
+        await m.event('node "n1": busy')
+        await asyncio.sleep(70)
+        assert await m.world.objects(VOLUME)
+        if end == "is deleted":
+            await m.delete(NODE, "n1")
+        async with node(m) if end == "returns" else contextlib.nullcontext():
+            await m.none(VOLUME)
+
+    play(story)
+
+
+def test_retain_withdraws_the_request() -> None:
+    async def story(m: Masters) -> None:
+        async with node(m):
+            name = await bound_volume(m)
+        await m.delete(CLAIM, "data")
+        await m.until(NODE, requests)
+        await m.patch(VOLUME, name, spec={"persistentVolumeReclaimPolicy": "Retain"})
+        await m.until(NODE, lambda nodes: not requests(nodes))
+        await m.delete(VOLUME, name)
+        await m.none(VOLUME)
+
+    play(story)
+
+
+def test_refusals_become_events() -> None:
+    cases = {
+        "cannot be a block volume": {"volumeMode": "Block"},
+        "only the access modes": {"accessModes": ["ReadWriteMany"]},
+        "selector is not supported": {"selector": {"matchLabels": {"a": "b"}}},
+        "dataSource is not": {"dataSource": {"kind": "PersistentVolumeClaim", "name": "x"}},
+        "offers no local-path volumes": {},
+    }
+
+    async def story(m: Masters) -> None:
+        await m.create(NODE, "n1")  # as the agent of an older release registers it
+        for number, (message, spec) in enumerate(cases.items()):
+            await selected_claim(m, f"c{number}", **spec)
+            await m.event(message)
+        await m.until(
+            CLAIM, lambda found: SELECTED_NODE not in found[-1]["metadata"]["annotations"]
+        )
+        assert await m.world.objects(VOLUME) == []
+
+    play(story)
+
+
+def test_the_class_does_not_displace_another_default() -> None:
+    async def story(m: Masters) -> None:
+        meta = {"annotations": {IS_DEFAULT_CLASS[0]: "true"}}
+        await m.create(STORAGE_CLASS, "own", metadata=meta, provisioner="example.com/disks")
+        await m.delete(STORAGE_CLASS, "local-path")
+        ours, _ = await m.until(STORAGE_CLASS, lambda found: len(found) == 2)
+        assert ours["metadata"]["annotations"] == {IS_DEFAULT_CLASS[0]: "false"}
+
+    play(story)
+
+
+def test_a_claim_chooses_the_name_of_a_secret_but_not_its_namespace() -> None:
+    def secret(name: str, namespace: str) -> SecretReference | None:
+        key = "csi.storage.k8s.io/node-stage-secret-"
+        chosen = StorageClass(parameters={f"{key}name": name, f"{key}namespace": namespace})
+        meta = ObjectMeta(name="data", namespace="ns", annotations={"key": "k", "bad": "../x"})
+        order = Order("pv", PersistentVolumeClaim(metadata=meta), chosen, None)
+        assert csi_parameters.driver_parameters(order) == {}
+        return csi_parameters.secret(order, "node-stage")
+
+    found = secret("${pvc.name}-${pvc.annotations['key']}", "${pvc.namespace}")
+    assert found == SecretReference(name="data-k", namespace="ns")
+    for bad in (("s", "${pvc.name}"), ("${pvc.annotations['bad']}", "ns"), ("s", "")):
+        with pytest.raises(BackendError):
+            secret(*bad)
