@@ -47,8 +47,7 @@ async def restart(world: World, api: Any) -> None:
 def with_masters(play: Play, story: Any, csi_drivers: dict[str, str] | None = None) -> None:
     async def scenario(world: World) -> None:
         fake, root = world.api, world.host.directory / "agent"
-        async with masters(csi_drivers) as m:
-            world.clock = m.world.clock
+        async with masters(csi_drivers, world.clock.now()) as m:
             await restart(world, m.node_api)
             await story(world, m)
             await settled(lambda: not any((root / "pods").iterdir()))

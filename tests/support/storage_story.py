@@ -72,10 +72,11 @@ def _home(kind: Kind) -> str:
 
 
 @contextlib.asynccontextmanager
-async def masters(csi_drivers: dict[str, str] | None = None) -> AsyncIterator[Masters]:
-    """Run the registry, the scheduler and the controllers of volumes."""
+async def masters(csi_drivers: dict[str, str] | None = None, now: float = 0.0) -> AsyncIterator[Masters]:
+    """Run the registry, the scheduler and the controllers of volumes; `now` sets their clock."""
     tokens = RegistryConfig(tokens=TokenConfig(create_signing_key()))
     async with registry_world.world(config=tokens) as w, asyncio.TaskGroup() as tasks:
+        w.clock.skew_s = now - w.clock.now() if now else 0.0
         for name in ("kube-system", "kube-node-lease"):
             await w.create(kinds.NAMESPACE, name=name)
         here, rng = Masters(w), Random(1)
