@@ -49,6 +49,7 @@ def with_masters(play: Play, story: Any, csi_drivers: dict[str, str] | None = No
         fake, root = world.api, world.host.directory / "agent"
         async with masters(csi_drivers, world.clock.now()) as m:
             await restart(world, m.node_api)
+            await m.until(NODE, lambda nodes: nodes and not nodes[0]["spec"].get("taints"))
             await story(world, m)
             await settled(lambda: not any((root / "pods").iterdir()))
             assert LinuxMounter().below(root) == [root / "secrets"]
