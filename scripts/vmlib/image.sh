@@ -5,7 +5,7 @@
 #   image.sh disk TREE WORK PROJECT    on top of it the Python environment; WORK/{disk.raw,vmlinuz,initrd.img,key}
 set -euo pipefail
 
-server=(linux-image-cloud-amd64 initramfs-tools openssh-server sudo apparmor ifupdown iputils-ping curl)
+server=(nfs-kernel-server linux-image-cloud-amd64 initramfs-tools openssh-server sudo apparmor ifupdown iputils-ping curl)
 
 # inside TREE COMMAND...
 inside() {

@@ -6,7 +6,7 @@ machine would cost minutes. What they check is in `vmlib.checks`; `scripts/vm ch
 
 import pytest
 
-from vmlib import checks
+from vmlib import checks, storage
 from vmlib.checks import Cluster
 
 pytestmark = pytest.mark.vm
@@ -27,6 +27,10 @@ def test_pods_outlive_the_agent_and_containerd(cluster: Cluster) -> None:
 
 def test_names_resolve_with_systemd_resolved(cluster: Cluster) -> None:
     checks.pods_resolve_outside_names(cluster, cluster.machines[0])
+
+
+def test_nfs_volumes(cluster: Cluster) -> None:
+    storage.nfs_is_mounted_and_outlives_its_pod(cluster, cluster.machines[0])
 
 
 def test_a_firewall_with_the_documented_ports_open(cluster: Cluster) -> None:

@@ -87,6 +87,7 @@ class Machine:
     """Flags of the store about the snapshots that it saves."""
     apiserver_flags: tuple[str, ...] = ()
     """Further flags of the API server; they come last, so they win."""
+    manager_flags: tuple[str, ...] = ()
     agent_flags: tuple[str, ...] = ()
     proxy_flags: tuple[str, ...] = ()
     """Further flags of the proxy."""
@@ -249,6 +250,7 @@ def _deciders(machine: Machine) -> list[Planned]:
                 *("--service-account-private-key-file", machine.pki / "sa.key"),
                 *("--manifests", machine.manifests),
                 *(signing if machine.signs else ()),
+                *machine.manager_flags,
             ],
         ),
     ]

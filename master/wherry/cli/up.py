@@ -136,6 +136,11 @@ class Flags:
         "A flag of 'wherry apiserver', as audit-log-path=/var/log/audit.log; repeat for several.",
         Flag(metavar="FLAG=VALUE"),
     ] = ()
+    kube_controller_manager_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry controller-manager', as csi-driver=NAME=SOCKET; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
     kubelet_arg: Annotated[
         tuple[str, ...],
         "A flag of 'wherry agent', as shutdown-grace-period=30s; repeat for several.",
@@ -192,6 +197,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         signing_duration=flags.cluster_signing_duration,
         snapshots=flags.snapshots.arguments(),
         apiserver_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kube_apiserver_arg),
+        manager_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kube_controller_manager_arg),
         agent_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kubelet_arg),
         proxy_flags=(
             f"--proxy-mode={flags.proxy_mode}",

@@ -27,6 +27,7 @@ from wherry.agent.runtime_config import (
     PortMapping,
     SandboxConfig,
 )
+from wherry.agent.storage.runtime_mounts import mount_annotations
 from wherry.agent.views import Container, Pod
 
 POD_NAME: Final = "io.kubernetes.pod.name"
@@ -243,6 +244,7 @@ def container_config(
             RESOURCES_ANNOTATION: written(container),
             ROUND_ANNOTATION: str(start.round),
             IMAGE_ANNOTATION: container.image,
+            **mount_annotations(mounts),
             **({INIT_ANNOTATION: "true"} if start.init and not container.sidecar else {}),
         },
         log_path=f"{container.name}/{start.attempt}.log",

@@ -138,6 +138,8 @@ def _projected(source: Projection, mode: int, pod: Pod, sources: Sources) -> lis
         # Only root and the pod's group may read it; without a group every user of the pod may.
         private = 0o600 if pod.spec.security_context.fs_group is not None else mode
         return [VolumeFile(_safe(token.path), sources.tokens[token].encode(), private)]
+    if source.cluster_trust_bundle is not None or source.pod_certificate is not None:
+        raise MountError("clusterTrustBundle and podCertificate projections are not supported")
     return []
 
 
@@ -189,7 +191,7 @@ def _downward(of: DownwardSource, mode: int, pod: Pod, sources: Sources) -> list
             container = pod.container(ref.container_name)
             if container is None:
                 raise MountError(f"container {ref.container_name} not found")
-            text = resource_value(container, ref.resource, str(ref.divisor), sources.node)
+            text = resource_value(container, ref.resource, str(ref.divisor), sources.node, pod)
         own = mode if item.mode is None else item.mode
         files.append(VolumeFile(_safe(item.path), text.encode(), own))
     return files

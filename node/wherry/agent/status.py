@@ -22,6 +22,7 @@ from wherry.agent.resize_plan import resize_conditions, resource_fields
 from wherry.agent.resources import qos_class
 from wherry.agent.restart import can_restart_all, current_round, superseded
 from wherry.agent.runtime import ContainerRecord, ContainerState
+from wherry.agent.storage.runtime_mounts import mount_statuses
 from wherry.agent.termination import alive
 from wherry.agent.views import Container, ContainerStatus, Pod
 from wherry.api.times import format_time
@@ -156,6 +157,7 @@ def _status(of: _Subject) -> Json:
         "state": state,
         "lastState": _last_state(of, state),
         "ready": ready,
+        **mount_statuses(container, record),
         "restartCount": record.attempt if record else (before.restart_count if before else 0),
         "image": _image(container, record),
         "imageID": record.image_ref if record else "",

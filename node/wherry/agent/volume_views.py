@@ -125,6 +125,8 @@ class Projection(View, frozen=True, kw_only=True):
     secret: SecretProjection | None = None
     downward_api: DownwardSource | None = msgspec.field(name="downwardAPI", default=None)
     service_account_token: TokenProjection | None = None
+    cluster_trust_bundle: View | None = None
+    pod_certificate: View | None = None
 
 
 class ProjectedSource(View, frozen=True, kw_only=True):
