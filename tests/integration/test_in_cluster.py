@@ -104,8 +104,8 @@ async def token_volume(hollow: HollowCluster, made: Any, root: Path) -> Path:
     try:
         async with asyncio.timeout(60):
             await asyncio.sleep(0)  # the watches' owner begins
-            await host.prepare(pod, "127.0.0.1")
-            given = await host.container(pod, pod.spec.containers[0], 0, "127.0.0.1")
+            await host.prepare(pod, ("127.0.0.1",))
+            given = await host.container(pod, pod.spec.containers[0], 0, ("127.0.0.1",))
     finally:
         running.cancel()
         with contextlib.suppress(asyncio.CancelledError):

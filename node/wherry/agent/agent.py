@@ -224,7 +224,7 @@ class Agent:
             runtime=self._parts.runtime,
             runtime_name=version.name,
             host=self._parts.host,
-            host_ip=self.config.identity.ip,
+            host_ips=self.config.identity.ips,
             settings=self.config.settings,
             images=ImagePuller(self._parts.runtime, self._clock, self._parts.logins),
             probes=self._parts.probes,

@@ -39,7 +39,9 @@ class Flags:
     shutdown: ShutdownFlags
     resources: ResourceFlags
     node_name: Annotated[str, "Name of the Node object.", Flag("--node-name", "--name")] = ""
-    node_ip: Annotated[str, "Address that the API server reaches us at."] = "127.0.0.1"
+    node_ip: Annotated[
+        str, "Address that the API server reaches us at; for dual stack IPV4,IPV6."
+    ] = "127.0.0.1"
     runtime: Literal["cri", "hollow"] = "cri"
     runtime_endpoint: str = "unix:///run/containerd/containerd.sock"
     root_dir: Path = Path("/var/lib/wherry/agent")
@@ -89,10 +91,18 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 
     sysctls = parse_allowed(flags.allowed_unsafe_sysctls)
     taints = tuple(_taint(text) for text in flags.taint)
-    ip = _address(flags.node_ip)
+    ip, *additional_ips = _addresses(flags.node_ip)
 
     def identity(name: str) -> NodeIdentity:
-        return NodeIdentity(name, ip, flags.port, flags.max_pods, labels, taints)
+        return NodeIdentity(
+            name,
+            ip,
+            flags.port,
+            flags.max_pods,
+            labels,
+            taints,
+            additional_ips=tuple(additional_ips),
+        )
 
     client, resources = flags.client, flags.resources.settings()
     files = TlsFiles(
@@ -109,7 +119,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
                 nodes=tuple(map(identity, _names(flags.node_name, flags.name_prefix, flags.nodes))),
                 quiet=flags.quiet,
                 allowed_unsafe_sysctls=sysctls,
-                host=flags.address or flags.node_ip,
+                host=flags.address or ip,
                 port=flags.port,
                 tls=context,
             ),
@@ -188,11 +198,14 @@ def _taint(text: str) -> dict[str, str]:
     return {"key": key, "effect": effect, **({"value": value} if value else {})}
 
 
-def _address(text: str) -> str:
+def _addresses(text: str) -> list[str]:
     try:
-        return str(ipaddress.ip_address(text))
+        found = [ipaddress.ip_address(part.strip()) for part in text.split(",")]
     except ValueError as error:
         raise click.BadParameter(f"--node-ip: {error}") from error
+    if len({address.version for address in found}) < len(found):
+        raise click.BadParameter("--node-ip: give at most one address of each family")
+    return list(map(str, found))
 
 
 def _make_root(path: Path) -> None:

@@ -184,7 +184,7 @@ def _unique(values: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(values))
 
 
-def hosts_file(pod: Pod, pod_ip: str, settings: PodSettings) -> str:
+def hosts_file(pod: Pod, pod_ips: tuple[str, ...], settings: PodSettings) -> str:
     """Return /etc/hosts of a pod that has its own network."""
     full = domain_name(pod, settings.cluster_domain)
     names = f"{full}\t{hostname(pod)}" if full else hostname(pod)
@@ -196,7 +196,7 @@ def hosts_file(pod: Pod, pod_ip: str, settings: PodSettings) -> str:
         "fe00::0\tip6-mcastprefix",
         "fe00::1\tip6-allnodes",
         "fe00::2\tip6-allrouters",
-        f"{pod_ip}\t{names}",
+        *(f"{ip}\t{names}" for ip in pod_ips),
     ]
     return "\n".join(lines) + "\n" + _aliases(pod)
 

@@ -42,7 +42,7 @@ class NodeServices:
     runtime: Runtime
     runtime_name: str
     host: PodHost
-    host_ip: str
+    host_ips: tuple[str, ...]
     settings: PodSettings
     images: ImagePuller
     probes: ProbeRunner
@@ -140,7 +140,7 @@ class ContainerActions:
         sandbox: Sandbox,
         container: Container,
         action: StartContainer,
-        pod_ip: str,
+        pod_ips: tuple[str, ...],
     ) -> None:
         """Pull the image if needed, create, start, run postStart.
 
@@ -153,7 +153,7 @@ class ContainerActions:
         pull = partial(self._pull, pod)
         image = await pull(container)
         try:
-            given = await node.host.container(pod, container, action.attempt, pod_ip)
+            given = await node.host.container(pod, container, action.attempt, pod_ips)
         except MountError as error:
             raise ContainerConfigError(str(error)) from error
         features, handler = await node.runtime.features(), sandbox.runtime_handler
@@ -168,7 +168,7 @@ class ContainerActions:
             container_id = await self._create_and_start(pod, sandbox, container, config)
         hook = container.lifecycle.post_start
         if hook is not None:
-            await self._post_start(pod, container, hook, container_id, pod_ip)
+            await self._post_start(pod, container, hook, container_id, next(iter(pod_ips), ""))
 
     async def _pull(self, pod: Pod, container: Container) -> Image:
         auths, missing = await self._node.host.image_auths(pod, container.image)

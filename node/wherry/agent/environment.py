@@ -41,6 +41,7 @@ class NodeFacts:
     cpu_millicores: int = 0
     memory_bytes: int = 0
     storage_bytes: int = 0
+    additional_ips: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +68,11 @@ def expand(text: str, values: Mapping[str, str]) -> str:
 
 
 def environment(
-    pod: Pod, container: Container, references: References, node: NodeFacts, pod_ip: str
+    pod: Pod,
+    container: Container,
+    references: References,
+    node: NodeFacts,
+    pod_ips: tuple[str, ...],
 ) -> dict[str, str]:
     """Return the variables of a container.
 
@@ -82,7 +87,7 @@ def environment(
         if variable.value_from is None:
             values[variable.name] = expand(variable.value, values)
             continue
-        value = _sourced(variable.value_from, pod, container, references, node, pod_ip)
+        value = _sourced(variable.value_from, pod, container, references, node, pod_ips)
         if value is not None:
             values[variable.name] = value
     return values
@@ -112,7 +117,7 @@ def _sourced(
     container: Container,
     references: References,
     node: NodeFacts,
-    pod_ip: str,
+    pod_ips: tuple[str, ...],
 ) -> str | None:
     if source.config_map_key_ref is not None:
         return _config_map_key(source.config_map_key_ref, pod, references)
@@ -121,7 +126,7 @@ def _sourced(
     if source.file_key_ref is not None:
         return _file_key(source.file_key_ref, references)
     if source.field_ref is not None:
-        return field_value(pod, source.field_ref.field_path, node, pod_ip)
+        return field_value(pod, source.field_ref.field_path, node, pod_ips)
     if source.resource_field_ref is not None:
         ref = source.resource_field_ref
         target = pod.container(ref.container_name) if ref.container_name else container
@@ -172,7 +177,7 @@ def _text(encoded: str) -> str:
     return base64.b64decode(encoded).decode(errors="replace")
 
 
-def field_value(pod: Pod, path: str, node: NodeFacts, pod_ip: str) -> str:
+def field_value(pod: Pod, path: str, node: NodeFacts, pod_ips: tuple[str, ...]) -> str:
     """Return a field of the pod as text.
 
     Raises:
@@ -188,9 +193,9 @@ def field_value(pod: Pod, path: str, node: NodeFacts, pod_ip: str) -> str:
         "spec.nodeName": node.name,
         "spec.serviceAccountName": pod.spec.service_account_name or "default",
         "status.hostIP": node.ip,
-        "status.hostIPs": node.ip,
-        "status.podIP": pod_ip,
-        "status.podIPs": pod_ip,
+        "status.hostIPs": ",".join((node.ip, *node.additional_ips)),
+        "status.podIP": pod_ips[0] if pod_ips else "",
+        "status.podIPs": ",".join(pod_ips),
     }
     if path in plain:
         return plain[path]

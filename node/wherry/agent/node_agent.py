@@ -165,6 +165,7 @@ class NodeAgent:
             offer.size.cpu_millicores,
             offer.size.memory_bytes,
             storage_bytes=offer.allocatable[STORAGE],
+            additional_ips=identity.additional_ips,
         )
         cgroups = NodeCgroups(
             adapters.cgroups,

@@ -29,6 +29,12 @@ class NodeIdentity:
     labels: Mapping[str, str] = field(default_factory=dict)
     taints: tuple[Mapping[str, str], ...] = ()
     local_path_dir: str = "/var/lib/wherry/agent/storage"
+    additional_ips: tuple[str, ...] = ()
+
+    @property
+    def ips(self) -> tuple[str, ...]:
+        """Return the address of each family, `ip` first."""
+        return (self.ip, *self.additional_ips)
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +97,7 @@ def node_status(
         "allocatable": quantities(state.offer.allocatable) | pods,
         "conditions": node_conditions(state, before, now),
         "addresses": [
-            {"type": "InternalIP", "address": identity.ip},
+            *({"type": "InternalIP", "address": ip} for ip in identity.ips),
             {"type": "Hostname", "address": identity.name},
         ],
         "daemonEndpoints": {"kubeletEndpoint": {"Port": identity.port}},

@@ -67,7 +67,7 @@ class Prepared:
 class PodHost(Protocol):
     """The node's side of a pod. All calls are idempotent."""
 
-    async def prepare(self, pod: Pod, pod_ip: str) -> None:
+    async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         """Make, or bring up to date, the pod's volumes.
 
         Raises:
@@ -76,7 +76,7 @@ class PodHost(Protocol):
         ...
 
     async def container(
-        self, pod: Pod, container: Container, attempt: int, pod_ip: str
+        self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
     ) -> Prepared:
         """Return environment and mounts of an attempt.
 
@@ -124,11 +124,11 @@ class PodHost(Protocol):
 class HollowPodHost:
     """Nothing to prepare."""
 
-    async def prepare(self, pod: Pod, pod_ip: str) -> None:
+    async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         """Do nothing."""
 
     async def container(
-        self, pod: Pod, container: Container, attempt: int, pod_ip: str
+        self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
     ) -> Prepared:
         """Return nothing."""
         return Prepared({}, ())
@@ -218,9 +218,9 @@ class LinuxPodHost:
         self._node = node
         self._alone = alone
 
-    async def prepare(self, pod: Pod, pod_ip: str) -> None:
+    async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         """Make volumes, log directory and hosts file."""
-        gathered = await self._sources(pod, pod_ip)
+        gathered = await self._sources(pod, pod_ips)
         failures = []  # a volume that fails must not keep the token in another from being renewed
         for volume in pod.spec.volumes:
             # While no master answers, what was written before still holds.
@@ -232,9 +232,9 @@ class LinuxPodHost:
                 failures.append(f'MountVolume.SetUp failed for volume "{volume.name}" : {error}')
         if failures:
             raise MountError(failures[0])
-        await asyncio.to_thread(self._prepare_files, pod, pod_ip)
+        await asyncio.to_thread(self._prepare_files, pod, pod_ips)
 
-    def _prepare_files(self, pod: Pod, pod_ip: str) -> None:
+    def _prepare_files(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         logs = self._logs.directory(pod_ref(pod))
         spec = pod.spec
         for container in (*spec.init_containers, *spec.containers, *spec.ephemeral_containers):
@@ -242,11 +242,11 @@ class LinuxPodHost:
         if pod.spec.host_network:
             of_node = Path("/etc/hosts").read_text(errors="replace")
             self._volumes.write_hosts(pod.metadata.uid, host_network_hosts_file(pod, of_node))
-        elif pod_ip:
-            text = hosts_file(pod, pod_ip, self._settings)
+        elif pod_ips:
+            text = hosts_file(pod, pod_ips, self._settings)
             self._volumes.write_hosts(pod.metadata.uid, text)
 
-    async def _sources(self, pod: Pod, pod_ip: str) -> _Gathered:
+    async def _sources(self, pod: Pod, pod_ips: tuple[str, ...]) -> _Gathered:
         """Return the objects and tokens that the pod's volumes are made from."""
         references, tokens = References({}, {}), dict[TokenProjection, str]()
         missing, required = "", True
@@ -259,21 +259,21 @@ class LinuxPodHost:
             missing, required = str(error), required or not self._alone()
         except StatusError as error:
             missing, required = str(error), True
-        return _Gathered(Sources(references, self._node, pod_ip, tokens), missing, required)
+        return _Gathered(Sources(references, self._node, pod_ips, tokens), missing, required)
 
     async def _refer(self, pod: Pod) -> References:
         meta = pod.metadata
         return await self._references.references(meta.uid, meta.namespace, wanted_objects(pod))
 
     async def container(
-        self, pod: Pod, container: Container, attempt: int, pod_ip: str
+        self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
     ) -> Prepared:
         """Return environment and mounts of an attempt."""
         references = replace(await self._refer(pod), services=await self._services())
         if any(v.value_from and v.value_from.file_key_ref for v in container.env):
             files = await asyncio.to_thread(self._env_files, pod, container)
             references = replace(references, files=files)
-        env = environment(pod, container, references, self._node, pod_ip)
+        env = environment(pod, container, references, self._node, pod_ips)
         mounts = await asyncio.to_thread(self._volumes.mounts, pod, container, attempt, env)
         return Prepared(env, mounts)
 

@@ -49,7 +49,7 @@ class PodReporter:
         """Render the status, and have it written."""
         await self._read_messages(pod, snapshot.runtime)
         observed = Observed(
-            host_ip=self._node.host_ip,
+            host_ips=self._node.host_ips,
             runtime_name=self._node.runtime_name,
             ready=self._prober.ready,
             messages=self._messages,

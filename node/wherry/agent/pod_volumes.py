@@ -37,7 +37,7 @@ class PodVolumes:
         """Tell whether the volumes were made while `sandbox` was there."""
         return self._prepared_for == sandbox.id
 
-    async def prepare(self, pod: Pod, sandbox: Sandbox | None, pod_ip: str) -> None:
+    async def prepare(self, pod: Pod, sandbox: Sandbox | None, pod_ips: tuple[str, ...]) -> None:
         """Make the pod's volumes; what stands in the way becomes an event, and is raised.
 
         Raises:
@@ -45,15 +45,17 @@ class PodVolumes:
         """
         self._prepared_at, self._outdated = self._clock.now(), False
         try:
-            await self._host.prepare(pod, pod_ip)
+            await self._host.prepare(pod, pod_ips)
         except MountError as error:
             self._events.pod("Warning", "FailedMount", str(error))
             raise
         self._prepared_for = sandbox.id if sandbox is not None else None
 
-    async def refresh(self, pod: Pod, sandbox: Sandbox, pod_ip: str, now: float) -> float:
+    async def refresh(
+        self, pod: Pod, sandbox: Sandbox, pod_ips: tuple[str, ...], now: float
+    ) -> float:
         """Make the volumes again if it is time; return when it will be."""
         if self._outdated or now >= self._prepared_at + REFRESH_S:
             with contextlib.suppress(MountError):  # the event has been written
-                await self.prepare(pod, sandbox, pod_ip)
+                await self.prepare(pod, sandbox, pod_ips)
         return now if self._outdated else self._prepared_at + REFRESH_S

@@ -225,10 +225,13 @@ class PodWorker:
             others=self._resizer.others(self._pod, self.runtime),
         )
 
-    def _pod_ip(self, pod: Pod) -> str:
+    def _pod_ips(self, pod: Pod) -> tuple[str, ...]:
         if pod.spec.host_network:
-            return self._node.host_ip
-        return self.runtime.sandbox.ip if self.runtime.sandbox is not None else ""
+            return self._node.host_ips
+        return self.runtime.sandbox.ips if self.runtime.sandbox is not None else ()
+
+    def _pod_ip(self, pod: Pod) -> str:
+        return next(iter(self._pod_ips(pod)), "")
 
     async def _idle(self, snapshot: Snapshot, plan: Plan) -> float | None:
         """Keep volumes fresh while there is nothing to do; return when to look again."""
@@ -237,8 +240,7 @@ class PodWorker:
             return plan.wake_at
         refresh_at, sandbox = None, self.runtime.sandbox
         if pod.spec.volumes and sandbox is not None and self._node.settings.refreshes_volumes:
-            pod_ip = self._pod_ip(pod)
-            refresh_at = await self._volumes.refresh(pod, sandbox, pod_ip, snapshot.now)
+            refresh_at = await self._volumes.refresh(pod, sandbox, self._pod_ips(pod), snapshot.now)
         times = [t for t in (plan.wake_at, refresh_at, self._begin_image_backoff(pod)) if t]
         return min(times, default=None)
 
@@ -325,7 +327,7 @@ class PodWorker:
         return True
 
     async def _prepare(self, pod: Pod) -> None:
-        await self._volumes.prepare(pod, self.runtime.sandbox, self._pod_ip(pod))
+        await self._volumes.prepare(pod, self.runtime.sandbox, self._pod_ips(pod))
 
     async def _run_sandbox(self, attempt: int) -> bool:
         pod = self._pod
@@ -361,7 +363,7 @@ class PodWorker:
             # Again with the address: /etc/hosts, downward API.
             if late or not self._volumes.made_for(sandbox):
                 await self._prepare(pod)
-            await self._containers.start(pod, sandbox, container, action, self._pod_ip(pod))
+            await self._containers.start(pod, sandbox, container, action, self._pod_ips(pod))
         except ImageError as error:
             retry_at = self._node.images.retry_at(self.ref.uid, container.image)
             self._failures.add_pull(name, error.reason, str(error), retry_at)

@@ -41,7 +41,7 @@ class Sources:
 
     references: References
     node: NodeFacts
-    pod_ip: str = ""
+    pod_ips: tuple[str, ...] = ()
     tokens: Mapping[TokenProjection, str] = field(default_factory=dict)
 
 
@@ -185,7 +185,7 @@ def _downward(of: DownwardSource, mode: int, pod: Pod, sources: Sources) -> list
     for item in of.items:
         text = ""
         if item.field_ref is not None:
-            text = field_value(pod, item.field_ref.field_path, sources.node, sources.pod_ip)
+            text = field_value(pod, item.field_ref.field_path, sources.node, sources.pod_ips)
         elif item.resource_field_ref is not None:
             ref = item.resource_field_ref
             container = pod.container(ref.container_name)

@@ -53,7 +53,7 @@ class Observed:
     `settled`: nothing of the pod runs any more.
     """
 
-    host_ip: str
+    host_ips: tuple[str, ...]
     runtime_name: str
     ready: frozenset[str] = frozenset()
     messages: Mapping[str, str] = field(default_factory=dict)
@@ -67,13 +67,13 @@ def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
     ephemeral = _statuses(pod.spec.ephemeral_containers, pod, snapshot, observed, ephemeral=True)
     phase = _phase(pod, snapshot, inits, apps, settled=observed.settled)
     why = ending(snapshot) if phase == "Failed" else None
-    pod_ip = _pod_ip(pod, snapshot, observed)
+    pod_ips = _pod_ips(pod, snapshot, observed)
     began = min((s.created_at for s in snapshot.runtime.sandboxes), default=snapshot.now)
     status: Json = {
         "phase": phase,
         "conditions": _conditions(pod, snapshot, phase, inits, apps),
-        "hostIP": observed.host_ip,
-        "hostIPs": [{"ip": observed.host_ip}],
+        "hostIP": observed.host_ips[0],
+        "hostIPs": [{"ip": ip} for ip in observed.host_ips],
         "startTime": pod.status.start_time or format_time(began),
         "containerStatuses": apps,
         "qosClass": qos_class(pod),
@@ -84,8 +84,8 @@ def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
         status["initContainerStatuses"] = inits
     if ephemeral:
         status["ephemeralContainerStatuses"] = ephemeral
-    if pod_ip:
-        status |= {"podIP": pod_ip, "podIPs": [{"ip": pod_ip}]}
+    if pod_ips:
+        status |= {"podIP": pod_ips[0], "podIPs": [{"ip": ip} for ip in pod_ips]}
     if why is not None and why.reason:
         status |= {"reason": why.reason, "message": why.message}
         if not pod.status.container_statuses and not snapshot.runtime.sandboxes:
@@ -95,14 +95,15 @@ def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
     return status
 
 
-def _pod_ip(pod: Pod, snapshot: Snapshot, observed: Observed) -> str:
+def _pod_ips(pod: Pod, snapshot: Snapshot, observed: Observed) -> tuple[str, ...]:
     if pod.spec.host_network:
-        return observed.host_ip
+        return observed.host_ips
     sandbox = usable_sandbox(pod, snapshot.runtime)
     if sandbox is not None:
-        return sandbox.ip
+        return sandbox.ips
     # A sandbox that was stopped has lost its address; the last one stays visible.
-    return pod.status.pod_ip if snapshot.runtime.sandboxes else ""
+    last = (pod.status.pod_ip, *(each.ip for each in pod.status.pod_ips[1:]))
+    return last if last[0] and snapshot.runtime.sandboxes else ()
 
 
 # -- containers -------------------------------------------------------------------------

@@ -16,6 +16,7 @@ from wherry.api.objects import (
     Toleration,
     View,
 )
+from wherry.api.objects.pod import PodIP
 
 CONFIG_SOURCE: Final = "kubernetes.io/config.source"
 CRITICAL_PRIORITY: Final = 2_000_000_000
@@ -225,6 +226,7 @@ class PodStatus(View, frozen=True, kw_only=True):
     message: str = ""
     conditions: list[Condition] = []
     pod_ip: str = msgspec.field(name="podIP", default="")
+    pod_ips: tuple[PodIP, ...] = msgspec.field(name="podIPs", default=())
     start_time: str | None = None
     container_statuses: list[ContainerStatus] = []
     init_container_statuses: list[ContainerStatus] = []

@@ -93,7 +93,7 @@ def test_what_is_missing_is_named(source: dict[str, Any], message: str) -> None:
     made, container = of_spec(env=[{"name": "X", "valueFrom": source}])
     references = References({"m": ConfigMap()}, {"s": Secret()})
     with pytest.raises(ContainerConfigError) as caught:
-        environment(made, container, references, NODE, "")
+        environment(made, container, references, NODE, ())
     assert str(caught.value) == message
 
 
@@ -110,7 +110,7 @@ def test_env_from_and_order() -> None:
         {"m": ConfigMap(data={"A": "a", "B": "b", "not a name": "x"})},
         {"s": Secret(data={"P": base64.b64encode(b"p").decode()})},
     )
-    assert environment(made, container, references, NODE, "") == {"A": "a", "B": "ap", "S_P": "p"}
+    assert environment(made, container, references, NODE, ()) == {"A": "a", "B": "ap", "S_P": "p"}
 
 
 @pytest.mark.parametrize(
@@ -124,11 +124,12 @@ def test_env_from_and_order() -> None:
         ("spec.serviceAccountName", "default"),
         ("status.hostIP", "192.0.2.1"),
         ("status.podIP", "10.0.0.2"),
+        ("status.podIPs", "10.0.0.2,fd00::2"),
     ],
 )
 def test_fields(path: str, value: str) -> None:
     made = pod(metadata={"labels": {"a.b/c": "1", "q": 'say "hi"'}})
-    assert field_value(made, path, NODE, "10.0.0.2") == value
+    assert field_value(made, path, NODE, ("10.0.0.2", "fd00::2")) == value
 
 
 @pytest.mark.parametrize(
@@ -234,7 +235,7 @@ SOURCES = Sources(
         {"s": Secret(data={"k": base64.b64encode(b"K").decode()})},
     ),
     NODE,
-    "10.0.0.2",
+    ("10.0.0.2",),
 )
 
 
@@ -390,7 +391,7 @@ def test_sandboxes() -> None:
     assert on_host.hostname == ""  # the runtime refuses one without a UTS namespace of its own
     assert on_host.namespaces.host_network
     assert "10.0.0.2\tp.sub.ns.svc.cluster.local\tp\n" in hosts_file(
-        pod({"subdomain": "sub"}), "10.0.0.2", SETTINGS
+        pod({"subdomain": "sub"}), ("fd00::2", "10.0.0.2"), SETTINGS
     )
 
 

@@ -46,7 +46,7 @@ def seen(of: Pod, *records: ContainerRecord, **more: Any) -> Snapshot:
 
 def status(snapshot: Snapshot) -> dict[str, Any]:
     assert snapshot.pod is not None
-    observed = Observed("192.0.2.1", "containerd", ready=frozenset({"c0"}))
+    observed = Observed(("192.0.2.1",), "containerd", ready=frozenset({"c0"}))
     return render_status(snapshot.pod, snapshot, observed)
 
 

@@ -1,5 +1,6 @@
 """render_status: what is said of a pod."""
 
+from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -20,7 +21,7 @@ def status(of: Pod, runtime: RuntimePod, **more: Any) -> dict[str, Any]:
     started = frozenset(more.pop("started", [c.id for c in runtime.containers]))
     seen.setdefault("ready", started)
     snapshot = Snapshot(of, runtime, more.pop("now", NOW), started=started, **more)
-    observed = Observed("192.0.2.1", "containerd", **{**seen, "ready": frozenset(seen["ready"])})
+    observed = Observed(("192.0.2.1",), "containerd", **{**seen, "ready": frozenset(seen["ready"])})
     return render_status(of, snapshot, observed)
 
 
@@ -203,3 +204,11 @@ def test_last_words() -> None:
         pod({"restartPolicy": "Never"}), has(sandbox(), exited()), messages={"c0": "bye"}
     )
     assert rendered["containerStatuses"][0]["state"]["terminated"]["message"] == "bye"
+
+
+def test_both_addresses_are_shown_also_after_the_sandbox_has_stopped() -> None:
+    box = replace(sandbox(), additional_ips=("fd00::2",))
+    before = status(pod(), has(box, running()))
+    known = msgspec.structs.replace(pod(), status=msgspec.convert(before, PodStatus))
+    after = status(known, has(replace(sandbox(), ready=False, ip="")))
+    assert before["podIPs"] == after["podIPs"] == [{"ip": box.ip}, {"ip": "fd00::2"}]
