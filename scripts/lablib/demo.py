@@ -110,7 +110,8 @@ def proof(kubectl: Kubectl, nodes: int) -> list[str]:
     Raises:
         LabError: something does not hold.
     """
-    return prove(pods(kubectl), cluster_ip(kubectl), nodes, _asker(kubectl), layout.cidrs.pods)
+    cidr = kubectl("get", "networkconfig", "config", "-o", "jsonpath={.Network}")
+    return prove(pods(kubectl), cluster_ip(kubectl), nodes, _asker(kubectl), cidr)
 
 
 def deploy(kubectl: Kubectl, *, timeout_s: int = ROLLOUT_S) -> None:
@@ -192,7 +193,7 @@ def _pod_to_pod(client: Pod, server: Pod, ask: Asker, cidr: str) -> list[str]:
         answer.peer == client.address,
         f"the server saw {answer.peer} instead of the client's own address {client.address}: NAT",
     )
-    pod_network = ipaddress.ip_network(cidr.partition(",")[0])
+    pod_network = ipaddress.ip_network(cidr)
     _check(ipaddress.ip_address(client.address) in pod_network, f"{client.address} is no pod's")
     where = "on another host" if client.node != server.node else "on the same host"
     return [
