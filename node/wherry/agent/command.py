@@ -48,6 +48,10 @@ class Flags:
     log_dir: Annotated[Path, "Logs of pods; links are in ../containers."] = Path("/var/log/pods")
     cluster_dns: tuple[str, ...] = ("10.96.0.10",)
     cluster_domain: str = "cluster.local"
+    proxy_state_dir: Annotated[
+        Path | None,
+        "The proxy's --state-dir. With it, a new pod starts only when its NetworkPolicies hold.",
+    ] = None
     resolv_conf: Annotated[
         Path | None,
         "resolv.conf for pods with dnsPolicy Default; default: the node's, or systemd-resolved's.",
@@ -145,6 +149,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             tls=context,
             host=flags.address or ANY_ADDRESS,
             resolv_conf=flags.resolv_conf,
+            proxy_state_dir=flags.proxy_state_dir,
             storage=flags.storage,
             registries=flags.registries,
             shutdown=flags.shutdown,

@@ -24,6 +24,7 @@ from wherry.agent.node_resources import NodeResources, ResourceSettings
 from wherry.agent.orphans import Orphans
 from wherry.agent.pod_host import LinuxPodHost
 from wherry.agent.pod_json import decode_pod
+from wherry.agent.policy_gate import PolicyGate
 from wherry.agent.probe_runner import LinuxProbeRunner
 from wherry.agent.references import ReferenceCache
 from wherry.agent.registries.node import NodeRegistries, RegistryFlags
@@ -72,6 +73,7 @@ class NodeConfig:
     host: str = ANY_ADDRESS
     tls: ssl.SSLContext | None = None
     resolv_conf: Path | None = None
+    proxy_state_dir: Path | None = None
     pod_manifest_path: Path | None = None
     allowed_unsafe_sysctls: tuple[str, ...] = ()
     registries: RegistryFlags = field(default_factory=RegistryFlags)
@@ -209,6 +211,9 @@ class NodeAgent:
         self._shutdown = GracefulShutdown(config.shutdown, self.agent, Logind())
         self.agent.plugins.append(self._shutdown)
         self.agent.plugins.append(self.storage)
+        if config.proxy_state_dir is not None:
+            gate = PolicyGate(config.proxy_state_dir, identity.name, self.agent.pods)
+            self.agent.plugins.append(gate)
         self._heartbeats = Heartbeats([self.agent.heartbeat], rng)
         self.resources: NodeResources = NodeResources(
             config.resources, config.root, self.agent, self.storage, self._recorder.event, clock

@@ -1,7 +1,7 @@
 # ruff: noqa: ARG002 - the arguments are for subclasses
 """`PodPlugin`, by which a part of the agent takes part in the life of pods.
 
-    admit -> prepare -> sandbox -> edits -> container ... containers have ended -> release
+    admit -> prepare -> sandbox_ready -> edits -> container ... containers have ended -> release
 
 The agent may die between any two calls. A plugin therefore keeps on disk what it must undo, and it
 expects `edits` and `release` for pods that an earlier agent prepared.
@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from wherry.agent.plan import Rejection
+from wherry.agent.runtime import Sandbox
 from wherry.agent.runtime_config import ContainerConfig, Device, Mount, PodRef
 from wherry.agent.views import Container, Pod
 from wherry.api.errors import WherryError
@@ -65,6 +66,13 @@ class PodPlugin:
 
         Raises:
             PrepareError: not now.
+        """
+
+    async def sandbox_ready(self, pod: Pod, sandbox: Sandbox) -> None:
+        """Act on a sandbox that has its addresses and has had no container yet.
+
+        Raises:
+            StartError: no container may start yet.
         """
 
     async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:

@@ -359,6 +359,9 @@ class PodWorker:
         if pod is None or sandbox is None or container is None:
             return False
         try:
+            if all(each.sandbox_id != sandbox.id for each in self.runtime.containers):
+                for plugin in self._node.plugins:
+                    await plugin.sandbox_ready(pod, sandbox)
             late = container in pod.spec.ephemeral_containers
             # Again with the address: /etc/hosts, downward API.
             if late or not self._volumes.made_for(sandbox):

@@ -134,6 +134,13 @@ _OWN_ROLES: Final = {
             _rule("list watch create patch delete", "subnetleases.wherry.io"),
         ],
     ),
+    "wherry:network-policy": (
+        [_user(HELPERS["proxy"].user)],
+        [
+            _rule("list watch", r)
+            for r in ("networkpolicies.networking.k8s.io", "namespaces", "pods")
+        ],
+    ),
     "wherry:dns": (
         [_user(HELPERS["dns"].user)],
         [_rule("list watch", "services"), _rule("list watch", "endpointslices.discovery.k8s.io")],

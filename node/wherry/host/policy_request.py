@@ -1,0 +1,48 @@
+"""How the agent asks the proxy to enforce NetworkPolicies for a new sandbox. Pure.
+
+The agent writes a `PolicyRequest` as one line of JSON to the socket. The proxy answers with one
+line: `ENFORCED`, or the reason why the pod has to wait. Both files are in the proxy's `--state-dir`.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+
+from wherry.api.objects import ContainerPort, ObjectMeta
+
+SOCKET: Final = "policy.sock"
+CHECKPOINT: Final = "policy.json"
+"""Is empty if the cluster had no NetworkPolicy when the proxy last saw it."""
+ENFORCED: Final = "ok"
+
+
+class PodIdentity(msgspec.Struct, frozen=True):
+    """All that a NetworkPolicy can refer to; a named port is (name, protocol, number)."""
+
+    namespace: str
+    name: str
+    node: str
+    labels: dict[str, str]
+    addresses: tuple[str, ...]
+    named_ports: tuple[tuple[str, str, int], ...] = ()
+
+    @property
+    def key(self) -> str:
+        """Return `namespace/name`."""
+        return f"{self.namespace}/{self.name}"
+
+
+class PolicyRequest(msgspec.Struct, frozen=True):
+    """A pod whose containers wait, and the keys of all pods that the node still has."""
+
+    pod: PodIdentity
+    present: frozenset[str]
+
+
+def identity(
+    meta: ObjectMeta, node: str, addresses: Iterable[str], ports: Iterable[ContainerPort]
+) -> PodIdentity:
+    """Return the identity of a pod with the ports of all its containers."""
+    named = tuple((p.name, p.protocol, p.container_port) for p in ports if p.name)
+    return PodIdentity(meta.namespace, meta.name, node, meta.labels, tuple(addresses), named)

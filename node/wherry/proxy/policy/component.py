@@ -1,0 +1,38 @@
+"""The enforcer with its real adapters and its socket, as a task of `wherry proxy`."""
+
+import asyncio
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from random import Random
+
+from wherry.api.clock import Clock
+from wherry.client.api import Api
+from wherry.host.file import DiskFile
+from wherry.host.nft import NftCommand
+from wherry.host.policy_request import CHECKPOINT
+from wherry.host.thread import HostThread
+from wherry.process.health import Health
+from wherry.proxy.policy.connections import forget_connections
+from wherry.proxy.policy.enforcer import Enforcer, PolicyConfig, PolicyHost
+from wherry.proxy.policy.server import serve
+
+
+async def enforce_policies(
+    config: PolicyConfig,
+    state_dir: Path,
+    api: Api,
+    health: Health,
+    clock: Clock,
+    rng: Random,
+    netns: str = "",
+) -> None:
+    """Run until cancelled, with a thread of its own: a new pod must not wait for Services' rules."""
+    with closing(HostThread(netns)) as thread:
+        checkpoint, forget = DiskFile(state_dir / CHECKPOINT), partial(forget_connections, thread)
+        host = PolicyHost(NftCommand(thread), checkpoint, thread.write_sysctl, forget)
+        enforcer = Enforcer(config, api, host, clock, rng)
+        health.add_check("network-policies", enforcer.not_ready)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(enforcer.run(), name="policy-enforcer")
+            tasks.create_task(serve(state_dir, enforcer.enforce), name="policy-server")

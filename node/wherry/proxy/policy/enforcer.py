@@ -1,0 +1,179 @@
+"""The component that keeps the table as the NetworkPolicies demand.
+
+Until the API server has been read, the rules come from the checkpoint file, so they return after a
+reboot while every master is dead. The file is written before the rules, so a restart never goes
+back to older ones. A node without isolated pods has no table.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
+from dataclasses import dataclass
+from random import Random
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from wherry.api.clock import Clock
+from wherry.client.api import Api
+from wherry.host.file import File
+from wherry.host.nft import Nft, removal
+from wherry.host.policy_request import ENFORCED, PodIdentity, PolicyRequest
+from wherry.host.thread import HostError
+from wherry.proxy.policy.isolation import isolate
+from wherry.proxy.policy.render import TABLE, Table, diff, render
+from wherry.proxy.policy.source import Source
+from wherry.proxy.policy.views import Snapshot
+
+log = logging.getLogger(__name__)
+SETTLE_S: Final = 0.1
+RETRY_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class PolicyConfig:
+    """The flags of `wherry proxy` that concern policies."""
+
+    node: str
+    cluster_dns: Collection[str] = ()
+    resync_s: float = 30.0
+
+
+@dataclass(frozen=True, slots=True)
+class PolicyHost:
+    """The adapters; `forget_connections` deletes the conntrack entries of addresses."""
+
+    nft: Nft
+    checkpoint: File
+    write_sysctl: Callable[[str, str], Awaitable[None]]
+    forget_connections: Callable[[Collection[str]], Awaitable[None]]
+
+
+class Enforcer:
+    """One per node."""
+
+    def __init__(
+        self, config: PolicyConfig, api: Api, host: PolicyHost, clock: Clock, rng: Random
+    ) -> None:
+        self._config = config
+        self._host = host
+        self._clock = clock
+        self._wake = asyncio.Event()
+        self._syncing = asyncio.Lock()
+        self._source = Source(api, rng, self._wake.set)
+        self._known = self._saved = _recall(host.checkpoint)
+        self._sandboxes: list[PodIdentity] = [] if self._known is None else self._known.sandboxes
+        self._rendered = (Snapshot(), Table())
+        self._applied: Table | None = None  # None: unknown
+        self._listing: str | None = None  # what nft lists of `_applied`, once it was asked
+        self._error: str | None = None
+
+    def not_ready(self) -> str | None:
+        """Return why the known policies are not enforced, None when they are."""
+        return self._error
+
+    async def run(self) -> None:
+        """Keep the rules current until cancelled; they stay when the process goes."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._source.run(), name="policy-source")
+            resync_at = 0.0
+            while True:
+                self._wake.clear()
+                began = self._clock.monotonic()
+                await self._sync(repair=began >= resync_at)
+                if began >= resync_at:
+                    resync_at = began + self._config.resync_s
+                await asyncio.sleep(max(SETTLE_S, self._clock.monotonic() - began))
+                with suppress(TimeoutError):
+                    left_s = RETRY_S if self._error else resync_at - self._clock.monotonic()
+                    async with asyncio.timeout(left_s):
+                        await self._wake.wait()
+
+    async def enforce(self, request: PolicyRequest) -> str:
+        """Program the rules for a new sandbox; return `ENFORCED`, or why its pod has to wait.
+
+        A reused address must not inherit the rights of its last pod. Other nodes take it for that
+        pod's as long as the API server does, and conntrack still knows that pod's connections.
+        """
+        pod, addresses = request.pod, set(request.pod.addresses)
+        others = request.present - {pod.key}
+        kept = (s for s in self._sandboxes if s.key in others and addresses.isdisjoint(s.addresses))
+        self._sandboxes = [*kept, pod]
+        remembered = self._known is not None or self._host.checkpoint.load() == b""
+        if not await self._source.catch_up(pod.namespace, remembered=remembered):
+            return "the proxy is still reading policies and pods"
+        await self._sync()
+        if self._known is None or not self._known.policies:
+            return ENFORCED
+        for other in self._known.pods:
+            if addresses.intersection(other.addresses) and other.key != pod.key:
+                return "its address is still in the status of another pod"
+        try:
+            await self._host.forget_connections(addresses)
+        except HostError as error:
+            return str(error)
+        return self._error or ENFORCED
+
+    async def _sync(self, *, repair: bool = False) -> None:
+        async with self._syncing:
+            known = self._known = self._source.snapshot() or self._known
+            if known is None:
+                return
+            if known.policies:
+                known = replace(known, sandboxes=self._sandboxes)
+            # In threads, because thousands of rules must not delay the announcer's heartbeat.
+            if known != self._saved:
+                await asyncio.to_thread(self._save, known)
+            if known != self._rendered[0]:
+                self._rendered = (known, await asyncio.to_thread(self._render, known))
+            try:
+                await self._program(self._rendered[1], repair=repair)
+                self._error = None
+            except HostError as error:
+                if str(error) != self._error:
+                    log.warning("NetworkPolicies are not enforced: %s", error)
+                self._error, self._applied = str(error), None
+
+    def _render(self, known: Snapshot) -> Table:
+        return render(isolate(known, self._config.node, self._config.cluster_dns))
+
+    def _save(self, known: Snapshot) -> None:
+        try:
+            self._host.checkpoint.save(msgspec.json.encode(known) if known.policies else b"")
+            self._saved = known
+        except HostError as error:
+            log.warning("NetworkPolicies not saved: %s", error)
+
+    async def _program(self, desired: Table, *, repair: bool) -> None:
+        nft = self._host.nft
+        if not desired.check:
+            if self._applied != desired:
+                await self._remove()
+            return
+        if repair and await nft.read(TABLE) != self._listing:
+            self._applied = None
+        if self._applied != desired:
+            actual = self._applied or Table()
+            await nft.apply(("" if actual.check else removal(TABLE)) + diff(desired, actual))
+            self._applied, self._listing = desired, await nft.read(TABLE) if repair else None
+        for setting in ("bridge-nf-call-iptables", "bridge-nf-call-ip6tables"):
+            await self._host.write_sysctl(f"net/bridge/{setting}", "1")
+
+    async def _remove(self) -> None:
+        try:
+            await self._host.nft.apply(removal(TABLE))
+        except HostError as error:
+            if not isinstance(error.__cause__, FileNotFoundError):  # without nft there is no table
+                raise
+        self._applied = Table()
+
+
+def _recall(checkpoint: File) -> Snapshot | None:
+    raw = checkpoint.load()
+    try:
+        return msgspec.json.decode(raw, type=Snapshot) if raw else None
+    except msgspec.DecodeError as error:
+        log.warning("the last known NetworkPolicies cannot be read: %s", error)
+        return None

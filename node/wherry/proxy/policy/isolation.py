@@ -1,0 +1,189 @@
+"""Which pods of a node are isolated, and what their policies allow. Pure.
+
+A pod is isolated in a direction once a policy of that type selects it, and may then do what any
+rule of any such policy allows. Selectors and named ports are resolved here: the result has only
+addresses and numbers. Older releases stored policies unchecked; an invalid part allows nothing.
+
+Cluster DNS is no pod here, but policies written for other clusters allow it by its labels. Its
+addresses therefore count as a pod `k8s-app=kube-dns` of kube-system. They are addresses of the
+node, where sshd listens too, so selectors open only port 53 of them.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final, NamedTuple
+
+import msgspec
+
+from wherry.api.objects import LabelSelector
+from wherry.api.selectors import LabelSelector as Selector
+from wherry.api.selectors import Requirement
+from wherry.host.policy_request import PodIdentity
+from wherry.proxy.policy.addresses import (
+    EVERY_ADDRESS,
+    Addresses,
+    Range,
+    block,
+    contains,
+    parse_range,
+    union,
+)
+from wherry.proxy.policy.views import NetworkPolicy, Peer, Port, Rule, Snapshot
+
+INGRESS: Final = "Ingress"
+EGRESS: Final = "Egress"
+PROTOCOLS: Final = ("TCP", "UDP", "SCTP")
+_LAST_PORT: Final = 65535
+_OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist")
+_NOTHING: Final = Selector((Requirement("", "in"),))
+_DNS_PORTS: Final = (("dns", "UDP", 53), ("dns-tcp", "TCP", 53))
+_DNS: Final = PodIdentity("kube-system", "kube-dns", "", {"k8s-app": "kube-dns"}, (), _DNS_PORTS)
+
+
+class Allow(NamedTuple):
+    """Connections with these peers to a range of ports; `protocol` "" is every IP protocol."""
+
+    peers: Addresses
+    protocol: str = ""
+    first: int = 0
+    last: int = _LAST_PORT
+
+
+@dataclass(frozen=True, slots=True)
+class Isolated:
+    """The addresses of pods that the same policies isolate in one direction."""
+
+    direction: str
+    pods: list[Range]
+    allowed: list[Allow]
+
+
+def isolate(snapshot: Snapshot, node: str, cluster_dns: Iterable[str]) -> list[Isolated]:
+    """Return the isolated pods of `node`."""
+    cluster = _Cluster(snapshot, cluster_dns)
+    groups: dict[object, Isolated] = {}
+    for address, pod in sorted(each for each in cluster.pods.items() if each[1].node == node):
+        selecting = cluster.selecting(pod)
+        for direction in (INGRESS, EGRESS):
+            policies = [policy for policy in selecting if direction in _types(policy)]
+            if not policies:
+                continue
+            key = (direction, pod.named_ports, *(policy.metadata.key for policy in policies))
+            if key not in groups:
+                allowed = [a for policy in policies for a in cluster.allows(policy, direction, pod)]
+                groups[key] = Isolated(direction, [], allowed)
+            groups[key].pods.append(address)
+    return list(groups.values())
+
+
+class _Cluster:
+    """A snapshot with the indices that selectors need."""
+
+    def __init__(self, snapshot: Snapshot, cluster_dns: Iterable[str]) -> None:
+        self.pods = {
+            address: pod
+            for pod in (*snapshot.sandboxes, *snapshot.pods)  # the API server has the newer labels
+            for address in filter(None, map(parse_range, pod.addresses))
+        }
+        self._dns = union(filter(None, map(parse_range, cluster_dns)))
+        self._labels = snapshot.namespaces
+        self._members: dict[str, list[Range]] = defaultdict(list, {_DNS.namespace: []})
+        for address, pod in self.pods.items():
+            self._members[pod.namespace].append(address)
+        self._policies: dict[str, list[tuple[Selector, NetworkPolicy]]] = defaultdict(list)
+        for policy in snapshot.policies:
+            selector = _compiled(policy.spec.pod_selector)
+            self._policies[policy.metadata.namespace].append((selector, policy))
+        self._resolved: dict[bytes, Addresses] = {}
+
+    def selecting(self, pod: PodIdentity) -> list[NetworkPolicy]:
+        """Return the policies whose podSelector matches."""
+        return [p for selector, p in self._policies[pod.namespace] if selector.matches(pod.labels)]
+
+    def allows(self, policy: NetworkPolicy, direction: str, pod: PodIdentity) -> Iterator[Allow]:
+        """Yield what a policy allows a pod that it selects."""
+        for rule in policy.spec.ingress if direction == INGRESS else policy.spec.egress:
+            peers = self._peers(rule.sources if direction == INGRESS else rule.to, pod.namespace)
+            if not rule.ports:
+                yield Allow(peers)
+            for port in rule.ports:
+                if direction == EGRESS and isinstance(port.port, str):
+                    yield from self._to_named_port(peers, port.port, port.protocol)
+                else:
+                    yield from (Allow(peers, port.protocol, *ends) for ends in _numbers(port, pod))
+            if direction == EGRESS:
+                yield from self._to_dns(rule, pod.namespace)
+
+    def _peers(self, peers: Sequence[Peer], namespace: str) -> Addresses:
+        if not peers:
+            return EVERY_ADDRESS
+        key = msgspec.json.encode((namespace, peers))
+        if key not in self._resolved:
+            self._resolved[key] = union(a for peer in peers for a in self._peer(peer, namespace))
+        return self._resolved[key]
+
+    def _peer(self, peer: Peer, namespace: str) -> Iterable[Range]:
+        if peer.ip_block is not None:
+            return block(peer.ip_block.cidr, peer.ip_block.excepted)
+        selector = _compiled(peer.pod_selector)
+        members = (a for name in self._namespaces(peer, namespace) for a in self._members[name])
+        return [address for address in members if selector.matches(self.pods[address].labels)]
+
+    def _namespaces(self, peer: Peer, own: str) -> list[str]:
+        if peer.namespace_selector is None:
+            return [] if peer.pod_selector is None else [own]
+        selector = _compiled(peer.namespace_selector)
+        # A namespace that the watch has not delivered yet must not match `NotIn`.
+        return [n for n in self._members if n in self._labels and selector.matches(self._labels[n])]
+
+    @cached_property
+    def _named_ports(self) -> dict[tuple[str, str], list[tuple[Range, int]]]:
+        found = defaultdict(list)
+        for address, pod in self.pods.items():
+            for name, protocol, number in pod.named_ports:
+                found[name, protocol].append((address, number))
+        return found
+
+    def _to_named_port(self, peers: Addresses, name: str, protocol: str) -> Iterator[Allow]:
+        """Each destination has its own number for the name."""
+        for address, number in self._named_ports[name, protocol]:
+            if contains(peers, address):
+                yield Allow((address,), protocol, number, number)
+
+    def _to_dns(self, rule: Rule, namespace: str) -> Iterator[Allow]:
+        if rule.to and not any(
+            _DNS.namespace in self._namespaces(peer, namespace)
+            and _compiled(peer.pod_selector).matches(_DNS.labels)
+            for peer in rule.to
+        ):
+            return
+        for _, protocol, number in _DNS_PORTS:
+            ranges = (r for p in rule.ports if p.protocol == protocol for r in _numbers(p, _DNS))
+            if not rule.ports or any(first <= number <= last for first, last in ranges):
+                yield Allow(self._dns, protocol, number, number)
+
+
+def _types(policy: NetworkPolicy) -> Sequence[str]:
+    return policy.spec.policy_types or ((INGRESS, EGRESS) if policy.spec.egress else (INGRESS,))
+
+
+def _compiled(selector: LabelSelector | None) -> Selector:
+    if selector is None:
+        return Selector()
+    valid = all(each.operator in _OPERATORS for each in selector.match_expressions)
+    return selector.compiled() if valid else _NOTHING
+
+
+def _numbers(port: Port, server: PodIdentity) -> list[tuple[int, int]]:
+    """Return the ranges (first, last) that a rule's port means on the pod that is connected to."""
+    if port.protocol not in PROTOCOLS:
+        return []
+    if port.port is None:
+        return [(0, _LAST_PORT)]
+    if isinstance(port.port, str):
+        wanted = (port.port, port.protocol)
+        return [(n, n) for name, protocol, n in server.named_ports if (name, protocol) == wanted]
+    first, last = port.port, port.end_port or port.port
+    return [(first, last)] if 0 < first <= last <= _LAST_PORT else []

@@ -1,0 +1,102 @@
+"""Views of NetworkPolicies and of the pods that they select. Pure."""
+
+import msgspec
+
+from wherry.api.objects import ContainerPort, LabelSelector, ObjectMeta, View
+from wherry.api.objects.pod import PodIP
+from wherry.host.policy_request import PodIdentity, identity
+
+
+class IpBlock(View, frozen=True):
+    """A range of addresses, without some of its parts."""
+
+    cidr: str = ""
+    excepted: list[str] = msgspec.field(name="except", default_factory=list)
+
+
+class Peer(View, frozen=True):
+    """Entry of a rule's `from` or `to`."""
+
+    pod_selector: LabelSelector | None = None
+    namespace_selector: LabelSelector | None = None
+    ip_block: IpBlock | None = None
+
+
+class Port(View, frozen=True):
+    """Entry of a rule's `ports`; without `port` it means all of the protocol."""
+
+    protocol: str = "TCP"
+    port: int | str | None = None
+    end_port: int | None = None
+
+
+class Rule(View, frozen=True):
+    """Entry of `.spec.ingress`, which has `from`, or of `.spec.egress`, which has `to`."""
+
+    ports: list[Port] = []
+    sources: list[Peer] = msgspec.field(name="from", default_factory=list)
+    to: list[Peer] = []
+
+
+class PolicySpec(View, frozen=True):
+    """`.spec` of a NetworkPolicy."""
+
+    pod_selector: LabelSelector = LabelSelector()
+    ingress: list[Rule] = []
+    egress: list[Rule] = []
+    policy_types: list[str] = []
+
+
+class NetworkPolicy(View, frozen=True):
+    """A NetworkPolicy."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: PolicySpec = PolicySpec()
+
+
+class _Container(View, frozen=True):
+    ports: tuple[ContainerPort, ...] = ()
+
+
+class _PodSpec(View, frozen=True):
+    node_name: str = ""
+    host_network: bool = False
+    containers: tuple[_Container, ...] = ()
+    init_containers: tuple[_Container, ...] = ()
+
+
+class _PodStatus(View, frozen=True):
+    phase: str = ""
+    pod_ips: tuple[PodIP, ...] = msgspec.field(name="podIPs", default=())
+
+
+class Pod(View, frozen=True):
+    """A Pod with few fields, because every node keeps all pods of the cluster."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: _PodSpec = _PodSpec()
+    status: _PodStatus = _PodStatus()
+
+    def identity(self) -> PodIdentity | None:
+        """Return None if the pod has no address of its own; an ended one still shows its last."""
+        spec, status = self.spec, self.status
+        if spec.host_network or not status.pod_ips or status.phase in ("Succeeded", "Failed"):
+            return None
+        ports = (p for c in (*spec.containers, *spec.init_containers) for p in c.ports)
+        return identity(self.metadata, spec.node_name, (p.ip for p in status.pod_ips), ports)
+
+
+class Snapshot(View, frozen=True):
+    """All that the rules depend on, which is also the content of the checkpoint file.
+
+    Attributes:
+        policies: All of the cluster.
+        namespaces: Their labels.
+        pods: As the API server has them.
+        sandboxes: As this node's agent has reported them, before their status shows an address.
+    """
+
+    policies: list[NetworkPolicy] = []
+    namespaces: dict[str, dict[str, str]] = {}
+    pods: list[PodIdentity] = []
+    sandboxes: list[PodIdentity] = []

@@ -1,0 +1,164 @@
+"""When the enforcer lets a new pod start, in virtual time."""
+
+import asyncio
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager
+from random import Random
+from typing import Any
+
+import pytest
+from default_rights import Rights
+from policy_objects import create_pod, create_policy, pod
+from virtual_loop import VirtualClock, run
+
+from wherry.api import kinds
+from wherry.api.errors import ForbiddenError, UnavailableError
+from wherry.client.fake import FakeApi
+from wherry.host.file import MemoryFile
+from wherry.host.nft import removal
+from wherry.host.policy_request import ENFORCED, PolicyRequest
+from wherry.host.thread import HostError
+from wherry.proxy.policy.enforcer import Enforcer, PolicyConfig, PolicyHost
+from wherry.proxy.policy.render import TABLE
+
+NEW = PolicyRequest(pod("x/new", "10.0.0.9"), frozenset())
+ISOLATED = "10.0.0.9 : jump ingress-"
+
+
+class Masters(FakeApi):
+    """Their watches lag by a second."""
+
+    def __init__(self) -> None:
+        super().__init__(VirtualClock())
+        self.error: Exception | None = None
+        self.watched: set[str] = set()
+
+    async def list(self, *args: Any, **options: Any) -> Any:
+        if self.error:
+            raise self.error
+        return await super().list(*args, **options)
+
+    async def watch(self, kind: kinds.Kind, *args: Any, **options: Any) -> AsyncIterator[Any]:
+        self.watched.add(kind.kind)
+        try:
+            async for batch in super().watch(kind, *args, **options):
+                await asyncio.sleep(1)
+                yield batch
+        finally:
+            self.watched.discard(kind.kind)
+
+
+class Node:
+    """A host that records what is done to it."""
+
+    def __init__(self, checkpoint: bytes | None = None) -> None:
+        self.api = Masters()
+        self.file = MemoryFile(checkpoint)
+        self.scripts: list[str] = []
+        self.forgotten: list[str] = []
+        self.broken = False
+
+    async def apply(self, script: str) -> None:
+        if self.broken:
+            raise HostError("nft: refused")
+        self.scripts.append(script)
+
+    async def read(self, table: str, *, elements: bool = True) -> str:
+        return "".join(self.scripts)
+
+    async def sysctl(self, name: str, value: str) -> None:
+        pass
+
+    async def forget(self, addresses: Collection[str]) -> None:
+        self.forgotten += addresses
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[Enforcer]:
+        api: Any = Rights(self.api, "system:kube-proxy", set())
+        host = PolicyHost(self, self.file, self.sysctl, self.forget)
+        enforcer = Enforcer(PolicyConfig("node-1"), api, host, VirtualClock(), Random(1))
+        async with asyncio.TaskGroup() as tasks:
+            task = tasks.create_task(enforcer.run())
+            await asyncio.sleep(1)
+            yield enforcer
+            task.cancel()
+        assert not api.lacking
+
+
+def test_pods_are_watched_and_rules_written_only_while_there_is_a_policy() -> None:
+    async def main() -> None:
+        node = Node()
+        async with node.running() as enforcer:
+            assert await enforcer.enforce(NEW) == ENFORCED
+            await asyncio.sleep(100)
+            assert (node.scripts, node.forgotten) == ([removal(TABLE)], [])
+            for _ in range(2):
+                assert (node.api.watched, node.file.data) == ({"NetworkPolicy"}, b"")
+                await create_policy(node.api, "x/deny", "")
+                assert await enforcer.enforce(NEW) == ENFORCED  # asked before the watch delivers
+                assert ISOLATED in node.scripts[-1]
+                await node.api.delete(kinds.NETWORK_POLICY, "deny", "x")
+                await asyncio.sleep(5)
+                assert node.scripts[-1] == removal(TABLE)
+
+    run(main())
+
+
+def test_a_pod_waits_for_a_reused_address_and_for_nft() -> None:
+    async def main() -> None:
+        node = Node()
+        await create_policy(node.api, "x/deny", "")
+        await create_pod(node.api, pod("z/old", "10.0.0.9"))
+        async with node.running() as enforcer:
+            assert "still in the status of another pod" in await enforcer.enforce(NEW)
+            node.broken = True
+            await node.api.delete(kinds.POD, "old", "z", grace_s=0)
+            await asyncio.sleep(5)
+            assert await enforcer.enforce(NEW) == enforcer.not_ready() == "nft: refused"
+            node.broken = False
+            assert await enforcer.enforce(NEW) == ENFORCED
+            assert ISOLATED in node.scripts[-1]
+            assert "10.0.0.9" in node.forgotten
+
+    run(main())
+
+
+def test_rules_return_from_the_checkpoint_and_after_a_flush_without_masters() -> None:
+    async def main() -> None:
+        node = Node()
+        await create_policy(node.api, "x/deny", "")
+        async with node.running() as enforcer:
+            await enforcer.enforce(NEW)
+        node = Node(node.file.data)
+        node.api.error = UnavailableError("dead")
+        async with node.running() as enforcer:
+            await asyncio.sleep(100)
+            assert ISOLATED in node.scripts.pop()
+            assert not node.scripts
+            await asyncio.sleep(31)
+            assert ISOLATED in node.scripts[-1]
+            moved = PolicyRequest(pod("x/new", "10.0.0.10"), frozenset({"x/new"}))
+            assert await enforcer.enforce(moved) == ENFORCED
+            assert "vmap { 10.0.0.10 : jump" in node.scripts[-1]
+
+    run(main())
+
+
+@pytest.mark.parametrize(
+    ("checkpoint", "error", "starts"),
+    [
+        (b"", UnavailableError("dead"), True),
+        (None, UnavailableError("dead"), False),
+        (b"{damaged", UnavailableError("dead"), False),
+        (None, ForbiddenError("an older master"), True),
+    ],
+)
+def test_a_node_that_cannot_list(checkpoint: bytes | None, error: Exception, starts: bool) -> None:
+    async def main() -> None:
+        node = Node(checkpoint)
+        node.api.error = error
+        async with node.running() as enforcer:
+            assert (await enforcer.enforce(NEW) == ENFORCED) == starts
+            assert not node.scripts
+
+    run(main())
