@@ -21,6 +21,7 @@ from wherry.controllers.garbage import GarbageCollector
 from wherry.controllers.horizontal_pod_autoscaler import HorizontalPodAutoscalerController
 from wherry.controllers.job import JobController
 from wherry.controllers.job_orphans import JobOrphanController
+from wherry.controllers.load_balancer.controller import LoadBalancerController
 from wherry.controllers.namespace import NamespaceController
 from wherry.controllers.node_lifecycle import NodeLifecycleController
 from wherry.controllers.on_demand import OnDemand
@@ -265,6 +266,14 @@ CONTROLLERS: Final = (
         _root_ca,
         "root-ca-cert-publisher",
         account="root-ca-cert-publisher",
+    ),
+    Row(
+        "service-lb-controller",
+        lambda config, _: (LoadBalancerController(config.reserved_ports),),
+        "service",
+        account="service-controller",
+        source="service-controller",
+        workers=1,
     ),
     Row(
         "serviceaccount-controller",

@@ -143,6 +143,11 @@ class Flags:
     terminated_pod_gc_threshold: Annotated[
         int, click.IntRange(min=0), "Ended pods that may stay; 0 for any number."
     ] = 12500
+    service_lb_reserved_port: Annotated[
+        tuple[int, ...],
+        click.IntRange(1, 65535),
+        "A further port that no load balancer gets on the nodes' addresses.",
+    ] = ()
     kube_root_ca_file: Annotated[
         Path | None,
         FILE,
@@ -188,6 +193,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             flags.large_cluster_size_threshold,
         ),
         terminated_pod_threshold=flags.terminated_pod_gc_threshold,
+        reserved_ports=flags.service_lb_reserved_port,
         root_ca=_read("--kube-root-ca-file", flags.kube_root_ca_file),
         token_key=_token_key(flags.service_account_private_key_file),
         signing_ca=_authority(flags.cluster_signing_cert_file, flags.cluster_signing_key_file),

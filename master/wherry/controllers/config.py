@@ -28,6 +28,7 @@ class ControllerManagerConfig:
         node_startup_grace_s: The same for a node that has never posted its status.
         eviction_rates: How fast nodes that are lost may lose their pods.
         terminated_pod_threshold: Ended pods that may stay, 0 for any number.
+        reserved_ports: Further ports that no load balancer gets on the nodes' addresses.
         root_ca: The authority that every namespace gets, PEM; "" for none.
         token_key: Signs the tokens in Secrets, PEM; without, such Secrets stay empty.
         signing_ca: The authority that signs nodes' certificates; without, none are.
@@ -47,6 +48,7 @@ class ControllerManagerConfig:
     node_startup_grace_s: float = STARTUP_GRACE_S
     eviction_rates: EvictionRates = field(default_factory=EvictionRates)
     terminated_pod_threshold: int = 12500
+    reserved_ports: tuple[int, ...] = ()
     root_ca: str = ""
     token_key: str = field(default="", repr=False)
     signing_ca: KeyPair | None = None

@@ -107,6 +107,7 @@ class ServiceStrategy(Strategy):
                 spec["healthCheckNodePort"] = was["healthCheckNodePort"]
         if was.get("type") == "LoadBalancer" and spec.get("type") != "LoadBalancer":
             _drop_same(spec, was, *_BALANCER_ONLY)
+            new["status"] = {**new.get("status", {}), "loadBalancer": {}}
         if was.get("type") in _OUTSIDE and spec.get("type") not in _OUTSIDE:
             _drop_same(spec, was, "externalTrafficPolicy")
 

@@ -304,6 +304,8 @@ def test_a_load_balancer_without_an_address() -> None:
     service = {"metadata": {"name": "s"}, "spec": {"type": "LoadBalancer", "selector": {"a": "b"}}}
     objects = [of(SERVICE, service), of(ENDPOINT_SLICE, piece)]
     assert "no controller has given it an external address" in why(SERVICE, "s", *objects)
+    service["status"] = {"conditions": [{"type": "wherry.io/LoadBalancer", "message": "taken"}]}
+    assert "no external address: taken" in why(SERVICE, "s", of(SERVICE, service), objects[1])
     service["status"] = {"loadBalancer": {"ingress": [{"ip": "203.0.113.7"}]}}
     objects[0] = of(SERVICE, service)
     assert "service/s leads to 1 ready endpoint." in why(SERVICE, "s", *objects)

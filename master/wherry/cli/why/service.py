@@ -4,11 +4,12 @@ from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
 from typing import Final
 
-from wherry.api.kinds import ENDPOINT_SLICE, POD, SERVICE
+from wherry.api.kinds import ENDPOINT_SLICE, POD
+from wherry.api.load_balancer import condition_of
 from wherry.api.objects import EndpointSlice, Service
 from wherry.cli.why.answer import Answer, Table
 from wherry.cli.why.sight import Sight
-from wherry.cli.why.views import Balanced, Pod
+from wherry.cli.why.views import Pod
 from wherry.cli.why.workload import causes
 
 _DNS: Final = "kube-system/kube-dns"
@@ -41,7 +42,7 @@ def explain_service(service: Service, sight: Sight) -> Answer:
     if ready:
         ports = {f"{port.port}" for each in slices for port in each.ports if port.port}
         to = f", port {', '.join(sorted(ports))}" if ports else ""
-        waits = _waits_for_address(service, sight)
+        waits = _waits_for_address(service)
         if waits:
             return Answer(subject, waits, _NODE_PORT, details=details)
         return Answer(
@@ -60,19 +61,17 @@ def explain_service(service: Service, sight: Sight) -> Answer:
 
 
 _NODE_PORT: Final = (
-    "run a controller for load balancers such as MetalLB, or reach the Service by its node port on "
+    "see docs/load-balancer.md for pools and classes, or reach the Service by its node port on "
     "any node's address: kubectl get service shows PORT:NODEPORT"
 )
 
 
-def _waits_for_address(service: Service, sight: Sight) -> str:
+def _waits_for_address(service: Service) -> str:
     """Return what a Service of type LoadBalancer waits for, "" if it has all."""
-    meta = service.metadata
-    if service.spec.type != "LoadBalancer":
+    if service.spec.type != "LoadBalancer" or service.status.load_balancer.ingress:
         return ""
-    found = sight.one(SERVICE, Balanced, meta.name, meta.namespace)
-    if found is None or found.status.load_balancer.ingress:
-        return ""
+    if refusal := condition_of(service):
+        return f"works inside the cluster, and has no external address: {refusal.message}"
     return "works inside the cluster, and no controller has given it an external address"
 
 

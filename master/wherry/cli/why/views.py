@@ -142,21 +142,3 @@ class Managed(View, frozen=True):
     """Any object, only who wrote its fields."""
 
     metadata: ManagedMeta = ManagedMeta()
-
-
-class LoadBalancer(View, frozen=True):
-    """`.status.loadBalancer` of a Service."""
-
-    ingress: list[dict[str, Any]] = []
-
-
-class BalancedStatus(View, frozen=True):
-    """`.status` of a Service."""
-
-    load_balancer: LoadBalancer = LoadBalancer()
-
-
-class Balanced(View, frozen=True):
-    """A Service, only the addresses that a load balancer gave it."""
-
-    status: BalancedStatus = BalancedStatus()

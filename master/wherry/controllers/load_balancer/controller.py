@@ -1,0 +1,214 @@
+"""Writes the allocator's decisions into the status of Services. Pure.
+
+All Services share addresses and ports, so there is one key, and a pass looks at all of type
+LoadBalancer. Nothing outside the status needs cleaning up, so there is no finalizer.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import replace
+from typing import Any, Final
+
+from wherry.api.families import IPV4
+from wherry.api.kinds import CONFIG_MAP, ENDPOINT_SLICE, NODE, POD, SERVICE
+from wherry.api.load_balancer import (
+    CONDITION,
+    EXCLUDE_LABEL,
+    addresses_of,
+    condition_of,
+    message_for,
+    origin_of,
+)
+from wherry.api.objects import Condition, Node, Pod, Service
+from wherry.controllers import conditions
+from wherry.controllers.endpoints import SERVICE_NAME
+from wherry.controllers.framework import (
+    Action,
+    Caches,
+    Emit,
+    Environment,
+    Index,
+    Json,
+    Keys,
+    Patch,
+    Result,
+    Source,
+    reference,
+)
+from wherry.controllers.load_balancer.allocation import Allocator, Decision, families_of, is_ready
+from wherry.controllers.load_balancer.settings import (
+    CONFIG_MAP_KEY,
+    NODES,
+    POOL,
+    Settings,
+    parse_settings,
+)
+from wherry.controllers.views import ConfigMap, EndpointSlice, SliceEndpoint, to_dict
+
+_ALL: Final = "load-balancers"
+_HOST_PORT: Final = "hostPort"
+_SERVICE: Final = "service"
+
+
+def _balanced(service: Service) -> tuple[str, ...]:
+    return (_ALL,) if service.spec.type == "LoadBalancer" or condition_of(service) else ()
+
+
+def _host_ports(pod: Pod) -> list[str]:
+    containers = (*pod.spec.containers, *pod.spec.init_containers)
+    ports = [f"{p.host_port}/{p.protocol}" for c in containers for p in c.ports if p.host_port]
+    return ports if ports and pod.spec.node_name and not pod.finished else []
+
+
+def _service_of(piece: EndpointSlice) -> tuple[str]:
+    return (f"{piece.metadata.namespace}/{piece.metadata.labels.get(SERVICE_NAME)}",)
+
+
+def _node_facts(node: Node) -> object:
+    return is_ready(node), node.status.addresses, EXCLUDE_LABEL in node.metadata.labels
+
+
+def _on_change(facts: Callable[[Any], object]) -> Keys:
+    """Wake when the facts of an object change; something false stands for none."""
+
+    def keys(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
+        before, after = (old and facts(old)) or None, (new and facts(new)) or None
+        return () if before == after else (_ALL,)
+
+    return keys
+
+
+def _slice_keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    service = caches[SERVICE].get(*_service_of(new or old))
+    return _balanced(service) if service and service.spec.external_traffic_policy == "Local" else ()
+
+
+class LoadBalancerController:
+    """See the module; `reserved_ports` adds to those of the ConfigMap."""
+
+    name = "service-lb-controller"
+    sources = (
+        Source(SERVICE, _on_change(lambda service: _balanced(service) and service)),
+        Source(CONFIG_MAP, _on_change(lambda c: c.metadata.key == CONFIG_MAP_KEY and c.data)),
+        Source(NODE, _on_change(_node_facts), delay_s=0.2),
+        Source(POD, _on_change(_host_ports)),
+        Source(ENDPOINT_SLICE, _slice_keys),
+    )
+    indices = (
+        Index(SERVICE, _ALL, _balanced),
+        Index(POD, _HOST_PORT, _host_ports),
+        Index(ENDPOINT_SLICE, _SERVICE, _service_of),
+    )
+
+    def __init__(self, reserved_ports: Collection[int] = ()) -> None:
+        self._reserved_ports = frozenset(reserved_ports)
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Bring every status up to date."""
+        if not env.current:
+            return Result()
+        services: list[Service] = sorted(
+            env.caches[SERVICE].by_index(_ALL, key),
+            key=lambda each: (each.metadata.creation_timestamp or "", each.metadata.key),
+        )
+        config: ConfigMap = env.caches[CONFIG_MAP].get(CONFIG_MAP_KEY) or ConfigMap()
+        try:
+            settings = parse_settings(config.data)
+        except ValueError as error:
+            return Result(list(_misconfigured(config, str(error), services, env.now)))
+        if not services:
+            return Result()
+        settings = replace(settings, reserved_ports=settings.reserved_ports | self._reserved_ports)
+        masters = [a for e in _endpoints(env.caches, "default/kubernetes") for a in e.addresses]
+        allocator = Allocator(settings, services, env.caches[NODE].values(), masters)
+        actions: list[Action] = []
+        for service in services:
+            chosen = _class_of(service, settings)
+            if chosen == POOL:
+                actions += _publish(service, allocator.from_pool(service), env.now)
+            elif chosen == NODES:
+                actions += _publish(service, _from_nodes(allocator, service, env.caches), env.now)
+            elif condition_of(service):
+                ours = {"loadBalancer": {"ingress": None}} if origin_of(service) else {}
+                actions.append(_patch(service, [], ours))
+        return Result(actions)
+
+
+def _class_of(service: Service, settings: Settings) -> str:
+    """Return "" for a Service that needs no address, or has one from another controller."""
+    if service.spec.type != "LoadBalancer" or (addresses_of(service) and not origin_of(service)):
+        return ""
+    unfit = settings.default_class == POOL and IPV4 not in families_of(service)
+    return service.spec.load_balancer_class or (NODES if unfit else settings.default_class)
+
+
+def _misconfigured(
+    config: ConfigMap, error: str, services: Iterable[Service], now: float
+) -> Iterator[Action]:
+    """Report the mistake; no Service loses its address because of it."""
+    decision = Decision("InvalidConfig", obstacle=f"ConfigMap {CONFIG_MAP_KEY}: {error}")
+    yield Emit(reference(CONFIG_MAP, config.metadata), "Warning", decision.reason, error)
+    for service in services:
+        if not addresses_of(service) and _class_of(service, Settings()) in (NODES, POOL):
+            yield from _publish(service, decision, now)
+
+
+def _endpoints(caches: Caches, service: str) -> list[SliceEndpoint]:
+    return [
+        e for each in caches[ENDPOINT_SLICE].by_index(_SERVICE, service) for e in each.endpoints
+    ]
+
+
+def _from_nodes(allocator: Allocator, service: Service, caches: Caches) -> Decision:
+    occupied = {
+        pod.spec.node_name
+        for port in service.spec.ports
+        for pod in caches[POD].by_index(_HOST_PORT, f"{port.port}/{port.protocol}")
+        if not _selects(service, pod)
+    }
+    endpoints = _endpoints(caches, service.metadata.key)
+    serving = {e.node_name for e in endpoints if e.node_name and e.conditions.ready is not False}
+    return allocator.from_nodes(service, occupied=occupied, serving=serving)
+
+
+def _selects(service: Service, pod: Pod) -> bool:
+    selector = service.spec.selector
+    if not selector or service.metadata.namespace != pod.metadata.namespace:
+        return False
+    return selector.items() <= pod.metadata.labels.items()
+
+
+def _publish(service: Service, decision: Decision, now: float) -> Iterator[Action]:
+    """Write the status if it differs.
+
+    Proxies program only the ports that it lists. Otherwise a Service that has the nodes' addresses
+    could change its port to 22, and would get ssh's connections until the next pass.
+    """
+    ports = [{"port": each.port, "protocol": each.protocol} for each in service.spec.ports]
+    status = "False" if decision.obstacle else "True"
+    message = decision.obstacle or message_for(decision.addresses)
+    old = condition_of(service) or Condition()
+    listed = [
+        [{"port": p.port, "protocol": p.protocol} for p in each.ports]
+        for each in service.status.load_balancer.ingress
+    ]
+    same = (old.reason, old.message) == (decision.reason, message)
+    if same and listed == [ports] * len(decision.addresses):
+        return
+    new = conditions.to_json(conditions.condition(CONDITION, status, decision.reason, message, now))
+    if old.status == status and old.last_transition_time:
+        new["lastTransitionTime"] = old.last_transition_time
+    ingress = [{"ip": each, "ipMode": "VIP", "ports": ports} for each in decision.addresses]
+    yield _patch(service, [new], {"loadBalancer": {"ingress": ingress or None}})
+    ref = reference(SERVICE, service.metadata)
+    if decision.obstacle:
+        text = f"Error syncing load balancer: {message}"
+        yield Emit(ref, "Warning", "SyncLoadBalancerFailed", text)
+    else:
+        yield Emit(ref, "Normal", "EnsuredLoadBalancer", "Ensured load balancer")
+
+
+def _patch(service: Service, own: list[Json], status: Json) -> Patch:
+    meta = service.metadata
+    others = to_dict(conditions.without(service.status.conditions, CONDITION))
+    body = {"status": {**status, "conditions": [*others, *own] or None}}
+    return Patch(SERVICE, meta.namespace, meta.name, body, "status", revision=meta.resource_version)

@@ -1,0 +1,1 @@
+"""Announces the addresses of the load balancer's pool by ARP, each from one node."""

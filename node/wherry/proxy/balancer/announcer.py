@@ -1,0 +1,107 @@
+"""Runs an election on each interface whose subnet has one of the node's candidate addresses.
+
+The address is never added to the interface. The proxy's rules translate the Service's ports, and
+nothing else of the node, such as sshd, can be reached by it.
+"""
+
+import asyncio
+import logging
+import select
+from collections import defaultdict
+from collections.abc import Collection
+from contextlib import suppress
+from ipaddress import IPv4Address
+from typing import Final
+
+from wherry.api.clock import Clock
+from wherry.host.thread import HostError, HostThread
+from wherry.proxy.balancer.election import Election
+from wherry.proxy.balancer.link import ArpSocket, Link, attached_networks
+
+log = logging.getLogger(__name__)
+RESCAN_S: Final = 10.0
+
+
+class Announcer:
+    """One per node; without addresses it has no socket and no timer. `host` must not be busy."""
+
+    def __init__(self, host: HostThread, clock: Clock) -> None:
+        self._host = host
+        self._clock = clock
+        self._wake = asyncio.Event()
+        self._addresses: frozenset[IPv4Address] = frozenset()
+        self._foreign: frozenset[IPv4Address] = frozenset()
+        self._scan_at = 0.0
+        self._links: dict[Link, tuple[ArpSocket, Election]] = {}
+
+    @property
+    def announced(self) -> set[IPv4Address]:
+        """Return the addresses that this node answers for now."""
+        return {address for _, election in self._links.values() for address in election.announced}
+
+    def stand_for(self, addresses: Collection[str]) -> None:
+        """Make this node a candidate for these addresses, and for no others."""
+        self._addresses = frozenset(map(IPv4Address, addresses))
+        self._scan_at = 0.0
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Announce until cancelled."""
+        # The sockets are behind an epoll of their own, because one whose link goes down reports an
+        # error, which uvloop takes for fatal.
+        loop, sockets = asyncio.get_running_loop(), select.epoll()
+        loop.add_reader(sockets.fileno(), self._wake.set)
+        try:
+            while True:
+                self._wake.clear()
+                await self._step(sockets)
+                wake_at = min([self._scan_at, *(e.wake_at for _, e in self._links.values())])
+                left_s = max(wake_at - self._clock.monotonic(), 0.005) if self._addresses else None
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(left_s):
+                        await self._wake.wait()
+        finally:
+            loop.remove_reader(sockets.fileno())
+            sockets.close()
+            for link in list(self._links):
+                self._close(link)
+
+    async def _step(self, sockets: select.epoll) -> None:
+        before = self.announced
+        if self._clock.monotonic() >= self._scan_at:
+            self._scan_at = self._clock.monotonic() + RESCAN_S
+            try:
+                await self._scan(sockets)
+            except HostError as error:
+                log.warning("load balancer addresses not announced: %s", error)
+        now = self._clock.monotonic()  # before the packets: a pause must not look like silence
+        for arp, election in self._links.values():
+            for packet in election.step(arp.receive(), now):
+                arp.send(packet)
+        for address in sorted(before ^ self.announced):
+            log.info(
+                "%s %s", "no longer announcing" if address in before else "announcing", address
+            )
+
+    async def _scan(self, sockets: select.epoll) -> None:
+        networks = await self._host.call(attached_networks) if self._addresses else []
+        wanted: dict[Link, list[IPv4Address]] = defaultdict(list)
+        for address in self._addresses:
+            if link := next((link for network, link in networks if address in network), None):
+                wanted[link].append(address)
+        foreign = self._addresses.difference(*wanted.values())
+        for address in foreign - self._foreign:
+            log.warning("%s is not announced: no interface of this node is in its subnet", address)
+        self._foreign = foreign
+        for link in self._links.keys() - wanted:
+            self._close(link)
+        for link, addresses in wanted.items():
+            if link not in self._links:
+                arp = await self._host.call(ArpSocket, link)
+                sockets.register(arp.socket, select.EPOLLIN)
+                self._links[link] = (arp, Election(link.mac))
+            self._links[link][1].stand_for(addresses, self._clock.monotonic())
+
+    def _close(self, link: Link) -> None:
+        arp, _ = self._links.pop(link)
+        arp.socket.close()

@@ -1,0 +1,27 @@
+"""The announcer with its real adapters, as a task of `wherry proxy`."""
+
+import asyncio
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from wherry.api.clock import Clock
+from wherry.host.file import DiskFile
+from wherry.host.thread import HostThread
+from wherry.proxy.balancer.announcer import Announcer
+from wherry.proxy.balancer.candidates import Candidates
+from wherry.proxy.proxy import Proxy
+
+_BOOT_ID: Final = DiskFile(Path("/proc/sys/kernel/random/boot_id"))
+
+
+async def announce(node: str, state_dir: Path, proxy: Proxy, clock: Clock, netns: str = "") -> None:
+    """Run until cancelled, with a thread that never waits for iptables-restore."""
+    with closing(HostThread(netns)) as host:
+        announcer = Announcer(host, clock)
+        checkpoint = DiskFile(state_dir / "announce.json")
+        boot_id = (_BOOT_ID.load() or b"").decode().strip()
+        candidates = Candidates(node, proxy, announcer.stand_for, checkpoint, boot_id)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(candidates.run(), name="balancer-candidates")
+            tasks.create_task(announcer.run(), name="balancer-announcer")

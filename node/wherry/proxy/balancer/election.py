@@ -1,0 +1,77 @@
+"""Which node of a network segment answers for an address. Pure.
+
+This is VRRP's state machine without preemption, with gratuitous ARP as the advertisement. The same
+packet thus tells other nodes that the announcer lives, and clients where the address is.
+
+    standby    hears an announcement                      -> standby, the wait starts again
+    standby    hears none for SILENCE_S + rank * SKEW_S   -> announcing
+    announcing hears one from a node of lower rank        -> standby
+    announcing hears one from a node of higher rank       -> announces at once, to correct clients
+
+A rank is a hash of the address and the node's MAC address. Every node can compute every other's from
+the packet, and the addresses of a dead node spread over the rest. In a partition each side has an
+announcer for its own clients; the first packet after it leaves one.
+"""
+
+import hashlib
+from collections.abc import Collection, Iterable
+from ipaddress import IPv4Address
+from typing import Final
+
+from wherry.proxy.balancer.arp import REPLY, REQUEST, Arp
+
+INTERVAL_S: Final = 0.4
+SILENCE_S: Final = 1.3
+SKEW_S: Final = 0.4
+
+
+def rank(address: IPv4Address, mac: bytes) -> float:
+    """Return a number from 0 to 1."""
+    return int.from_bytes(hashlib.sha256(address.packed + mac).digest()[:6]) / (1 << 48)
+
+
+class Election:
+    """One interface of one node; `announced` are the addresses that it answers for."""
+
+    def __init__(self, mac: bytes) -> None:
+        self._mac = mac
+        self._due: dict[IPv4Address, float] = {}  # when to announce, again or for the first time
+        self.announced: set[IPv4Address] = set()
+
+    @property
+    def wake_at(self) -> float:
+        """Return when the next step is due without a packet; there must be a candidate."""
+        return min(self._due.values())
+
+    def stand_for(self, addresses: Collection[IPv4Address], now: float) -> None:
+        """Be a candidate for these addresses, and for no others."""
+        self._due = {a: self._due.get(a) or now + self._patience_s(a) for a in addresses}
+        self.announced.intersection_update(addresses)
+
+    def step(self, received: Iterable[Arp], now: float) -> list[Arp]:
+        """Take all packets that have arrived, and return those to send."""
+        out = []
+        for packet in received:
+            address = packet.target
+            if address not in self._due or packet.sender_mac == self._mac:
+                continue
+            if packet.sender == address:
+                self._heard(address, packet.sender_mac, now)
+            elif packet.operation == REQUEST and address in self.announced:
+                out.append(Arp(REPLY, self._mac, address, packet.sender_mac, packet.sender))
+        for address, due in self._due.items():
+            if due <= now:
+                self.announced.add(address)
+                self._due[address] = now + INTERVAL_S
+                out.append(Arp(REQUEST, self._mac, address, bytes(6), address))
+        return out
+
+    def _heard(self, address: IPv4Address, other: bytes, now: float) -> None:
+        if address in self.announced and rank(address, self._mac) < rank(address, other):
+            self._due[address] = now
+        else:
+            self.announced.discard(address)
+            self._due[address] = now + self._patience_s(address)
+
+    def _patience_s(self, address: IPv4Address) -> float:
+        return SILENCE_S + SKEW_S * rank(address, self._mac)

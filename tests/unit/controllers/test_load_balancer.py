@@ -1,0 +1,179 @@
+"""Which addresses Services of type LoadBalancer get, on the real registry and with real rights."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from random import Random
+from typing import Any
+
+import orjson
+import pytest
+from default_rights import Rights
+from registry_world import World, in_world
+
+from wherry.api.kinds import CONFIG_MAP, ENDPOINT_SLICE, NAMESPACE, NODE, POD, SERVICE, Kind
+from wherry.api.load_balancer import EXCLUDE_LABEL, addresses_of, condition_of
+from wherry.api.objects import Decoder, Service
+from wherry.cli.plan import PORTS
+from wherry.client.events import EventRecorder
+from wherry.controllers.caches import InformerSet
+from wherry.controllers.driver import Driver
+from wherry.controllers.load_balancer.allocation import HOST_PORTS
+from wherry.controllers.load_balancer.controller import LoadBalancerController
+from wherry.controllers.load_balancer.settings import parse_settings
+
+SPACE = "kube-system"
+CONFIG = "wherry-load-balancer"
+BOTH = "192.0.2.1 192.0.2.2"
+
+
+class Cluster:
+    """Each change waits, in virtual time, until the controller has settled."""
+
+    def __init__(self, api: Any) -> None:
+        self.api = api
+
+    async def create(self, kind: Kind, name: str, labels: Any = None, **body: Any) -> None:
+        raw = orjson.dumps({"metadata": {"name": name, "labels": labels or {}}, **body})
+        await self.api.create(kind, raw, SPACE * kind.namespaced)
+        await asyncio.sleep(2)
+
+    async def patch(self, kind: Kind, name: str, **body: Any) -> None:
+        part = "status" if "status" in body else ""
+        raw = orjson.dumps(body)
+        await self.api.patch(kind, name, raw, SPACE * kind.namespaced, subresource=part)
+        await asyncio.sleep(2)
+
+    async def add(self, name: str, port: int = 80, protocol: str = "TCP", **spec: Any) -> str:
+        ports = [{"port": port, "protocol": protocol}]
+        await self.create(SERVICE, name, spec={"type": "LoadBalancer", "ports": ports, **spec})
+        return await self.shown(name)
+
+    async def get(self, name: str) -> Service:
+        return Decoder(Service)(await self.api.get(SERVICE, name, SPACE))
+
+    async def shown(self, name: str) -> str:
+        """Return the addresses, or why there are none."""
+        service = await self.get(name)
+        condition = condition_of(service)
+        return " ".join(addresses_of(service)) or (condition.message if condition else "")
+
+    async def ready(self, node: str, status: str) -> None:
+        await self.patch(NODE, node, status={"conditions": [{"type": "Ready", "status": status}]})
+
+
+def story(tell: Callable[[Cluster], Awaitable[None]]) -> Callable[[], None]:
+    async def main(w: World) -> None:
+        c, rng = Cluster(w.api), Random(1)
+        await c.create(NAMESPACE, SPACE)
+        for n in (1, 2):
+            addresses = [{"type": "InternalIP", "address": f"192.0.2.{n}"}]
+            await c.create(NODE, f"n{n}", status={"addresses": addresses})
+            await c.ready(f"n{n}", "True")
+        api: Any = Rights(w.api, "system:serviceaccount:kube-system:service-controller", set())
+        caches, events = InformerSet(w.api, rng), EventRecorder(api, w.clock, "test", rng=rng)
+        controller = LoadBalancerController([7000])
+        driver = Driver(controller, api, caches, clock=w.clock, rng=rng, events=events)
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(each.run()) for each in (caches, driver, events)]
+            await tell(c)
+            for task in tasks:
+                task.cancel()
+        assert not api.lacking
+
+    return lambda: in_world(main)
+
+
+@story
+async def test_the_addresses_are_those_of_ready_nodes(c: Cluster) -> None:
+    assert await c.add("a") == BOTH
+    assert await c.add("pinned", 81, loadBalancerIP="192.0.2.2") == "192.0.2.2"
+    await c.ready("n1", "Unknown")
+    assert await c.shown("a") == "192.0.2.2"
+    await c.ready("n2", "Unknown")
+    assert await c.shown("a") == "192.0.2.2"
+    await c.patch(NODE, "n2", metadata={"labels": {EXCLUDE_LABEL: ""}})
+    assert "there is no node that is Ready" in await c.shown("a")
+
+
+@story
+async def test_a_port_of_the_nodes_belongs_to_its_first_service(c: Cluster) -> None:
+    assert await c.add("old", 81) == await c.add("a") == await c.add("udp", 80, "UDP") == BOTH
+    await c.patch(SERVICE, "old", spec={"ports": [{"port": 80}]})
+    assert await c.shown("old") == "port 80/TCP of the nodes is taken by Service kube-system/a"
+    await c.patch(SERVICE, "a", spec={"type": "ClusterIP"})
+    assert (await c.shown("old"), await c.shown("a")) == (BOTH, "")
+    assert [p.port for p in (await c.get("old")).status.load_balancer.ingress[0].ports] == [80]
+
+
+@story
+async def test_the_ports_of_the_hosts_are_not_given_away(c: Cluster) -> None:
+    assert set(PORTS.values()) <= HOST_PORTS["TCP"]
+    await c.create(CONFIG_MAP, CONFIG, data={"reservedPorts": "2222"})
+    for port, protocol in ((22, "TCP"), (8472, "UDP"), (2222, "TCP"), (7000, "TCP")):
+        assert "is reserved" in await c.add(f"s{port}", port, protocol)
+    assert "range of node ports" in await c.add("high", 30001)
+    assert await c.add("a") == BOTH
+    container = {"name": "c", "image": "i", "ports": [{"containerPort": 1, "hostPort": 80}]}
+    await c.create(POD, "p", spec={"nodeName": "n1", "containers": [container]})
+    assert await c.shown("a") == "192.0.2.2"
+
+
+@story
+async def test_policy_local_lists_the_nodes_with_endpoints(c: Cluster) -> None:
+    assert "has a ready endpoint" in await c.add("a", externalTrafficPolicy="Local")
+    endpoints = [{"addresses": ["10.244.2.2"], "nodeName": "n2"}]
+    labels = {"kubernetes.io/service-name": "a"}
+    await c.create(ENDPOINT_SLICE, "a", labels, addressType="IPv4", endpoints=endpoints)
+    assert await c.shown("a") == "192.0.2.2"
+
+
+@story
+async def test_a_pool_gives_each_address_once_and_none_of_a_node(c: Cluster) -> None:
+    await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.2-192.0.2.4"})
+    assert await c.add("a", loadBalancerIP="192.0.2.4") == "192.0.2.4"
+    assert await c.add("ssh", 22) == "192.0.2.3"
+    assert "'192.0.2.3' is not free" in await c.add("b", loadBalancerIP="192.0.2.3")
+    assert "no address is free" in await c.add("c")
+    assert await c.add("d", loadBalancerClass="wherry.io/nodes") == BOTH
+    await c.patch(SERVICE, "a", spec={"type": "NodePort"})
+    assert (await c.shown("ssh"), await c.shown("c")) == ("192.0.2.3", "192.0.2.4")
+    await c.patch(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2"})
+    assert await c.shown("c") == "192.0.2.4"
+    assert "'192.0.2' is no IPv4 address" in await c.shown("b")
+
+
+@story
+async def test_other_load_balancers_are_left_alone(c: Cluster) -> None:
+    assert await c.add("classy", loadBalancerClass="example.com/vip") == ""
+    assert await c.add("a") == await c.add("b", 81) == BOTH
+    foreign = {"type": "Other", "status": "True", "reason": "Why", "message": "text"}
+    await c.patch(SERVICE, "a", status={"loadBalancer": {"ingress": [{"ip": "198.51.100.10"}]}})
+    assert condition_of(await c.get("a")) is None
+    own = orjson.loads(await c.api.get(SERVICE, "b", SPACE))["status"]["conditions"]
+    await c.patch(SERVICE, "b", status={"conditions": [*own, foreign]})
+    await c.create(CONFIG_MAP, CONFIG, data={"defaultClass": "none"})
+    assert (await c.shown("a"), await c.shown("b")) == ("198.51.100.10", "")
+    assert [each.message for each in (await c.get("b")).status.conditions] == ["text"]
+
+
+def test_the_forms_of_a_pool() -> None:
+    text = "\ufeff10.0.0.0/30,\r\n10.0.1.7 10.0.2.1-10.0.2.2\r\n"
+    pool = ("10.0.0.1", "10.0.0.2", "10.0.1.7", "10.0.2.1", "10.0.2.2")
+    assert parse_settings({"addresses": text}).pool == pool
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "why"),
+    [
+        ("adresses", "", "unknown key"),
+        ("addresses", "fd00::/120", "no IPv4 address"),
+        ("addresses", "10.0.0.9-10.0.0.1", "ends before"),
+        ("addresses", "10.0.0.0/8", "more than 4096"),
+        ("addresses", "127.0.0.1", "cannot be announced"),
+        ("defaultClass", "pool", "is not wherry.io/nodes"),
+        ("reservedPorts", "ssh", "no port number"),
+    ],
+)
+def test_invalid_settings(key: str, value: str, why: str) -> None:
+    with pytest.raises(ValueError, match=why):
+        parse_settings({key: value})
