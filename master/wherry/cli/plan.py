@@ -234,6 +234,7 @@ def _apiserver(machine: Machine) -> Planned:
 
 
 def _deciders(machine: Machine) -> list[Planned]:
+    moved = sorted(set(machine.ports.values()) - set(PORTS.values()))
     signing: list[str | Path] = [
         *("--cluster-signing-cert-file", machine.pki / "ca.crt"),
         *("--cluster-signing-key-file", machine.pki / "ca.key"),
@@ -249,6 +250,7 @@ def _deciders(machine: Machine) -> list[Planned]:
                 *("--kube-root-ca-file", machine.pki / "ca.crt"),
                 *("--service-account-private-key-file", machine.pki / "sa.key"),
                 *("--manifests", machine.manifests),
+                *(f"--service-lb-reserved-port={port}" for port in moved),
                 *(signing if machine.signs else ()),
                 *machine.manager_flags,
             ],
@@ -313,6 +315,7 @@ def _node(machine: Machine) -> list[Planned]:
             "agent",
             [
                 *("--runtime", "cri"),
+                *("--proxy-state-dir", directory / "proxy"),
                 *("--runtime-endpoint", machine.runtime_endpoint),
                 *("--node-name", name),
                 *("--node-ip", ",".join(addresses)),
@@ -329,6 +332,7 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--node-name", name),
                 *("--cluster-cidr", machine.cluster_cidr),
                 *("--service-cidr", machine.service_cidr),
+                *("--state-dir", directory / "proxy"),
                 *_client(machine, "proxy"),
                 *machine.proxy_flags,
             ],

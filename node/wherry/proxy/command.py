@@ -5,6 +5,7 @@ import shutil
 from contextlib import closing
 from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
+from pathlib import Path
 from typing import Annotated, Literal
 
 import click
@@ -12,16 +13,21 @@ import click
 from wherry.api.errors import ConfigError
 from wherry.api.families import family_of, parse_ranges
 from wherry.host.netlink import NetlinkEvents
+from wherry.host.nft import NftCommand, removal
 from wherry.host.thread import HostError, HostThread
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
-from wherry.process.flags import Flag, with_flags
+from wherry.process.flags import DIRECTORY, Flag, with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.proxy.balancer.component import announce
 from wherry.proxy.config import PRIMARY, ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.limits import ConntrackLimits
 from wherry.proxy.modes import PROGRAMS, proxiers, remove_other_modes, remove_rules
 from wherry.proxy.node_host import NetlinkNodeHost
+from wherry.proxy.policy.component import enforce_policies
+from wherry.proxy.policy.enforcer import PolicyConfig
+from wherry.proxy.policy.render import TABLE as POLICY_TABLE
 from wherry.proxy.proxy import Proxy
 
 
@@ -35,6 +41,8 @@ def _cleanup(
             try:
                 for mode in PROGRAMS:
                     await remove_rules(host, mode)
+                if shutil.which("nft"):
+                    await NftCommand(host).apply(removal(POLICY_TABLE))
                 await NetlinkNodeHost(host).cleanup()
             except HostError as error:
                 raise ConfigError(f"--cleanup: {error}") from error
@@ -82,6 +90,9 @@ class Flags:
         ),
     ] = True
     limits: ConntrackLimits
+    state_dir: Annotated[Path, DIRECTORY, "For checkpoints, and the agent's socket."] = Path(
+        "/var/lib/wherry/proxy"
+    )
     resync: Annotated[float, click.FloatRange(min=1), "Seconds between repairs."] = 30.0
     cleanup: Annotated[
         bool,
@@ -93,7 +104,7 @@ class Flags:
 @process_command("proxy", health_port=10256)
 @with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
-    """Make Services reachable from this node, by rules of iptables or nftables."""
+    """Make Services reachable from this node, and enforce NetworkPolicies."""
 
     async def main(runtime: Runtime) -> None:
         config, mode = _config(flags), flags.proxy_mode
@@ -114,9 +125,14 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             runtime.rng,
         )
         runtime.health.add_check("rules", proxy.not_ready)
+        policy = PolicyConfig(config.node, config.cluster_dns, config.resync_s)
+        state, clock = flags.state_dir, runtime.clock
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(proxy.run(), name="proxy")
+                tasks.create_task(announce(config.node, state, proxy, clock), name="balancer")
+                policies = enforce_policies(policy, state, api, runtime.health, clock, runtime.rng)
+                tasks.create_task(policies, name="policy")
                 await proxy.synced.wait()  # until then the rules of another mode serve
                 await remove_other_modes(host, mode)
         finally:
