@@ -19,6 +19,7 @@ from lablib import components, containerd, kernel, kubectl, mounts, network, ran
 from lablib.errors import LabError
 from lablib.images import build
 from lablib.layout import APISERVER_PORT, DEFAULT_RANGES, Layout
+from lablib.load_balancer import write_pool
 from lablib.names import Host, Role, Runtime, hosts
 from lablib.processes import Processes, State
 from lablib.shell import run
@@ -128,6 +129,7 @@ def _start(layout: Layout, steps: Steps) -> None:
     processes = Processes(layout)
     with steps.step("keys and certificates (wherry init)"):
         _init(layout)
+    write_pool(layout)
     if layout.runtime is Runtime.CRI:
         with steps.step("images from Debian packages: nginx, python, busybox, pause"):
             fill_registry(layout, steps.note)

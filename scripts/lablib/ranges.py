@@ -19,6 +19,7 @@ ROOT_HOST: Final = 1
 REGISTRY_HOST: Final = 2
 FIRST_MASTER_HOST: Final = 11
 FIRST_NODE_HOST: Final = 101
+LOAD_BALANCER_HOSTS: Final = (200, 249)
 
 
 def choose(lab: str, taken: Iterable[IPv4Network]) -> IPv4Network:

@@ -10,8 +10,8 @@ from typing import Any
 import click
 
 from lablib import state
+from lablib.chaos import announcer, node_soak, scenarios
 from lablib.chaos import database as database_of
-from lablib.chaos import node_soak, scenarios
 from lablib.chaos import upgrade as upgrade_of
 from lablib.chaos.experiment import Scenario, run
 from lablib.chaos.upgrade import ROOT
@@ -91,6 +91,12 @@ def kill_containerd(_layout: Layout, node: str, seconds: float) -> Scenario:
 def cut_node(layout: Layout, node: str | None) -> Scenario:
     """Pull a node's network cable until the cluster has noticed; plug it in again."""
     return partial(scenarios.cut_node, node=node or layout.of(Role.NODE)[-1].name)
+
+
+@_experiment("kill_announcer")
+def kill_announcer(_layout: Layout) -> Scenario:
+    """Lose the node that announces a load balancer's address, with masters and without."""
+    return announcer.kill_announcer
 
 
 @_experiment("workloads")
