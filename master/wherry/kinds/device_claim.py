@@ -1,4 +1,4 @@
-"""The spec of a ResourceClaim: resource.k8s.io `validateDeviceClaim`. CEL is not checked."""
+"""The spec of a ResourceClaim: resource.k8s.io `validateDeviceClaim`."""
 
 import re
 from collections.abc import Collection, Mapping
@@ -7,10 +7,25 @@ from typing import Any, Final
 import orjson
 
 from wherry.api.errors import Cause
+from wherry.kinds.cel.device import compile_selector
+from wherry.kinds.cel.errors import CompileError
 from wherry.kinds.pod.volume_source import check_driver_name
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.table import LABEL, PRESENT, REQUIRED, SUBDOMAIN, Few, Row, Rules
+from wherry.kinds.rules.formats import NOT_NEGATIVE_TEXT, amount_of
+from wherry.kinds.rules.table import (
+    LABEL,
+    PRESENT,
+    QUALIFIED,
+    REQUIRED,
+    SUBDOMAIN,
+    Check,
+    Few,
+    Row,
+    Rules,
+    one_of,
+    short,
+)
 from wherry.kinds.strategy import Object
 
 _MOST = 32
@@ -50,7 +65,32 @@ CLAIM: Final = Defaults(
 
 
 def _expression(path: str, text: str) -> list[Cause]:
-    return [fields.too_long(path, _MOST_BYTES)] if len(text.encode()) > _MOST_BYTES else []
+    if len(text.encode()) > _MOST_BYTES:
+        return [fields.too_long(path, _MOST_BYTES)]
+    try:
+        compile_selector(text)
+    except CompileError as error:
+        return [fields.invalid(path, text, str(error))]
+    return []
+
+
+def check_pool_name(path: str, name: str) -> list[Cause]:
+    """Check DNS subdomains that are separated by slashes."""
+    return short(253)(path, name) or [c for part in name.split("/") for c in SUBDOMAIN(path, part)]
+
+
+def by_name(check: Check) -> Check:
+    """Return the check of a map of attributes or capacities, whose names may lack the domain."""
+    return lambda path, values: [
+        cause
+        for name, value in values.items()
+        for cause in _attribute(f"{path}[{name}]", name, full=False)
+        + check(f"{path}[{name}]", value)
+    ]
+
+
+def _amount(path: str, shown: str) -> list[Cause]:
+    return [fields.invalid(path, shown, NOT_NEGATIVE_TEXT)] if amount_of(shown) < 0 else []
 
 
 def _parameters(path: str, value: Any) -> list[Cause]:
@@ -60,7 +100,7 @@ def _parameters(path: str, value: Any) -> list[Cause]:
 SELECTORS: Final[tuple[Row, ...]] = (
     ("selectors", Few(_MOST)),
     ("selectors[].cel", PRESENT),
-    ("selectors[].cel.expression", _expression),
+    ("selectors[].cel.expression", REQUIRED, _expression),
 )
 CONFIGURATION: Final = Rules(
     ("opaque", PRESENT),
@@ -89,7 +129,16 @@ def _unique(path: str, items: list[Object]) -> list[Cause]:
     ]
 
 
-_ASKED = Rules(("deviceClassName", REQUIRED, SUBDOMAIN), *SELECTORS, ("", _count))
+_ASKED = Rules(
+    ("deviceClassName", REQUIRED, SUBDOMAIN),
+    *SELECTORS,
+    ("", _count),
+    ("tolerations", Few(16)),
+    ("tolerations[].key?", QUALIFIED),
+    ("tolerations[].operator", one_of("Equal", "Exists")),
+    ("tolerations[].effect?", one_of("NoExecute", "NoSchedule", "None")),
+    ("capacity.requests", by_name(_amount)),
+)
 _SOME = Rules(
     ("firstAvailable", Few(8)),
     ("firstAvailable[].name", REQUIRED, LABEL),
@@ -118,10 +167,7 @@ _REQUESTS = Rules(
 def validate_claim(path: str, spec: Object) -> list[Cause]:
     """Check requests, constraints and configurations of a claim's spec (defaults are in)."""
     devices, at = spec.get("devices", {}), f"{path}.devices"
-    known = {
-        request.get("name", ""): {sub.get("name") for sub in request.get("firstAvailable", ())}
-        for request in devices.get("requests", ())
-    }
+    known = request_names(spec)
     wrong = _REQUESTS(at, devices)
     for field, check in (("constraints", _constraint), ("config", CONFIGURATION)):
         found = devices.get(field, [])
@@ -142,17 +188,31 @@ def _constraint(path: str, each: Object) -> list[Cause]:
     return [fields.required(path, detail)]
 
 
+def request_names(spec: Object) -> Mapping[str, Collection[Any]]:
+    """Return the names of a claim's subrequests, by request."""
+    return {
+        request.get("name", ""): {sub.get("name") for sub in request.get("firstAvailable", ())}
+        for request in spec.get("devices", {}).get("requests", ())
+    }
+
+
+def check_reference(path: str, name: str, known: Mapping[str, Collection[Any]]) -> list[Cause]:
+    """Check `request` or `request/subrequest`."""
+    request, slash, sub = name.partition("/")
+    if "/" in sub:
+        return [fields.invalid(path, name, _REFERENCE)]
+    wrong: list[Cause] = []
+    for part in name.split("/"):
+        wrong += LABEL(path, part) if part else [fields.required(path)]
+    if request not in known or (slash and sub not in known[request]):
+        wrong.append(fields.invalid(path, name, _REFERENCE))
+    return wrong
+
+
 def _references(path: str, found: list[str], known: Mapping[str, Collection[Any]]) -> list[Cause]:
     wrong = [] if len(found) <= _MOST else [fields.too_many(path, len(found), _MOST)]
     for index, name in enumerate(found):
-        at, (request, slash, sub) = f"{path}[{index}]", name.partition("/")
-        if "/" in sub:
-            wrong.append(fields.invalid(at, name, _REFERENCE))
-            continue
-        for part in name.split("/"):
-            wrong += LABEL(at, part) if part else [fields.required(at)]
-        if request not in known or (slash and sub not in known[request]):
-            wrong.append(fields.invalid(at, name, _REFERENCE))
+        wrong += check_reference(f"{path}[{index}]", name, known)
     return wrong + [
         fields.duplicate(f"{path}[{index}]", name)
         for index, name in enumerate(found)
@@ -160,8 +220,8 @@ def _references(path: str, found: list[str], known: Mapping[str, Collection[Any]
     ]
 
 
-def _attribute(path: str, text: str) -> list[Cause]:
-    """Check the full name of an attribute: `domain/identifier`."""
+def _attribute(path: str, text: str, *, full: bool = True) -> list[Cause]:
+    """Check the name of an attribute: `domain/identifier`, or unless `full` only the latter."""
     if not text:
         return [fields.required(path, "name required")]
     domain, slash, name = text.rpartition("/")
@@ -179,4 +239,8 @@ def _attribute(path: str, text: str) -> list[Cause]:
         wrong.append(fields.too_long(path, _MOST_IDENTIFIER))
     if not _IDENTIFIER.fullmatch(name):
         wrong.append(fields.invalid(path, name, _IDENTIFIER_TEXT))
-    return wrong if slash else [*wrong, fields.invalid(path, text, "must include a domain")]
+    return (
+        wrong
+        if slash or not full
+        else [*wrong, fields.invalid(path, text, "must include a domain")]
+    )

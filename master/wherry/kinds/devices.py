@@ -11,16 +11,14 @@ from wherry.kinds.device_claim import (
     SELECTORS,
     validate_claim,
 )
-from wherry.kinds.pod.volume_source import check_driver_name
+from wherry.kinds.device_claim_status import drop_deallocated, validate_claim_status
+from wherry.kinds.device_slice import validate_slice
 from wherry.kinds.resource import STATUS, Resource
-from wherry.kinds.rules import fields
 from wherry.kinds.rules.defaulting import Defaults
-from wherry.kinds.rules.table import REQUIRED, STRUCT, Few, Rules
+from wherry.kinds.rules.table import STRUCT, Few, Rules
 from wherry.kinds.strategy import Object, Strategy
 
 _CLAIM = Defaults(within={"spec": CLAIM})
-_PLACES = ("nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection")
-_ONE_PLACE = f"exactly one of {', '.join(f'`{place}`' for place in _PLACES)} is required"
 
 
 class ResourceClaimStrategy(Strategy):
@@ -34,6 +32,14 @@ class ResourceClaimStrategy(Strategy):
     def validate_create(self, obj: Object) -> list[Cause]:
         """Check what is asked for."""
         return validate_claim("spec", obj.get("spec", {}))
+
+    def prepare_status(self, new: Object, old: Object) -> None:
+        """Drop the status of deallocated devices."""
+        drop_deallocated(new, old)
+
+    def validate_status(self, new: Object, old: Object) -> list[Cause]:
+        """Check allocation and consumers."""
+        return validate_claim_status(new, old)
 
 
 class ResourceClaimTemplateStrategy(Strategy):
@@ -53,32 +59,18 @@ class DeviceClassStrategy(Strategy):
     generation = True
     rules = Rules(("spec", Rules(*SELECTORS, ("config", Few(32)), ("config[]", CONFIGURATION))))
 
-
-def _one_place(path: str, spec: Object) -> list[Cause]:
-    given = [place for place in _PLACES if spec.get(place)]
-    if not given:
-        return [fields.required(path, _ONE_PLACE)]
-    if len(given) == 1:
-        return []
-    shown = f"{{{', '.join(f'`{place}`' for place in given)}}}"
-    return [fields.invalid(path, shown, f"{_ONE_PLACE}, but multiple fields are set")]
+    def warnings(self, obj: Object) -> list[str]:
+        """Warn of a field that the charts of drivers set, although claims work without it."""
+        if "extendedResourceName" not in obj.get("spec", {}):
+            return []
+        return ["spec.extendedResourceName: not supported; pods get these devices only by claims"]
 
 
 class ResourceSliceStrategy(Strategy):
     """The devices of one node."""
 
     generation = True
-    rules = Rules(
-        (
-            "spec",
-            STRUCT,
-            Rules(
-                ("driver", REQUIRED, check_driver_name),
-                ("pool", STRUCT, Rules(("name", REQUIRED))),
-                ("", _one_place),
-            ),
-        )
-    )
+    rules = Rules(("spec", STRUCT, validate_slice))
     fixed = ("spec.driver", "spec.nodeName", "spec.pool.name")
 
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
+from wherry.api.objects.resource_claim import MOST_DEVICES
 from wherry.api.selectors import selector_from
 from wherry.api.times import parse_time
 from wherry.kinds.rules.formats import amount_of
@@ -32,6 +33,7 @@ _OF_SERVICES: Final = frozenset(
 )
 _OF_CLAIMS: Final = ("persistentvolumeclaims", "requests.storage")
 _CLASS: Final = ".storageclass.storage.k8s.io/"
+_DEVICES: Final = ".deviceclass.resource.k8s.io/devices"
 _NAMED_ALONE: Final = (
     kinds.CONFIG_MAP,
     kinds.REPLICATION_CONTROLLER,
@@ -55,6 +57,8 @@ def _tracks(kind: Kind, name: str) -> bool:
         return name in _OF_SERVICES
     if kind == kinds.PERSISTENT_VOLUME_CLAIM:
         return name == f"count/{kind.plural}" or name.rpartition(_CLASS)[2] in _OF_CLAIMS
+    if kind == kinds.RESOURCE_CLAIM and name.endswith(_DEVICES):
+        return True
     return name == f"count/{kind.qualified}" or (kind in _NAMED_ALONE and name == kind.plural)
 
 
@@ -67,6 +71,8 @@ def usage_of(kind: Kind, obj: Object, *, now: float) -> Usage:
         return count | _service(obj["spec"])
     if kind == kinds.PERSISTENT_VOLUME_CLAIM:
         return count | _claim(obj)
+    if kind == kinds.RESOURCE_CLAIM:
+        return count | _devices(obj.get("spec", {}))
     return count | ({kind.plural: "1"} if kind in _NAMED_ALONE else {})
 
 
@@ -141,6 +147,18 @@ def _claim(claim: Object) -> Usage:
     class_ = annotations.get("volume.beta.kubernetes.io/storage-class")
     class_ = class_ or claim["spec"].get("storageClassName")
     return used | ({f"{class_}{_CLASS}{k}": v for k, v in used.items()} if class_ else {})
+
+
+def _devices(spec: Object) -> Usage:
+    """Count the most that a ResourceClaim may get of each DeviceClass."""
+    used: Usage = {}
+    for request in spec.get("devices", {}).get("requests", ()):
+        most: Usage = {}
+        for each in request.get("firstAvailable") or [request.get("exactly", {})]:
+            count = MOST_DEVICES if each.get("allocationMode") == "All" else each.get("count", 1)
+            most = _most(most, {f"{each.get('deviceClassName')}{_DEVICES}": str(count)})
+        used = add(used, most)
+    return used
 
 
 def missing(obj: Object, names: Iterable[str]) -> str:

@@ -7,6 +7,7 @@ from typing import Any, ClassVar, Final
 
 from wherry.api import kinds
 from wherry.api.errors import Cause
+from wherry.api.objects.storage import BETA_CLASS, IS_DEFAULT_CLASS
 from wherry.kinds.columns import UNSET, Cell, Obj, columns, field, flag, name_of
 from wherry.kinds.pod import defaults
 from wherry.kinds.pod.scheduling import validate_node_selector
@@ -31,6 +32,7 @@ from wherry.kinds.volume_claim_spec import (
     VOLUME_MODE,
     check_access_modes,
     check_size,
+    mirror_data_source,
     validate_claim_spec,
 )
 
@@ -38,7 +40,6 @@ _CLAIM_IS_FIXED = (
     "spec is immutable after creation except resources.requests and volumeAttributesClassName for "
     "bound claims"
 )
-_CLASS = "volume.beta.kubernetes.io/storage-class"
 _OLD_CLASS = 'deprecated since v1.8; use "storageClassName" attribute instead'
 _OLD_POLICY = (
     "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic "
@@ -69,7 +70,18 @@ class PersistentVolumeClaimStrategy(Strategy):
         made={"spec": defaults.CLAIM_SPEC, "status": Defaults(empty={"phase": "Pending"})}
     )
     rules = Rules(("spec", validate_claim_spec))
-    status_rules = Rules(("status.capacity", _amounts))
+    status_rules = Rules(("status.capacity", _amounts), ("status.allocatedResources", _amounts))
+
+    def prepare_create(self, obj: Object) -> None:
+        """Drop the status, and name the data source in both of its fields."""
+        super().prepare_create(obj)
+        mirror_data_source(obj.get("spec", {}))
+
+    def prepare_update(self, new: Object, old: Object) -> None:
+        """Keep the status; a manifest that names the data source once is no change."""
+        super().prepare_update(new, old)
+        if {"dataSource", "dataSourceRef"} <= old.get("spec", {}).keys():
+            mirror_data_source(new.get("spec", {}))
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Let a bound claim grow, and a claim be bound."""
@@ -87,17 +99,17 @@ class PersistentVolumeClaimStrategy(Strategy):
 
     def warnings(self, obj: Object) -> list[str]:
         """Warn of a class that is named as it was once."""
-        if _CLASS not in obj.get("metadata", {}).get("annotations", {}):
+        if BETA_CLASS not in obj.get("metadata", {}).get("annotations", {}):
             return []
-        return [f"metadata.annotations[{_CLASS}]: {_OLD_CLASS}"]
+        return [f"metadata.annotations[{BETA_CLASS}]: {_OLD_CLASS}"]
 
 
 def _class_annotation(new: Object, old: Object) -> list[Cause]:
     """Keep the class that a claim of old names in an annotation."""
-    now, was = (obj["metadata"].get("annotations", {}).get(_CLASS, "") for obj in (new, old))
+    now, was = (obj["metadata"].get("annotations", {}).get(BETA_CLASS, "") for obj in (new, old))
     if now == was:
         return []
-    return [fields.invalid(f"metadata.annotations.{_CLASS}", now, fields.IMMUTABLE)]
+    return [fields.invalid(f"metadata.annotations.{BETA_CLASS}", now, fields.IMMUTABLE)]
 
 
 def _fixed(spec: Object, new: Object, was: Object, *, bound: bool) -> Object:
@@ -194,8 +206,8 @@ class PersistentVolumeStrategy(Strategy):
         """Warn of what is old."""
         spec = obj.get("spec", {})
         found = [f"spec.{kind}: {why}" for kind, why in OLD_VOLUMES.items() if kind in spec]
-        if _CLASS in obj.get("metadata", {}).get("annotations", {}):
-            found.append(f"metadata.annotations[{_CLASS}]: {_OLD_CLASS}")
+        if BETA_CLASS in obj.get("metadata", {}).get("annotations", {}):
+            found.append(f"metadata.annotations[{BETA_CLASS}]: {_OLD_CLASS}")
         if spec.get("persistentVolumeReclaimPolicy") == "Recycle":
             found.append(f"spec.persistentVolumeReclaimPolicy: {_OLD_POLICY}")
         return found
@@ -316,10 +328,6 @@ class StorageClassStrategy(Strategy):
         return wrong + super().validate_update(new, old)
 
 
-_DEFAULT_CLASSES = (
-    "storageclass.kubernetes.io/is-default-class",
-    "storageclass.beta.kubernetes.io/is-default-class",
-)
 _SHORT_MODES = {
     "ReadWriteOnce": "RWO",
     "ReadOnlyMany": "ROX",
@@ -341,7 +349,7 @@ def _phase(obj: Obj, _: float) -> str:
 
 
 def _class_of(obj: Obj, _: float) -> str:
-    annotated = (obj["metadata"].get("annotations") or {}).get(_CLASS)
+    annotated = (obj["metadata"].get("annotations") or {}).get(BETA_CLASS)
     return str(annotated or obj.get("spec", {}).get("storageClassName") or "")
 
 
@@ -356,7 +364,7 @@ def _if_bound(cell: Cell) -> Cell:
 
 def _class_name(obj: Obj, _: float) -> str:
     annotations = obj["metadata"].get("annotations") or {}
-    default = any(annotations.get(name) == "true" for name in _DEFAULT_CLASSES)
+    default = any(annotations.get(name) == "true" for name in IS_DEFAULT_CLASS)
     return f"{name_of(obj)} (default)" if default else name_of(obj)
 
 

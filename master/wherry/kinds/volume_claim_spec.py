@@ -48,6 +48,14 @@ def _source(path: str, source: Object) -> list[Cause]:
     return wrong
 
 
+def mirror_data_source(spec: Object) -> None:
+    """Copy `dataSource` and `dataSourceRef` to each other; a provisioner may read only one."""
+    source = spec.get("dataSourceRef") or spec.get("dataSource")
+    if source and not source.get("namespace") and not _source("", source):
+        for field in ("dataSource", "dataSourceRef"):
+            spec.setdefault(field, {key: source[key] for key in source if key != "namespace"})
+
+
 def _same_source(path: str, spec: Object) -> list[Cause]:
     """Check that `dataSource` and `dataSourceRef` agree; upstream shows a path as the value."""
     old, new = spec.get("dataSource"), spec.get("dataSourceRef")

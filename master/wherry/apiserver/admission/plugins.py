@@ -10,6 +10,7 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.admission import certificates, defaults, storage
 from wherry.apiserver.admission.chain import Chain, Object, Plugin
 from wherry.apiserver.admission.config import AdmissionConfig
+from wherry.apiserver.admission.device_access import DeviceAdminAccess
 from wherry.apiserver.admission.escalation import PrivilegeEscalation
 from wherry.apiserver.admission.event_rate import EventRateLimit
 from wherry.apiserver.admission.limits import LimitRanger
@@ -54,6 +55,7 @@ class Row:
 ROWS: Final = (
     Row("PrivilegeEscalation", lambda _: PrivilegeEscalation(), "always"),
     Row("PolicyParamAccess", lambda _: ParamAccess(), "always"),
+    Row("DeviceAdminAccess", lambda _: DeviceAdminAccess(), "always"),
     Row("NamespaceLifecycle", lambda _: NamespaceLifecycle()),
     Row("LimitRanger", lambda _: LimitRanger()),
     Row("ServiceAccount", lambda s: ServiceAccount(s.rng)),

@@ -10,6 +10,7 @@
     validations   `x-kubernetes-validations` of a schema; `rule` is one, `rule_check` checks them
     unordered     equality and union of lists whose order does not count
     admission     the expressions of policies and webhooks
+    device        the selectors of ResourceClaims and DeviceClasses
 
 ADR 81 says why the tree is rewritten.
 """

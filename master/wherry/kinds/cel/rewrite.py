@@ -18,7 +18,7 @@ from typing import Final
 from wherry.kinds.cel import cost, engine, tree, unordered
 from wherry.kinds.cel.checker import Checked
 from wherry.kinds.cel.library import FUNCTIONS, IN_CEL, SHARED
-from wherry.kinds.cel.types import Type
+from wherry.kinds.cel.types import EMPTY_BY_DEFAULT, Type
 from wherry.wire.cel.syntax_pb2 import Expr
 
 _SIZED: Final = ("string", "bytes", "list", "map")
@@ -110,6 +110,8 @@ class Rewriter:
 
     def _implementation(self, function: str, types: list[Type], names: str) -> str:
         """Return the CEL text for a call; `NATIVE` stands for the engine's own function."""
+        if function == "_[_]" and EMPTY_BY_DEFAULT in types[0].schema:
+            return "__1 in __0 ? NATIVE : {}"
         if types and unordered.concerns(function, types[0]):
             self.types.append(types[0])
             arguments = _for_python(f"[{len(self.types) - 1}, {names}]", types)

@@ -18,6 +18,8 @@ RESERVED: Final = re.compile(
     "|namespace|return|var|void|while"
 )
 IDENTIFIER: Final = re.compile("[_a-zA-Z][_a-zA-Z0-9]*")
+EMPTY_BY_DEFAULT: Final = "x-wherry-empty-by-default"
+"""Marks the schema of a map of maps in which a missing key gives an empty map."""
 _ESCAPES: Final = {"__": "__underscores__", ".": "__dot__", "-": "__dash__", "/": "__slash__"}
 _SCALARS: Final = {"boolean": "bool", "integer": "int", "number": "double"}
 _FORMATS: Final = {

@@ -20,11 +20,19 @@ class ContainerPort(View, frozen=True, kw_only=True):
     host_ip: str = msgspec.field(name="hostIP", default="")
 
 
+class ContainerClaim(View, frozen=True, kw_only=True):
+    """Entry of `.resources.claims`: one of the pod's `resourceClaims`, or one request of it."""
+
+    name: str = ""
+    request: str = ""
+
+
 class ResourceRequirements(View, frozen=True, kw_only=True):
     """`.resources`: quantities by resource name, as text."""
 
     requests: dict[str, str | int | float] = {}
     limits: dict[str, str | int | float] = {}
+    claims: tuple[ContainerClaim, ...] = ()
 
 
 class Container(View, frozen=True, kw_only=True):

@@ -1,0 +1,102 @@
+"""The expressions that select devices for a ResourceClaim or DeviceClass. Pure.
+
+    device.driver == "gpu.example.com" && device.attributes["gpu.example.com"].model == "a100"
+
+Source: kubernetes `dynamic-resource-allocation/cel`.
+"""
+
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Any, Final
+
+from wherry.api.objects.resource_slice import Device, qualified
+from wherry.kinds.cel import library
+from wherry.kinds.cel.checker import check
+from wherry.kinds.cel.cost import Budget
+from wherry.kinds.cel.errors import CompileError, ExpressionError
+from wherry.kinds.cel.program import Activation, Program
+from wherry.kinds.cel.types import EMPTY_BY_DEFAULT, type_of
+from wherry.kinds.cel.values import encode
+
+_BY_DOMAIN: Final = {
+    "type": "object",
+    "additionalProperties": {"type": "object", "additionalProperties": {}},
+    EMPTY_BY_DEFAULT: True,
+}
+_FIELDS: Final = {
+    "driver": {"type": "string"},
+    "allowMultipleAllocations": {"type": "boolean"},
+    "attributes": _BY_DOMAIN,
+    "capacity": _BY_DOMAIN,
+}
+_VARIABLES: Final = {"device": type_of({"type": "object", "properties": _FIELDS})}
+
+
+@lru_cache(maxsize=256)
+def compile_selector(text: str) -> Program:
+    """Check a selector and make it ready to run.
+
+    Raises:
+        CompileError: its syntax or its types are wrong.
+    """
+    checked = check(text, _VARIABLES)
+    if checked.result.name not in ("bool", "dyn"):
+        raise CompileError(f"must evaluate to bool or the unknown type, not {checked.result}")
+    return Program(checked)
+
+
+class Selection:
+    """Evaluates selectors, within one budget for all of them."""
+
+    def __init__(self) -> None:
+        self._budget = Budget()
+
+    def selects(self, text: str, driver: str, device: Device) -> bool:
+        """Tell whether a device meets a selector.
+
+        Raises:
+            ExpressionError: the selector has no value for this device, or is too expensive.
+        """
+        attributes = {name: _value(typed) for name, typed in device.attributes.items()}
+        capacity = {k: parsed("quantity", str(v.value)) for k, v in device.capacity.items()}
+        fields = {
+            "driver": driver,
+            "allowMultipleAllocations": device.allow_multiple_allocations,
+            "attributes": _by_domain(attributes, driver),
+            "capacity": _by_domain(capacity, driver),
+        }
+        result = compile_selector(text).evaluate(_Nested({"device": fields}), self._budget)
+        if not isinstance(result, bool):
+            raise ExpressionError("CEL result could not be converted to bool")
+        return result
+
+
+class _Nested(Activation):
+    """Has quantities and versions inside its maps."""
+
+    def wrap(self, value: Any) -> Any:
+        if isinstance(value, dict):
+            return {key: self.wrap(each) for key, each in value.items()}
+        return super().wrap(value)
+
+
+def parsed(function: str, text: str) -> Any:
+    """Return a `quantity` or a `semver`; raise `ExpressionError` if the text is none."""
+    try:
+        return library.call(function, [text], lambda value: value)
+    except ValueError as error:
+        raise ExpressionError(str(error)) from error
+
+
+def _value(typed: Mapping[str, Any]) -> Any:
+    if "version" in typed:
+        return parsed("semver", typed["version"])
+    return encode(next(iter(typed.values()), None))
+
+
+def _by_domain(values: Mapping[str, Any], driver: str) -> dict[str, dict[str, Any]]:
+    domains: dict[str, dict[str, Any]] = {}
+    for name, value in values.items():
+        domain, _, identifier = qualified(name, driver).partition("/")
+        domains.setdefault(domain, {})[identifier] = value
+    return domains

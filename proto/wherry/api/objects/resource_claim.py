@@ -1,0 +1,223 @@
+"""Views of ResourceClaims, their templates, and DeviceClasses.
+
+`Allocation` and `Consumer` have all fields of their JSON, because they are also written.
+"""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+import msgspec
+
+from wherry.api.objects.meta import Condition, ObjectMeta
+from wherry.api.objects.pod import NodeSelector, Pod, PodResourceClaim
+from wherry.api.objects.resource_slice import DeviceId
+from wherry.api.objects.storage import Quantity
+from wherry.api.objects.taint import Toleration
+from wherry.api.objects.view import View
+
+DELETE_PROTECTION: Final = "resource.kubernetes.io/delete-protection"
+"""The finalizer of a claim that the scheduler allocates, and the claim controller deallocates."""
+MOST_DEVICES: Final = 32
+MOST_CONSUMERS: Final = 256
+
+
+class Expression(View, frozen=True, kw_only=True):
+    """`.cel` of a selector."""
+
+    expression: str = ""
+
+
+class DeviceSelector(View, frozen=True, kw_only=True):
+    """Entry of `.selectors`; a device has to meet all of them."""
+
+    cel: Expression = Expression()
+
+
+class DeviceClassSpec(View, frozen=True, kw_only=True):
+    """`.spec` of a DeviceClass; `config` is only passed to the driver."""
+
+    selectors: list[DeviceSelector] = []
+    config: list[dict[str, Any]] = []
+
+
+class DeviceClass(View, frozen=True, kw_only=True):
+    """A DeviceClass."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: DeviceClassSpec = DeviceClassSpec()
+
+
+class CapacityRequests(View, frozen=True, kw_only=True):
+    """What a request needs of each device's capacities."""
+
+    requests: dict[str, Quantity] = {}
+
+
+class DeviceToleration(Toleration, frozen=True, kw_only=True, omit_defaults=True):
+    """A toleration of a device's taint; it is copied into the allocation."""
+
+    operator: str = ""
+
+
+class ExactRequest(View, frozen=True, kw_only=True):
+    """`.exactly` of a request, or with a name an entry of `.firstAvailable`."""
+
+    name: str = ""
+    device_class_name: str = ""
+    selectors: list[DeviceSelector] = []
+    allocation_mode: str = "ExactCount"
+    count: int = 1
+    admin_access: bool = False
+    tolerations: list[DeviceToleration] = []
+    capacity: CapacityRequests = CapacityRequests()
+
+
+class DeviceRequest(View, frozen=True, kw_only=True):
+    """Entry of `.spec.devices.requests`."""
+
+    name: str = ""
+    exactly: ExactRequest | None = None
+    first_available: list[ExactRequest] = []
+
+    @property
+    def alternatives(self) -> dict[str, ExactRequest]:
+        """What can satisfy it, the best first, by `request` or `request/subrequest`."""
+        if self.exactly is not None:
+            return {self.name: self.exactly}
+        return {f"{self.name}/{each.name}": each for each in self.first_available}
+
+
+def is_about(names: list[str], request: str) -> bool:
+    """Tell whether a list of requests means this one; empty, it means all."""
+    return not names or request in names or request.partition("/")[0] in names
+
+
+class DeviceConstraint(View, frozen=True, kw_only=True):
+    """An attribute that is equal, or different, for all devices of some requests."""
+
+    requests: list[str] = []
+    match_attribute: str = ""
+    distinct_attribute: str = ""
+
+
+class DeviceClaim(View, frozen=True, kw_only=True):
+    """`.spec.devices`."""
+
+    requests: list[DeviceRequest] = []
+    constraints: list[DeviceConstraint] = []
+    config: list[dict[str, Any]] = []
+
+
+class ResourceClaimSpec(View, frozen=True, kw_only=True):
+    """`.spec` of a ResourceClaim."""
+
+    devices: DeviceClaim = DeviceClaim()
+
+
+class _OfDevice(View, frozen=True, kw_only=True, omit_defaults=True):
+    driver: str = ""
+    pool: str = ""
+    device: str = ""
+    share_id: str = msgspec.field(name="shareID", default="")
+
+    @property
+    def id(self) -> DeviceId:
+        return DeviceId(self.driver, self.pool, self.device)
+
+
+class DeviceResult(_OfDevice, frozen=True, kw_only=True):
+    """One allocated device, or with `share_id` a share of it."""
+
+    request: str = ""
+    admin_access: bool = False
+    tolerations: list[DeviceToleration] = []
+    consumed_capacity: dict[str, Quantity] = {}
+    binding_conditions: list[str] = []
+    binding_failure_conditions: list[str] = []
+
+
+class DeviceStatus(_OfDevice, frozen=True, kw_only=True):
+    """What the driver reports about an allocated device."""
+
+    conditions: list[Condition] | None = None
+
+
+class AllocatedDevices(View, frozen=True, kw_only=True, omit_defaults=True):
+    """`.status.allocation.devices`."""
+
+    results: list[DeviceResult] = []
+    config: list[dict[str, Any]] = []
+
+
+class Allocation(View, frozen=True, kw_only=True, omit_defaults=True):
+    """`.status.allocation`; without a selector, all nodes reach the devices."""
+
+    devices: AllocatedDevices = AllocatedDevices()
+    node_selector: NodeSelector | None = None
+    allocation_timestamp: str | None = None
+
+
+class Consumer(View, frozen=True, kw_only=True, omit_defaults=True):
+    """Entry of `.status.reservedFor`."""
+
+    api_group: str = ""
+    resource: str = ""
+    name: str = ""
+    uid: str = ""
+
+
+class ResourceClaimStatus(View, frozen=True, kw_only=True):
+    """`.status` of a ResourceClaim."""
+
+    allocation: Allocation | None = None
+    reserved_for: list[Consumer] = []
+    devices: list[DeviceStatus] = []
+
+
+class ResourceClaim(View, frozen=True, kw_only=True):
+    """A ResourceClaim."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: ResourceClaimSpec = ResourceClaimSpec()
+    status: ResourceClaimStatus = ResourceClaimStatus()
+
+    @property
+    def results(self) -> list[DeviceResult]:
+        """Its devices; none while it is not allocated."""
+        return self.status.allocation.devices.results if self.status.allocation else []
+
+    def is_reserved_for(self, uid: str) -> bool:
+        """Tell whether a pod may use it."""
+        return any(each.uid == uid for each in self.status.reserved_for)
+
+    def reserving(self, pod: ObjectMeta) -> dict[str, Any]:
+        """Return the patch of the status that adds a pod to the consumers."""
+        added = Consumer(resource="pods", name=pod.name, uid=pod.uid)
+        return {"reservedFor": msgspec.to_builtins([*self.status.reserved_for, added])}
+
+    def releasing(self, *uids: str) -> dict[str, Any]:
+        """Return the patch of the status that removes consumers."""
+        kept = [each for each in self.status.reserved_for if each.uid not in uids]
+        return {"reservedFor": msgspec.to_builtins(kept) or None}
+
+
+class ResourceClaimTemplate(View, frozen=True, kw_only=True):
+    """A ResourceClaimTemplate; `spec` holds the metadata and spec of its claims."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: dict[str, Any] = {}
+
+
+def claim_name(entry: PodResourceClaim, statuses: Iterable[PodResourceClaim]) -> str | None:
+    """Return the ResourceClaim for an entry of a pod: None until it is created, "" if none is needed."""
+    made = (each.resource_claim_name or "" for each in statuses if each.name == entry.name)
+    return entry.resource_claim_name or next(made, None)
+
+
+def resource_claim_keys(pod: Pod) -> list[str]:
+    """Return `namespace/name` of the ResourceClaims that a pod names so far, each once."""
+    if not pod.spec.resource_claims:
+        return []
+    statuses = pod.status.resource_claim_statuses
+    names = dict.fromkeys(claim_name(entry, statuses) for entry in pod.spec.resource_claims)
+    return [f"{pod.metadata.namespace}/{name}" for name in names if name]
