@@ -12,6 +12,9 @@ from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.cron_job import CronJobController
 from wherry.controllers.daemon_set import DaemonSetController
 from wherry.controllers.deployment import DeploymentController
+from wherry.controllers.devices.deallocation import DeallocationController
+from wherry.controllers.devices.pod_claims import PodClaimsController
+from wherry.controllers.devices.taint_eviction import DeviceTaintEvictionController
 from wherry.controllers.disruption import DisruptionController
 from wherry.controllers.endpoints import EndpointSliceController
 from wherry.controllers.endpoints_mirror import EndpointSliceMirroringController
@@ -163,6 +166,7 @@ CONTROLLERS: Final = (
         account="daemon-set-controller",
     ),
     Row("deployment-controller", _plain(DeploymentController), "deployment"),
+    Row("device-taint-eviction-controller", _plain(DeviceTaintEvictionController)),
     Row("disruption-controller", _plain(DisruptionController), "disruption"),
     Row(
         "endpoints-controller",
@@ -259,6 +263,13 @@ CONTROLLERS: Final = (
         _plain(ReplicationControllerController),
         "replicationcontroller",
         account="replication-controller",
+    ),
+    Row(
+        "resourceclaim-controller",
+        _plain(PodClaimsController, DeallocationController),
+        "resource-claim-controller",
+        source="resource_claim",
+        account="resource-claim-controller",
     ),
     Row("resourcequota-controller", _plain(ResourceQuotaController), "resourcequota"),
     Row(

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from wherry.api.kinds import NODE, POD
-from wherry.api.objects import Node, Pod, Taint
+from wherry.api.objects import Node, Pod, Taint, Toleration
 from wherry.api.times import parse_time
 from wherry.controllers.framework import (
     Action,
@@ -41,10 +41,17 @@ def evict_at(
         taints: The NoExecute taints of its node.
         first_seen: When a taint without `timeAdded` was first seen, by (key, value).
     """
+    return tolerated_until(pod.spec.tolerations, taints, first_seen)
+
+
+def tolerated_until(
+    tolerations: Sequence[Toleration], taints: Sequence[Taint], first_seen: Mapping[TaintId, float]
+) -> float | None:
+    """Return the date at which the first of the taints is no longer tolerated, None for never."""
     dates: list[float] = []
     for taint in taints:
         added = parse_time(taint.time_added) if taint.time_added else first_seen[taint_id(taint)]
-        matching = [t for t in pod.spec.tolerations if t.tolerates(taint)]
+        matching = [t for t in tolerations if t.tolerates(taint)]
         if not matching:
             return added
         limits = [t.toleration_seconds for t in matching if t.toleration_seconds is not None]

@@ -22,6 +22,8 @@ from wherry.api.objects import (
     View,
     csi,
     null_free,
+    resource_claim,
+    resource_slice,
     storage,
 )
 from wherry.controllers.autoscaler_views import HorizontalPodAutoscaler
@@ -463,6 +465,9 @@ VIEWS: dict[Kind, type[View]] = {
     kinds.CSI_DRIVER: csi.CSIDriver,
     kinds.CSI_NODE: csi.CSINode,
     kinds.VOLUME_ATTACHMENT: csi.VolumeAttachment,
+    kinds.RESOURCE_CLAIM: resource_claim.ResourceClaim,
+    kinds.RESOURCE_CLAIM_TEMPLATE: resource_claim.ResourceClaimTemplate,
+    kinds.RESOURCE_SLICE: resource_slice.ResourceSlice,
     kinds.JOB: Job,
     kinds.CRON_JOB: CronJob,
     kinds.CUSTOM_RESOURCE_DEFINITION: Definition,

@@ -5,14 +5,17 @@ milliseconds later. Until the pod's binding ends, later decisions therefore see 
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Generic, TypeVar
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.api.objects import View, csi, storage
+from wherry.api.objects.resource_claim import DeviceClass, ResourceClaim
+from wherry.api.objects.resource_slice import ResourceSlice
 
 T = TypeVar("T", bound=View)
+R = TypeVar("R")
 
 
 class AssumeCache(Generic[T]):
@@ -25,6 +28,7 @@ class AssumeCache(Generic[T]):
         self._assumed: dict[str, dict[str, T]] = {}
         """By key, then by the uid of the pod: pods may share a claim."""
         self._keys: dict[str, list[str]] = {}
+        self._derived: dict[object, Any] = {}
 
     def get(self, key: str) -> T | None:
         """Return an object, as it was last assumed."""
@@ -38,8 +42,16 @@ class AssumeCache(Generic[T]):
             return self.watched.values()
         return (obj for key in self.watched if (obj := self.get(key)) is not None)
 
+    def derived(self, compute: Callable[[Iterable[T]], R]) -> R:
+        """Return `compute` of all objects; it runs again only after a change."""
+        if compute not in self._derived:
+            self._derived[compute] = compute(self.values())
+        result: R = self._derived[compute]
+        return result
+
     def set(self, key: str, obj: T | None) -> None:
         """Take over an event of the watch; None is a deletion."""
+        self._derived.clear()
         if obj is None:
             self.watched.pop(key, None)
         else:
@@ -47,12 +59,14 @@ class AssumeCache(Generic[T]):
 
     def assume(self, pod_uid: str, key: str, obj: T) -> None:
         """Show `obj` in place of the watched object, until `forget`."""
+        self._derived.clear()
         self._assumed.setdefault(key, {})[pod_uid] = obj
         self._keys.setdefault(pod_uid, []).append(key)
 
     def forget(self, pod_uid: str) -> None:
         """Drop what was assumed for a pod."""
         for key in dict.fromkeys(self._keys.pop(pod_uid, ())):
+            self._derived.clear()
             del self._assumed[key][pod_uid]
             if not self._assumed[key]:
                 del self._assumed[key]
@@ -71,6 +85,9 @@ class Claimable:
         self.csi_nodes = self._add(kinds.CSI_NODE, csi.CSINode)
         self.capacities = self._add(kinds.CSI_STORAGE_CAPACITY, csi.CSIStorageCapacity)
         self.attachments = self._add(kinds.VOLUME_ATTACHMENT, csi.VolumeAttachment)
+        self.resource_claims = self._add(kinds.RESOURCE_CLAIM, ResourceClaim)
+        self.device_classes = self._add(kinds.DEVICE_CLASS, DeviceClass)
+        self.slices = self._add(kinds.RESOURCE_SLICE, ResourceSlice)
 
     def _add(self, kind: Kind, view: type[T]) -> AssumeCache[T]:
         cache = self.caches[kind] = AssumeCache(kind, view)

@@ -8,7 +8,8 @@ its relation to other pods also waits for those, wherever they are.
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any
 
-from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, Kind
+from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, RESOURCE_CLAIM, Kind
+from wherry.api.objects.resource_claim import resource_claim_keys
 from wherry.scheduler.cache import Cache
 from wherry.scheduler.core import rejection_on
 from wherry.scheduler.framework import Cluster, ClusterEvent, Profile, is_about
@@ -56,10 +57,14 @@ def takers(
 
 def claimants(waiting: Iterable[Queued], kind: Kind, old: Any, new: Any) -> list[str]:
     """Return the uids of the pods that a change of an object in `Claimable` may help."""
-    pods = [entry.info for entry in waiting if entry.wakes & ClusterEvent.STORAGE]
+    event = ClusterEvent.DEVICE if kind.group == RESOURCE_CLAIM.group else ClusterEvent.STORAGE
+    pods = [entry.info for entry in waiting if entry.wakes & event]
     key = (new or old).metadata.key
     if kind == PERSISTENT_VOLUME_CLAIM:
         pods = [pod for pod in pods if key in pod.claims]
+    elif kind == RESOURCE_CLAIM:
+        freed = old is not None and old.results and (new is None or new.results != old.results)
+        pods = [pod for pod in pods if freed or key in resource_claim_keys(pod.pod)]
     return [pod.uid for pod in pods]
 
 

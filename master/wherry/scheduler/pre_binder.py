@@ -48,11 +48,7 @@ class PreBinder:
         writer = self.writers[uid]
         try:
             for writes in writer.work:
-                async with asyncio.timeout(writes.timeout_s):
-                    await writes.run(writer)
-        except (PreBindError, StatusError, TimeoutError) as error:
-            why = str(error) or "context deadline exceeded"
-            raise PreBindError(f'running PreBind plugin "{writes.plugin}": {why}') from error
+                await writer.perform(writes)
         finally:
             del self.writers[uid]
             self._claimable.forget(uid)
@@ -124,6 +120,14 @@ class _Writer:
         self._check()
         await self.binder.wait(self.wake, *objects)
         self._check()
+
+    async def perform(self, writes: Writes) -> None:
+        try:
+            async with asyncio.timeout(writes.timeout_s):
+                await writes.run(self)
+        except (PreBindError, StatusError, TimeoutError) as error:
+            why = str(error) or "context deadline exceeded"
+            raise PreBindError(f'running PreBind plugin "{writes.plugin}": {why}') from error
 
     def _check(self) -> None:
         if self.abandoned:

@@ -34,6 +34,7 @@ from wherry.scheduler.configuration import (
     convert,
 )
 from wherry.scheduler.framework import Profile
+from wherry.scheduler.plugins.dynamic_resources import DynamicResources
 from wherry.scheduler.plugins.image_locality import ImageLocality
 from wherry.scheduler.plugins.node_affinity import NodeAffinity
 from wherry.scheduler.plugins.node_name import NodeName, NodeUnschedulable
@@ -74,6 +75,7 @@ KNOWN: Final[Mapping[str, Known]] = {
     "VolumeZone": Known(_FILTER, lambda _: VolumeZone()),
     "PodTopologySpread": Known(_BOTH, make_spread, 2, SpreadArgs),
     "InterPodAffinity": Known(_BOTH, make_inter_pod, 2, InterPodArgs),
+    "DynamicResources": Known((*_BOTH, *_RESERVE), lambda _: DynamicResources(), 2),
     "DefaultPreemption": Known(("post_filter",), make_preemption, 0, PreemptionArgs),
     "NodeResourcesBalancedAllocation": Known(_SCORE, make_balanced, 1, BalancedArgs),
     "ImageLocality": Known(_SCORE, lambda _: ImageLocality(), 1),

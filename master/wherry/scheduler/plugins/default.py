@@ -7,6 +7,7 @@ is `wherry.scheduler.preemption`.
 from typing import Final
 
 from wherry.scheduler.framework import Profile
+from wherry.scheduler.plugins.dynamic_resources import DynamicResources
 from wherry.scheduler.plugins.image_locality import ImageLocality
 from wherry.scheduler.plugins.inter_pod_affinity import InterPodAffinity
 from wherry.scheduler.plugins.node_affinity import NodeAffinity
@@ -37,6 +38,7 @@ DEFAULT_PROFILE: Final = Profile(
         VolumeZone(),
         PodTopologySpread(),
         InterPodAffinity(),
+        DynamicResources(),
     ),
     scores=(
         (TaintToleration(), 3),
@@ -44,8 +46,9 @@ DEFAULT_PROFILE: Final = Profile(
         (NodeResourcesFit(), 1),
         (PodTopologySpread(), 2),
         (InterPodAffinity(), 2),
+        (DynamicResources(), 2),
         (NodeResourcesBalancedAllocation(), 1),
         (ImageLocality(), 1),
     ),
-    reserves=(VolumeBinding(),),
+    reserves=(VolumeBinding(), DynamicResources()),
 )

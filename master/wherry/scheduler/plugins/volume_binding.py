@@ -62,7 +62,7 @@ class VolumeBinding:
         for volume in pod.pod.spec.volumes:
             if why := _unusable(pod.pod, volume, known):
                 return self._reject(why)
-        bound = [_reaches(volume) for key in pod.claims if (volume := known.volume_of(key))]
+        bound = [_reaches(each) for key in pod.claims if (each := known.volume_of(key))]
         unbound = _unbound(pod, known)
 
         def fits(info: NodeInfo) -> Rejection | None:

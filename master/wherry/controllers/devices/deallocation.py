@@ -1,0 +1,88 @@
+"""Frees the devices of a ResourceClaim when the last of its pods has ended. Pure.
+
+The scheduler adds the finalizer just before it allocates. The controller cannot tell that moment
+from the one after a deallocation, so it removes the finalizer only from a claim that is being deleted.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+
+from wherry.api.errors import NotFoundError
+from wherry.api.kinds import POD
+from wherry.api.kinds import RESOURCE_CLAIM as CLAIM
+from wherry.api.objects import ObjectMeta, Pod
+from wherry.api.objects.resource_claim import DELETE_PROTECTION, ResourceClaim, resource_claim_keys
+from wherry.controllers.devices.pod_claims import POD_CLAIM_NAME
+from wherry.controllers.framework import (
+    NOTHING,
+    Caches,
+    Delete,
+    Environment,
+    Result,
+    Source,
+    own_key,
+)
+from wherry.controllers.guarded import patch_status, remove_finalizer
+
+_RECHECK_S: Final = 300.0
+"""A consumer may come and go without ever appearing in the cache."""
+
+
+def _has_ended(pod: Pod) -> bool:
+    return pod.finished or (pod.metadata.deleting and not pod.spec.node_name)
+
+
+def _claims_of_ended(_caches: Caches, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    if old is None or not old.spec.resource_claims:
+        return ()
+    ended = new is None or new.metadata.uid != old.metadata.uid or _has_ended(new)
+    return resource_claim_keys(old) if ended else ()
+
+
+class DeallocationController:
+    """See the module."""
+
+    name = "resourceclaim-deallocation"
+    indices = ()
+    sources = (Source(CLAIM, own_key), Source(POD, _claims_of_ended))
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Take the next step for the claim `key`."""
+        claim: ResourceClaim | None = env.caches[CLAIM].get(key)
+        if claim is None or not env.current:
+            return NOTHING
+        meta, consumers = claim.metadata, claim.status.reserved_for
+        pods = [each for each in consumers if (each.api_group, each.resource) == ("", "pods")]
+        ended = [p.uid for p in pods if await _is_over(env, meta.namespace, p.name, p.uid)]
+        status = claim.releasing(*ended) if ended else {}
+        protected = DELETE_PROTECTION in meta.finalizers
+        if protected and claim.status.allocation and len(ended) == len(consumers):
+            status["allocation"] = None
+        if status:
+            return Result([patch_status(CLAIM, meta, status)])
+        if consumers:
+            return Result(again_s=_RECHECK_S)
+        if meta.deleting:
+            return Result([remove_finalizer(CLAIM, meta, DELETE_PROTECTION)] if protected else [])
+        spent = await _is_spent(meta, env)
+        return Result([Delete(CLAIM, meta.namespace, meta.name, meta.uid)] if spent else [])
+
+
+async def _is_spent(claim: ObjectMeta, env: Environment) -> bool:
+    """Tell whether the claim was made from a template, for a pod that has ended."""
+    owner = claim.controller
+    if owner is None or owner.kind != POD.kind or POD_CLAIM_NAME not in claim.annotations:
+        return False
+    return await _is_over(env, claim.namespace, owner.name, owner.uid)
+
+
+async def _is_over(env: Environment, namespace: str, name: str, uid: str) -> bool:
+    pod: Pod | None = env.caches[POD].get(f"{namespace}/{name}")
+    if pod is None or pod.metadata.uid != uid:  # the cache may not have it yet
+        try:
+            pod = msgspec.convert(await env.fetch_object(POD, name, namespace), Pod)
+        except NotFoundError:
+            return True
+    return pod.metadata.uid != uid or _has_ended(pod)

@@ -1,0 +1,103 @@
+"""The devices of all ResourceSlices, by the nodes that reach them. Pure."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from fractions import Fraction
+from functools import cached_property
+from typing import Any
+
+from wherry.api.objects import Node, NodeSelector
+from wherry.api.objects.resource_slice import (
+    Device,
+    DeviceId,
+    ResourceSlice,
+    current_slices,
+    qualified,
+)
+from wherry.scheduler.devices.capacity import exact
+from wherry.scheduler.plugins.node_affinity import NodeTest, selected_by
+
+Counters = dict[tuple[str, str], Fraction]
+"""Amounts by counter set and counter."""
+
+
+@dataclass(eq=False)
+class Offer:
+    """A device in its pool; `selected` remembers the results of selectors by their text."""
+
+    id: DeviceId
+    device: Device
+    pool: "Pool"
+    node_name: str
+    node_selector: NodeSelector | None
+    selected: dict[str, bool] = field(default_factory=dict)
+
+    @cached_property
+    def consumes(self) -> Counters:
+        """What it takes of its pool's counters while it is allocated."""
+        return {
+            (each.counter_set, name): exact(counter.value)
+            for each in self.device.consumes_counters
+            for name, counter in each.counters.items()
+        }
+
+    @cached_property
+    def attributes(self) -> dict[str, dict[str, Any]]:
+        """Its attributes by their full names."""
+        return {qualified(k, self.id.driver): v for k, v in self.device.attributes.items()}
+
+    @cached_property
+    def reached_by(self) -> NodeTest:
+        """Its node selector, compiled."""
+        return selected_by(self.node_selector)
+
+
+class Pool:
+    """The slices of one pool. Its devices are not given out while there is a `fault`."""
+
+    def __init__(self, slices: list[ResourceSlice]) -> None:
+        specs = current_slices(slices)
+        self.offers = [
+            Offer(
+                DeviceId(spec.driver, spec.pool.name, device.name),
+                device,
+                self,
+                spec.node_name or device.node_name,
+                spec.node_selector or device.node_selector,
+            )
+            for spec in specs
+            for device in spec.devices
+        ]
+        self.counters: Counters = {
+            (each.name, name): exact(counter.value)
+            for spec in specs
+            for each in spec.shared_counters
+            for name, counter in each.counters.items()
+        }
+        what = f"resource pool {specs[0].driver}/{specs[0].pool.name}"
+        self.fault = ""
+        if len(specs) != specs[0].pool.resource_slice_count:
+            self.fault = f"{what} is currently being updated"
+        elif len({offer.id for offer in self.offers}) < len(self.offers):
+            self.fault = f"{what} is invalid: duplicate device name"
+        elif any(offer.consumes.keys() - self.counters.keys() for offer in self.offers):
+            self.fault = f"{what} is invalid: a device consumes a counter that does not exist"
+
+
+class Inventory:
+    """See the module."""
+
+    def __init__(self, slices: Iterable[ResourceSlice]) -> None:
+        pools: dict[tuple[str, str], list[ResourceSlice]] = {}
+        for each in slices:
+            pools.setdefault((each.spec.driver, each.spec.pool.name), []).append(each)
+        self._by_node: dict[str, list[Offer]] = {}
+        for name in sorted(pools):
+            for offer in Pool(pools[name]).offers:
+                self._by_node.setdefault(offer.node_name, []).append(offer)
+
+    def offers(self, node: Node) -> list[Offer]:
+        """Return the devices of a node: its own first, and those last that need to be attached."""
+        own = self._by_node.get(node.metadata.name, ())
+        shared = (offer for offer in self._by_node.get("", ()) if offer.reached_by(node))
+        return sorted((*own, *shared), key=lambda offer: bool(offer.device.binding_conditions))

@@ -1,0 +1,76 @@
+"""Turns the devices that the allocator has picked into a claim's `status.allocation`. Pure."""
+
+from collections.abc import Mapping, Sequence
+from math import ceil
+from typing import Any
+from uuid import NAMESPACE_OID, uuid5
+
+from wherry.api.objects import LabelSelectorRequirement, NodeSelector, NodeSelectorTerm
+from wherry.api.objects.resource_claim import (
+    AllocatedDevices,
+    Allocation,
+    DeviceClass,
+    DeviceResult,
+    ResourceClaim,
+    is_about,
+)
+from wherry.scheduler.devices.allocator import Pick
+
+
+def allocation_of(
+    claim: ResourceClaim, picks: Sequence[Pick], classes: Mapping[str, DeviceClass], node: str
+) -> Allocation:
+    """Return the allocation of one of the claims that `picks` are for."""
+    own = [pick for pick in picks if pick.claim is claim]
+    devices = AllocatedDevices(results=list(map(_result, own)), config=_config(claim, own, classes))
+    return Allocation(devices=devices, node_selector=_nodes(own, node))
+
+
+def _result(pick: Pick) -> DeviceResult:
+    device, where = pick.offer.device, pick.offer.id
+    shared = device.allow_multiple_allocations
+    share = uuid5(NAMESPACE_OID, " ".join((pick.claim.metadata.uid, pick.name, *where)))
+    return DeviceResult(
+        request=pick.name,
+        driver=where.driver,
+        pool=where.pool,
+        device=where.device,
+        admin_access=pick.request.admin_access,
+        tolerations=pick.request.tolerations,
+        share_id=str(share) if shared else "",
+        consumed_capacity={k: f"{ceil(v * 10**9)}n" for k, v in pick.share.items() if shared},
+        binding_conditions=device.binding_conditions,
+        binding_failure_conditions=device.binding_failure_conditions,
+    )
+
+
+def _config(
+    claim: ResourceClaim, picks: Sequence[Pick], classes: Mapping[str, DeviceClass]
+) -> list[dict[str, Any]]:
+    """Copy the configurations, the claim's last: a class may change before the driver reads it."""
+    chosen = {pick.name: pick.request.device_class_name for pick in picks}
+    of_classes = [
+        {**each, "source": "FromClass", "requests": [r for r in chosen if chosen[r] == name]}
+        for name in dict.fromkeys(chosen.values())
+        for each in classes[name].spec.config
+    ]
+    return of_classes + [
+        {**each, "source": "FromClaim"}
+        for each in claim.spec.devices.config
+        if any(is_about(each.get("requests", []), request) for request in chosen)
+    ]
+
+
+def _nodes(picks: Sequence[Pick], node: str) -> NodeSelector | None:
+    """Select the nodes that reach all devices; the selector of a device has one term."""
+    offers = [pick.offer for pick in picks]
+    if any(offer.node_name or offer.device.binds_to_node for offer in offers):
+        here = LabelSelectorRequirement(key="metadata.name", operator="In", values=[node])
+        return NodeSelector(node_selector_terms=[NodeSelectorTerm(match_fields=[here])])
+    terms = [t for o in offers if o.node_selector for t in o.node_selector.node_selector_terms]
+    terms = [term for index, term in enumerate(terms) if term not in terms[:index]]
+    merged = NodeSelectorTerm(
+        match_expressions=[each for term in terms for each in term.match_expressions],
+        match_fields=[each for term in terms for each in term.match_fields],
+    )
+    return NodeSelector(node_selector_terms=[merged]) if terms else None

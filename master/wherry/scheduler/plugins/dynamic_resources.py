@@ -1,0 +1,149 @@
+"""DynamicResources: a pod goes where its ResourceClaims have devices, or can get them.
+
+Source: kubernetes `pkg/scheduler/framework/plugins/dynamicresources`.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.api.objects import Node, Pod
+from wherry.api.objects.pod import PodResourceClaim, not_made_for
+from wherry.api.objects.resource_claim import (
+    MOST_CONSUMERS,
+    ResourceClaim,
+    claim_name,
+    resource_claim_keys,
+)
+from wherry.scheduler.assumed import Claimable
+from wherry.scheduler.devices.allocator import Allocator, Picks, in_use
+from wherry.scheduler.devices.inventory import Inventory
+from wherry.scheduler.devices.result import allocation_of
+from wherry.scheduler.devices.status import ClaimWrites
+from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
+from wherry.scheduler.node_info import NodeInfo, PodInfo
+from wherry.scheduler.plugins.node_affinity import selected_by
+from wherry.scheduler.plugins.normalize import scaled
+from wherry.scheduler.reservation import PreBindError, Writes
+
+ELSEWHERE: Final = "resourceclaim not available on the node"
+_MOST_ALTERNATIVES: Final = 8
+
+
+@dataclass(frozen=True, slots=True)
+class DynamicResources:
+    """See the module. As in Kubernetes, no pod is preempted for its devices."""
+
+    name: str = "DynamicResources"
+    wakes: ClusterEvent = ClusterEvent.DEVICE
+    local: bool = False
+
+    def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | Rejection | None:
+        """Reject nodes that do not reach the allocated devices, or lack free ones."""
+        if not pod.pod.spec.resource_claims:
+            return None
+        known = cluster.claimable
+        for entry in pod.pod.spec.resource_claims:
+            if why := _unusable(pod.pod, entry, known):
+                return self._reject(why)
+        claims = _claims(pod.pod, known)
+        allocated = [selected_by(a.node_selector) for c in claims if (a := c.status.allocation)]
+        allocator = _allocator(claims, known)
+
+        def fits(info: NodeInfo) -> Rejection | None:
+            if info.node is None or not all(reaches(info.node) for reaches in allocated):
+                return self._reject(ELSEWHERE)
+            picks = allocator.allocate(info.node)
+            return self._reject(picks) if isinstance(picks, str) else None
+
+        return fits
+
+    def score(
+        self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
+    ) -> Sequence[int] | None:
+        """Prefer nodes that have the earlier alternatives of `firstAvailable`."""
+        if not pod.pod.spec.resource_claims:
+            return None
+        claims = _claims(pod.pod, cluster.claimable)
+        if not any(r.first_available for c in claims for r in c.spec.devices.requests):
+            return None
+        allocator = _allocator(claims, cluster.claimable)
+        ranks = [_rank(allocator.allocate(info.node)) if info.node else 0 for info in nodes]
+        worst = min(ranks)
+        return scaled([rank - worst for rank in ranks])
+
+    def reserve(self, pod: PodInfo, node: Node, cluster: Cluster) -> Writes | None:
+        """Assume the allocations, also existing ones: their last pod may be ending right now."""
+        known = cluster.claimable
+        if not (claims := _claims(pod.pod, known)):
+            return None
+        picks = _allocator(claims, known).allocate(node)
+        if isinstance(picks, str):
+            raise PreBindError(picks)
+        assumed = []
+        for claim in claims:
+            allocation = claim.status.allocation or allocation_of(
+                claim, picks, known.device_classes.watched, node.metadata.name
+            )
+            assumed.append(replace(claim, status=replace(claim.status, allocation=allocation)))
+            known.resource_claims.assume(pod.uid, claim.metadata.key, assumed[-1])
+        writes = ClaimWrites(pod.pod.metadata, assumed, known.resource_claims)
+        return Writes(self.name, writes.reserve)
+
+    def unreserve(self, pod: PodInfo, cluster: Cluster) -> Writes | None:
+        """Give back what an earlier attempt has reserved on a node that no longer takes the pod."""
+        known = cluster.claimable
+        held = [claim for claim in _claims(pod.pod, known) if claim.is_reserved_for(pod.uid)]
+        writes = ClaimWrites(pod.pod.metadata, held, known.resource_claims)
+        return Writes(self.name, writes.release) if held else None
+
+    def _reject(self, reason: str) -> Rejection:
+        return Rejection(self.name, (reason,), resolvable=False)
+
+
+def _claims(pod: Pod, known: Claimable) -> list[ResourceClaim]:
+    return list(filter(None, map(known.resource_claims.get, resource_claim_keys(pod))))
+
+
+def _allocator(claims: Sequence[ResourceClaim], known: Claimable) -> Allocator:
+    pending = [claim for claim in claims if claim.status.allocation is None]
+    inventory, used = known.slices.derived(Inventory), known.resource_claims.derived(in_use)
+    return Allocator(pending, known.device_classes.watched, inventory, used)
+
+
+def _unusable(pod: Pod, entry: PodResourceClaim, known: Claimable) -> str:
+    """Return why a claim keeps the pod from every node, "" if it does not."""
+    meta, name = pod.metadata, claim_name(entry, pod.status.resource_claim_statuses)
+    if name is None:
+        return f'pod "{meta.key}": ResourceClaim not created yet'
+    claim = known.resource_claims.get(f"{meta.namespace}/{name}")
+    if claim is None:
+        return name and f'could not find ResourceClaim "{meta.namespace}/{name}"'
+    if claim.metadata.deleting:
+        return f'resourceclaim "{name}" is being deleted'
+    foreign = not_made_for(meta, "ResourceClaim", claim.metadata)
+    if foreign and entry.resource_claim_template_name:
+        return foreign
+    if len(claim.status.reserved_for) >= MOST_CONSUMERS and not claim.is_reserved_for(meta.uid):
+        return "resourceclaim in use"
+    missing = (
+        f"request {request}: device class {each.device_class_name} does not exist"
+        for asked in claim.spec.devices.requests
+        for request, each in asked.alternatives.items()
+        if known.device_classes.get(each.device_class_name) is None
+    )
+    return "" if claim.status.allocation else next(missing, "")
+
+
+def _rank(picks: Picks | str) -> int:
+    if isinstance(picks, str):
+        return 0
+    chosen = {(pick.claim.metadata.key, pick.name): pick for pick in picks}
+    return sum(
+        _MOST_ALTERNATIVES - list(request.alternatives).index(pick.name)
+        for pick in chosen.values()
+        for request in pick.claim.spec.devices.requests
+        if pick.name in request.alternatives
+    )
