@@ -11,6 +11,8 @@ from wherry.agent.agent import Agent, AgentConfig, AgentParts
 from wherry.agent.cgroups import Cgroups, LinuxCgroups
 from wherry.agent.checkpoint import DiskCheckpoint
 from wherry.agent.configure import PodSettings
+from wherry.agent.dra.claims import ResourceClaims
+from wherry.agent.dra.drivers import Drivers
 from wherry.agent.environment import NodeFacts
 from wherry.agent.heartbeat import Heartbeats
 from wherry.agent.isolation.plugin import has_apparmor
@@ -211,6 +213,8 @@ class NodeAgent:
         self._shutdown = GracefulShutdown(config.shutdown, self.agent, Logind())
         self.agent.plugins.append(self._shutdown)
         self.agent.plugins.append(self.storage)
+        self._dra = self.storage.plugin_handlers["DRAPlugin"] = Drivers(api, identity.name)
+        self.agent.plugins.append(ResourceClaims(config.root, api, self._dra, runtime))
         if config.proxy_state_dir is not None:
             gate = PolicyGate(config.proxy_state_dir, identity.name, self.agent.pods)
             self.agent.plugins.append(gate)
@@ -270,6 +274,7 @@ class NodeAgent:
                 self._orphans,
                 self.resources,
                 self.storage,
+                self._dra,
                 self.agent,
             ):
                 tasks.create_task(component.run(), name=type(component).__name__)

@@ -16,7 +16,7 @@ from wherry.api.objects import (
     Toleration,
     View,
 )
-from wherry.api.objects.pod import PodIP
+from wherry.api.objects.pod import PodIP, PodResourceClaim
 
 CONFIG_SOURCE: Final = "kubernetes.io/config.source"
 CRITICAL_PRIORITY: Final = 2_000_000_000
@@ -169,6 +169,7 @@ class PodSpec(View, frozen=True, kw_only=True):
     init_containers: list[Container] = []
     ephemeral_containers: list[Container] = []
     volumes: list[Volume] = []
+    resource_claims: tuple[PodResourceClaim, ...] = ()
     restart_policy: str = "Always"
     termination_grace_period_seconds: int = 30
     active_deadline_seconds: int | None = None
@@ -228,6 +229,7 @@ class PodStatus(View, frozen=True, kw_only=True):
     pod_ip: str = msgspec.field(name="podIP", default="")
     pod_ips: tuple[PodIP, ...] = msgspec.field(name="podIPs", default=())
     start_time: str | None = None
+    resource_claim_statuses: tuple[PodResourceClaim, ...] = ()
     container_statuses: list[ContainerStatus] = []
     init_container_statuses: list[ContainerStatus] = []
     ephemeral_container_statuses: list[ContainerStatus] = []

@@ -1,0 +1,1 @@
+"""The node's part of dynamic resource allocation (docs/devices.md)."""

@@ -1,0 +1,1 @@
+"""Generated from dra.proto: how the agent asks a DRA driver to prepare devices."""
