@@ -1,0 +1,278 @@
+"""Volumes and claims through API server, controllers and scheduler."""
+
+import asyncio
+
+import pytest
+from claim_objects import claim, disk, manifest, mounts, pod_with, storage_class, volume
+from claim_story import Story, play
+from virtual_loop import until
+
+from wherry.api.errors import ForbiddenError
+from wherry.api.kinds import (
+    CSI_DRIVER,
+    NODE,
+    POD,
+    STORAGE_CLASS,
+    VOLUME_ATTACHMENT,
+    VOLUME_ATTRIBUTES_CLASS,
+)
+from wherry.api.kinds import PERSISTENT_VOLUME as PV
+from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as PVC
+from wherry.api.objects.storage import (
+    IS_DEFAULT_CLASS,
+    PROVISIONED_BY,
+    SELECTED_NODE,
+    STORAGE_PROVISIONER,
+)
+from wherry.scheduler import term
+
+
+def test_the_life_of_a_static_volume() -> None:
+    async def told(s: Story) -> None:
+        await s.create(pod_with("p", volumes=mounts("data")))
+        assert 'persistentvolumeclaim "data" not found' in s.said("p")
+        await s.create(claim("data", "500Mi"))
+        assert "pod has unbound immediate PersistentVolumeClaims" in s.said("p")
+        assert "FailedBinding: no persistent volumes available" in s.said("data")
+
+        await s.create(volume("v", node="n2"))
+        assert s.placed() == {"p": "n2"}
+        assert s.field(PVC, "status")["data"] == {
+            "phase": "Bound",
+            "accessModes": ["ReadWriteOnce"],
+            "capacity": {"storage": "1Gi"},
+        }
+
+        await s.delete(PVC, "data")
+        assert s.field(PV, "status.phase") == {"v": "Bound"}, "the pod holds the claim"
+        await s.delete(POD, "p")
+        await s.create(claim("data"))
+        assert s.field(PV, "status.phase") == {"v": "Released"}
+        assert s.field(PVC, "status.phase") == {"data": "Pending"}, "the old data is not its own"
+
+        await s.patch(PV, "v", spec={"claimRef": None})
+        await s.delete(PV, "v")
+        assert s.field(PV, "status.phase") == {"v": "Bound"}
+        await s.patch(PV, "v", metadata={"finalizers": None})
+        assert s.field(PVC, "status") == {"data": {"phase": "Lost"}}
+        assert "ClaimLost" in s.said("data")
+
+    play(told)
+
+
+def test_which_volume_a_claim_gets() -> None:
+    async def told(s: Story) -> None:
+        await s.create(
+            volume("tiny", "1Mi"),
+            volume("a-large", "9Gi"),
+            volume("small", "2Gi"),
+            volume("block", volumeMode="Block"),
+            volume("shared", accessModes=["ReadWriteOnce", "ReadWriteMany"]),
+            volume("classy", storageClassName="manual"),
+            volume("labelled", "99Gi", meta={"labels": {"a": "b"}}),
+            volume("reserved", claimRef={"namespace": "default", "name": "heir"}),
+        )
+        await s.create(claim("plain"))
+        await s.create(
+            claim("heir"),
+            claim("manual", storageClassName="manual"),
+            claim("picky", selector={"matchLabels": {"a": "b"}}),
+            claim("greedy", volumeName="tiny"),
+            claim("second", volumeName="small"),
+            claim("typo", storageClassName="manuel"),
+        )
+        bound = {name: to for name, to in s.field(PV, "spec.claimRef.name").items() if to}
+        assert bound == {
+            "small": "plain",
+            "reserved": "heir",
+            "classy": "manual",
+            "labelled": "picky",
+        }
+        phases = s.field(PVC, "status.phase")
+        assert {name for name in phases if phases[name] == "Bound"} == set(bound.values())
+        assert "requested PV is too small" in s.said("greedy")
+        assert "already bound to a different claim" in s.said("second")
+        assert 'storageclass.storage.k8s.io "manuel" not found' in s.said("typo")
+
+    play(told)
+
+
+def test_provisioning_and_expansion(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(term, "MOST_CALLS", 1)
+
+    async def told(s: Story) -> None:
+        await s.create(claim("data"), claim("none", storageClassName=""))
+        await s.create(storage_class(meta={"annotations": {IS_DEFAULT_CLASS[0]: "true"}}))
+        assert s.field(PVC, "spec.storageClassName") == {"data": "late", "none": ""}
+        new = await s.world.create(PVC, "default", **claim("new")[1])
+        assert new["spec"]["storageClassName"] == "late"
+        assert new["metadata"]["finalizers"] == ["kubernetes.io/pvc-protection"]
+        assert "WaitForFirstConsumer" in s.said("data")
+
+        await s.create(
+            *(pod_with(name, volumes=mounts("data")) for name in "pq"), pod_with("plain")
+        )
+        asked = s.field(PVC, "metadata.annotations")["data"]
+        assert asked[STORAGE_PROVISIONER] == "disks.example.com"
+        assert [name for name, node in s.placed().items() if node] == ["plain"]
+
+        await s.patch(NODE, asked[SELECTED_NODE], spec={"unschedulable": True})
+        await s.patch(PVC, "data", metadata={"annotations": {SELECTED_NODE: None}})
+        assert 'provisioning failed for PVC "data"' in s.said("p")
+        meta = s.field(PVC, "metadata")["data"]
+        node = meta["annotations"][SELECTED_NODE]
+        assert node != asked[SELECTED_NODE]
+        for name in ("first", "surplus"):
+            made = volume(
+                name,
+                node=node,
+                meta={"annotations": {PROVISIONED_BY: "disks.example.com"}},
+                claimRef={key: meta[key] for key in ("namespace", "name", "uid")},
+                persistentVolumeReclaimPolicy="Delete",
+            )
+            await s.create(made)
+        assert s.placed()["p"] == s.placed()["q"] == node
+        assert s.field(PV, "status.phase") == {"first": "Bound", "surplus": "Released"}
+
+        larger = {"resources": {"requests": {"storage": "2Gi"}}}
+        with pytest.raises(ForbiddenError, match="must support resize"):
+            await s.patch(PVC, "data", spec=larger)
+        await s.patch(STORAGE_CLASS, "late", allowVolumeExpansion=True)
+        await s.patch(PVC, "data", spec=larger)
+        assert "ExternalExpanding" in s.said("data")
+
+    play(told)
+
+
+def test_delete_and_recycle() -> None:
+    async def told(s: Story) -> None:
+        for name in ("delete", "recycle"):
+            await s.create(
+                volume(name, node="n2", persistentVolumeReclaimPolicy=name.title()), claim("c")
+            )
+            await s.delete(PVC, "c")
+        assert s.field(PV, "status.phase") == {"delete": "Failed", "recycle": "Released"}
+        assert "no deletable volume plugin matched" in s.said("delete")
+        [(name, spec)] = s.field(POD, "spec").items()
+        assert (spec["nodeName"], spec["volumes"][0]["hostPath"]["path"]) == ("n2", "/mnt/recycle")
+        done = b'{"status": {"phase": "Succeeded"}}'
+        await s.world.api.patch(POD, name, done, "kube-system", subresource="status")
+        await s.delete(PV, "delete")
+        assert (s.field(PV, "status.phase"), s.placed()) == ({"recycle": "Available"}, {})
+
+    play(told)
+
+
+def test_an_ephemeral_claim_belongs_to_its_pod() -> None:
+    async def told(s: Story) -> None:
+        template = {"metadata": {"labels": {"a": "b"}}, "spec": claim("")[1]["spec"]}
+        scratch = [{"name": "tmp", "ephemeral": {"volumeClaimTemplate": template}}]
+        await s.create(volume("v", node="n1"), volume("w", node="n1"), claim("q-tmp"))
+        await s.create(pod_with("p", volumes=scratch), pod_with("q", volumes=scratch))
+        assert s.placed() == {"p": "n1", "q": None}
+        assert "PVC default/q-tmp was not created for pod default/q" in s.said("q")
+        assert s.field(PVC, "metadata.labels.a") == {"p-tmp": "b", "q-tmp": None}
+        await s.world.api.delete(POD, "p", "default", grace_s=0, propagation="Foreground")
+        await until(lambda: [*s.placed(), *s.field(PVC, "spec")] == ["q", "q-tmp"])
+
+    play(told)
+
+
+def test_old_objects_get_their_finalizer_and_attributes_are_protected() -> None:
+    async def told(s: Story) -> None:
+        gold = manifest(VOLUME_ATTRIBUTES_CLASS, "gold", driverName="d", parameters={"a": "b"})
+        await s.create(gold, claim("c", volumeAttributesClassName="gold"))
+        await s.patch(VOLUME_ATTRIBUTES_CLASS, "gold", metadata={"finalizers": None})
+        await s.delete(VOLUME_ATTRIBUTES_CLASS, "gold")
+        assert s.mirror.objects(VOLUME_ATTRIBUTES_CLASS)
+        await s.delete(PVC, "c")
+        assert not s.mirror.objects(VOLUME_ATTRIBUTES_CLASS)
+
+    play(told)
+
+
+@pytest.mark.parametrize("node_is", ["ready", "lost", "out of service"])
+def test_a_disk_moves_only_after_it_is_unmounted_and_detached(node_is: str) -> None:
+    async def told(s: Story) -> None:
+        unique = "kubernetes.io/csi/disks.example.com^d1"
+        await s.create(volume("v", csi=disk("d1")), claim("c"))
+        await s.create(pod_with("old", nodeName="n1", volumes=mounts("c")))
+        [name] = s.field(VOLUME_ATTACHMENT, "spec")
+        await s.patch(VOLUME_ATTACHMENT, name, metadata={"finalizers": ["example.com/attacher"]})
+        await s.patch(VOLUME_ATTACHMENT, name, status={"attached": True})
+        assert [each["name"] for each in s.field(NODE, "status.volumesAttached")["n1"]] == [unique]
+        assert "SuccessfulAttachVolume" in s.said("old")
+        ready = {"type": "Ready", "status": "True" if node_is == "ready" else "Unknown"}
+        await s.patch(NODE, "n1", status={"volumesInUse": [unique], "conditions": [ready]})
+
+        await s.create(pod_with("new", nodeName="n2", volumes=mounts("c")))
+        assert 'error for volume "v" Volume is already used by pod(s) old' in s.said("new")
+        await s.delete(POD, "old")
+        await asyncio.sleep(450 if node_is == "ready" else 200)
+        assert s.field(VOLUME_ATTACHMENT, "metadata.deletionTimestamp") == {name: None}
+        if node_is == "ready":
+            await s.patch(NODE, "n1", status={"volumesInUse": None})
+        elif node_is == "lost":
+            await asyncio.sleep(250)
+        else:
+            taint = {"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}
+            await s.patch(NODE, "n1", spec={"taints": [taint]})
+        assert s.field(VOLUME_ATTACHMENT, "spec.nodeName") == {name: "n1"}
+        await s.patch(VOLUME_ATTACHMENT, name, metadata={"finalizers": None})
+        assert list(s.field(VOLUME_ATTACHMENT, "spec.nodeName").values()) == ["n2"]
+        assert s.field(NODE, "status.volumesAttached")["n1"] is None
+
+    play(told)
+
+
+def test_attachments_follow_the_driver_and_those_of_users_stay() -> None:
+    async def told(s: Story) -> None:
+        spec = {"attacher": "a", "nodeName": "n9", "source": {"persistentVolumeName": "v"}}
+        await s.create(manifest(CSI_DRIVER, "disks.example.com", spec={"attachRequired": False}))
+        await s.create(
+            manifest(VOLUME_ATTACHMENT, "own", spec=spec),
+            volume("v", csi=disk("d1"), accessModes=["ReadWriteMany"]),
+            claim("c", accessModes=["ReadWriteMany"]),
+            *(pod_with(node, nodeName=node, volumes=mounts("c")) for node in ("n1", "n2")),
+        )
+        assert list(s.field(VOLUME_ATTACHMENT, "spec")) == ["own"]
+        await s.delete(CSI_DRIVER, "disks.example.com")
+        assert sorted(s.field(VOLUME_ATTACHMENT, "spec.nodeName").values()) == ["n1", "n2", "n9"]
+
+    play(told)
+
+
+def test_a_read_write_once_pod_claim_is_handed_on() -> None:
+    async def told(s: Story) -> None:
+        alone = ["ReadWriteOncePod"]
+        await s.create(volume("v", node="n1", accessModes=alone), claim("c", accessModes=alone))
+        await s.create(*(pod_with(name, volumes=mounts("c")) for name in "pq"))
+        assert s.placed() == {"p": "n1", "q": None}
+        await s.delete(POD, "p")
+        assert s.placed() == {"q": "n1"}
+
+    play(told)
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_each_claim_gets_a_volume_of_its_own_whatever_dies(seed: int) -> None:
+    async def told(s: Story) -> None:
+        nodes = {f"v{n}": f"n{n % 2 + 1}" for n in range(6)}
+        await s.create(storage_class(provisioner="kubernetes.io/no-provisioner"))
+        await asyncio.sleep(30)  # also a late watch has the class now
+        made = []
+        for n, (name, node) in enumerate(nodes.items()):
+            kind = "late" if n < 4 else ""
+            made += [
+                volume(name, node=node, storageClassName=kind),
+                claim(f"c{n}", storageClassName=kind),
+                pod_with(f"c{n}", volumes=mounts(f"c{n}")),
+            ]
+        await s.create(*made)
+        await until(lambda: all(s.placed().values()), within_s=280, step_s=2)
+        bound = s.field(PVC, "spec.volumeName")
+        assert s.field(PV, "spec.claimRef.name") == {to: name for name, to in bound.items()}
+        assert s.placed() == {name: nodes[to] for name, to in bound.items()}
+        assert s.deaths
+
+    play(told, unlucky_seed=seed)

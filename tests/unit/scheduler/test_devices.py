@@ -1,0 +1,172 @@
+"""Which devices the plugin DynamicResources allocates."""
+
+from typing import Any
+
+import pytest
+from claim_objects import (
+    DRIVER,
+    Json,
+    Manifest,
+    device_claim,
+    device_class,
+    devices,
+    fill,
+    on,
+    request,
+    uses,
+)
+from schedule_objects import cluster, node, pod
+
+from wherry.scheduler.core import Bind, Unschedulable, rejection_on, schedule
+from wherry.scheduler.devices.allocator import NO_DEVICES, TOO_HARD
+from wherry.scheduler.plugins.default import DEFAULT_PROFILE
+from wherry.scheduler.plugins.dynamic_resources import DynamicResources
+
+OURS = f"device.attributes['{DRIVER}']"
+NUMA = f"{DRIVER}/numa"
+
+
+def allocated(slices: list[Manifest], *claims: Manifest) -> list[str]:
+    """Schedule a pod for each claim to n1; return the names of its devices, or why it has none."""
+    cache = fill(cluster([node("n1")]), device_class(), *slices)
+    found = []
+    for index, (kind, obj) in enumerate(claims):
+        name = f"c{index}"
+        fill(cache, (kind, obj | {"metadata": {"name": name, "namespace": "default"}}))
+        info = pod(name, resourceClaims=uses(name))
+        decision = schedule(info, cache, DEFAULT_PROFILE)
+        if isinstance(decision, Unschedulable):
+            found.append(decision.rejections["n1"].reasons[0])
+            continue
+        DynamicResources().reserve(info, node("n1"), cache)
+        claim = cache.claimable.resource_claims.get(f"default/{name}")
+        assert claim is not None
+        found.append("".join(result.device for result in claim.results))
+    return found
+
+
+def wants(*texts: str, **fields: Any) -> Manifest:
+    return device_claim("c", request("r", *texts, **fields))
+
+
+def gpu(name: str, numa: int, version: str = "1.0.0", memory: str = "8Gi") -> Json:
+    attributes = {"numa": {"int": numa}, "v": {"version": version}, "other.io/id": {"string": name}}
+    return {"name": name, "attributes": attributes, "capacity": {"memory": {"value": memory}}}
+
+
+THREE = [devices("n1", gpu("a", 0), gpu("b", 1, "1.10.0"), gpu("c", 1, memory="80Gi"))]
+MOST = device_claim(
+    "c",
+    {
+        "name": "r",
+        "firstAvailable": [{"name": f"n{n}", "deviceClassName": "gpu", "count": n} for n in (2, 1)],
+    },
+)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (f"{OURS}.numa == 1", "bc"),
+        (f"{OURS}.v.isGreaterThan(semver('1.9.0'))", "b"),
+        (f"{OURS}.v == semver('1.0.0')", "ac"),
+        (f"device.capacity['{DRIVER}'].memory.compareTo(quantity('40Gi')) >= 0", "c"),
+        ("device.attributes['other.io'].id.matches('[ab]')", "ab"),
+        (f"cel.bind(d, {OURS}, d.numa < 1 && d.?fast.orValue(true))", "a"),
+        ("!has(device.attributes['absent.io'].id) && !device.allowMultipleAllocations", "abc"),
+        ("false", NO_DEVICES),
+        (f"{OURS}.typo", "claim default/c0: selector #0: CEL runtime error: no such key: typo"),
+    ],
+)
+def test_selectors(text: str, expected: str) -> None:
+    assert allocated(THREE, wants(text, allocationMode="All")) == [expected]
+
+
+def test_requests_in_turn() -> None:
+    assert allocated(THREE, MOST, MOST, MOST) == ["ab", "c", NO_DEVICES]
+    every, watcher = wants(allocationMode="All"), wants(allocationMode="All", adminAccess=True)
+    assert allocated(THREE, wants(), every, watcher, wants()) == ["a", NO_DEVICES, "abc", "b"]
+    assert allocated(THREE, wants(capacity={"requests": {"memory": "9Gi"}})) == ["c"]
+
+
+@pytest.mark.parametrize(
+    ("second", "constraint", "expected"),
+    [
+        ("true", {"matchAttribute": NUMA}, "bc"),
+        ("true", {"matchAttribute": NUMA, "requests": ["x"]}, "ab"),
+        ("true", {"matchAttribute": "absent.io/id"}, NO_DEVICES),
+        ("device.attributes['other.io'].id == 'c'", {"distinctAttribute": f"{DRIVER}/v"}, "bc"),
+        (f"{OURS}.numa == 0", {"distinctAttribute": NUMA}, "ba"),
+    ],
+)
+def test_the_search_goes_back(second: str, constraint: Json, expected: str) -> None:
+    claim = device_claim("c", request("x"), request("y", second), constraints=[constraint])
+    assert allocated(THREE, claim) == [expected]
+
+
+def test_the_search_is_bounded() -> None:
+    many = devices("n1", *(f"d{n}" for n in range(20)))
+    assert allocated([many], device_claim("c", *(request(f"r{n}") for n in range(21)))) == [
+        TOO_HARD
+    ]
+
+
+def test_taints() -> None:
+    tainted = [devices("n1", {"name": "a", "taints": [{"key": "hot", "effect": "NoSchedule"}]})]
+    assert allocated(tainted, wants(), wants(tolerations=[{"key": "hot"}])) == [NO_DEVICES, "a"]
+
+
+def test_partitions_share_the_counters_of_their_card() -> None:
+    def part(name: str, size: str) -> Json:
+        takes = {"counterSet": "card", "counters": {"memory": {"value": size}}}
+        return {"name": name, "consumesCounters": [takes]}
+
+    card = [{"name": "card", "counters": {"memory": {"value": "8Gi"}}}]
+    parts = [
+        devices("n1", part("a", "4Gi"), part("w", "8Gi"), part("b", "4Gi"), sharedCounters=card)
+    ]
+    assert allocated(parts, wants(), wants(), wants()) == ["a", "b", NO_DEVICES]
+    assert allocated(parts, wants(count=2)) == ["ab"]
+
+
+@pytest.mark.parametrize(
+    ("policy", "asked", "shares"),
+    [
+        ({}, {}, 1),
+        ({}, {"bits": "2"}, 5),
+        ({}, {"bytes": "2"}, 0),
+        ({"default": "5"}, {}, 2),
+        ({"validValues": ["1", "4"]}, {"bits": "2"}, 2),
+        ({"validRange": {"min": "1", "step": "2"}}, {"bits": "2"}, 3),
+        ({"validRange": {"min": "1", "max": "2"}}, {"bits": "3"}, 0),
+    ],
+)
+def test_shares_of_a_capacity(policy: Json, asked: Json, shares: int) -> None:
+    capacity = {"bits": {"value": "10", "requestPolicy": policy}}
+    link = devices("n1", {"name": "a", "allowMultipleAllocations": True, "capacity": capacity})
+    assert allocated([link], *[wants(capacity={"requests": asked})] * 6).count("a") == shares
+
+
+def test_only_a_whole_newest_pool_counts() -> None:
+    pool = {"name": "n1", "generation": 2, "resourceSliceCount": 2}
+    half = [devices("n1", "a"), devices("n1", "b", name="x", pool=pool)]
+    assert allocated(half, wants()) == [f"resource pool {DRIVER}/n1 is currently being updated"]
+    assert allocated([*half, devices("n1", "c", name="y", pool=pool)], wants(count=2)) == ["bc"]
+    assert "duplicate" in allocated([*half, devices("n1", "b", name="y", pool=pool)], wants())[0]
+
+
+def test_a_network_device_stays_usable_on_all_its_nodes() -> None:
+    nodes = [node(f"n{n}") for n in (1, 2, 3)]
+    cache = fill(
+        cluster(nodes), device_class(), wants(), devices("", "a", nodeSelector=on("n1", "n2"))
+    )
+    DynamicResources().reserve(pod("p", resourceClaims=uses("c")), nodes[0], cache)
+    second = pod("q", resourceClaims=uses("c"))
+    fits = [not rejection_on(each, second, cache, DEFAULT_PROFILE) for each in cache.nodes]
+    assert fits == [True, True, False]
+
+
+def test_the_node_with_the_first_alternative_wins() -> None:
+    cache = cluster([node("n1"), node("n2")], {"n2": [pod("busy", cpu="2")]})
+    fill(cache, device_class(), MOST, devices("n1", "a"), devices("n2", "a", "b"))
+    assert schedule(pod("p", resourceClaims=uses("c")), cache, DEFAULT_PROFILE) == Bind("n2", 2)
