@@ -14,7 +14,7 @@ The difference is a list of `iptables-restore --noflush` inputs:
 
 The rules are consistent after every input: a crash between two of them leaves traffic on the old or on
 the new rules. Inputs are small because iptables-nft needs time that grows with the
-square of their size (5,000 services: 60 s in one input, 2 s in inputs of 300).
+square of their size (5,000 services: a minute in one input, seconds in inputs of 100).
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -23,7 +23,7 @@ from itertools import islice
 from typing import NamedTuple
 
 Rule = str
-CHAINS_PER_INPUT = 1500
+CHAINS_PER_INPUT = 500
 
 
 class Chain(NamedTuple):
