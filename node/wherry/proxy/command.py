@@ -34,7 +34,7 @@ from wherry.proxy.proxy import Proxy
 def _cleanup(
     _context: click.Context, _parameter: click.Parameter, asked: bool
 ) -> None:  # click's signature
-    """Runs before the other flags are read, like `--help`, so it needs no certificates."""
+    """Clean up and exit. Click calls this before it misses the flags that were not given."""
 
     async def main(_runtime: Runtime) -> None:
         with closing(HostThread()) as host:
@@ -97,7 +97,7 @@ class Flags:
     cleanup: Annotated[
         bool,
         "Remove the proxy's rules and routes from this host, and exit.",
-        Flag(is_eager=True, callback=_cleanup),
+        Flag(callback=_cleanup),
     ] = False
 
 
