@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import socket
 import sys
 from collections.abc import Sequence
 from contextlib import closing
@@ -114,6 +115,24 @@ def test_a_change_of_mode_and_cleanup_remove_only_our_own(tmp_path: Path) -> Non
             for ours in ("KUBE-", "ip kube-proxy", "ip6 kube-proxy", "/12 dev", "/112 dev"):
                 assert (ours in before, ours in after) == (True, False), ours
             assert "203.0.113.77" in after
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("mode", PROGRAMS)
+def test_only_loopback_addresses_reach_loopback(tmp_path: Path, mode: str) -> None:
+    def connect(source: str, timeout_s: float) -> None:
+        with socket.create_server(("127.0.0.1", 0)) as server:
+            socket.create_connection(server.getsockname(), timeout_s, (source, 0)).close()
+
+    async def main() -> None:
+        async with lab(tmp_path, 1) as made:
+            (host,) = made.hosts
+            await host.call(connect, host.address, 60)
+            await proxiers(host.thread, mode)["IPv4"].sync([], FACTS["IPv4"])
+            await host.call(connect, "127.0.0.2", 60)
+            with pytest.raises(TimeoutError):
+                await host.call(connect, host.address, 0.2)
 
     asyncio.run(main())
 

@@ -17,7 +17,7 @@ _HOOKS: Final = {
     "filter-output-pre-dnat": (-110, "firewall-check"),
     "nat-prerouting": (-100, "services"),
     "nat-output": (-100, "services"),
-    "filter-input": (0, "nodeport-endpoints-check service-endpoints-check"),
+    "filter-input": (0, "localnet-check nodeport-endpoints-check service-endpoints-check"),
     "filter-forward": (0, "service-endpoints-check cluster-ips-check"),
     "filter-output": (0, "service-endpoints-check cluster-ips-check"),
     "nat-postrouting": (100, "masquerading"),
@@ -63,7 +63,10 @@ def _lookups(ip: str, facts: Facts) -> dict[str, tuple[str, ...]]:
     destination = f"{ip} daddr . {_PORT}"
     # A load balancer's address may be a node's, and so also that of a hostNetwork endpoint.
     translated = "ct status dnat return"
+    # Host ports set route_localnet, by which pods could reach 127.0.0.1 (CVE-2020-8558).
+    localnet = (translated, "ip saddr != 127.0.0.0/8 ip daddr 127.0.0.0/8 drop")
     return {
+        "localnet-check": localnet if facts.ipv4 else (),
         "firewall-check": (f"{destination} vmap @firewall-ips",),
         "services": (
             f"{destination} vmap @service-ips",
