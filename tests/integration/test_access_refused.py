@@ -19,6 +19,8 @@ from apiserver_pki import TestPki
 from apiserver_world import Running, running_apiserver
 from oidc_provider import Provider
 
+from wherry.agent.static.manifest import static_pod
+from wherry.agent.static.mirror import mirror_of
 from wherry.api import kinds
 from wherry.api.errors import StatusError
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
@@ -146,6 +148,7 @@ TABLE = [
     # A node reads what its pods refer to.
     Try(N1, "get", SECRET, "mine", OK),
     Try(N1, "get", SECRET, "other", UNRELATED),
+    Try(N1, "get", SECRET, "wherry-registries", UNRELATED),  # only that of kube-system
     Try(N1, "get", CONFIG_MAP, "mine", OK),
     Try(N1, "get", CONFIG_MAP, "other", UNRELATED),
     Try(N1, "list", SECRET, "metadata.name=mine", OK),
@@ -350,8 +353,26 @@ def test_requests(tmp_path: Path, door: str) -> None:
                 await client.check(row)
             await client.admin.delete(POD, "mine", "default", grace_s=0)
             await client.check(Try(N1, "get", SECRET, "mine", UNRELATED))
+            await mirror_pods(client)
 
     uvloop.run(main())
+
+
+async def mirror_pods(client: Client) -> None:
+    uid = orjson.loads(await client.admin.get(NODE, "n1"))["metadata"]["uid"]
+    spec = {"containers": [{"name": "c", "image": "i"}]}
+    static = static_pod(
+        orjson.dumps(named("web", apiVersion="v1", kind="Pod", spec=spec)), "n1", {}
+    )
+    for owner, more, refusal in (
+        (uid, {"nodeName": "n2"}, "spec.nodeName set to itself"),
+        ("another", {}, "owner reference set to itself"),
+        (uid, {"volumes": [{"name": "v", "configMap": {"name": "other"}}]}, "reference configmaps"),
+        (uid, {}, OK),
+    ):
+        mirror = mirror_of(static, owner)
+        mirror["spec"] |= more
+        await client.check(Try(N1, "create", POD, "", refusal, mirror))
 
 
 @pytest.mark.parametrize("door", ["rest", "grpc"])

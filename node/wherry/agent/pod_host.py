@@ -269,7 +269,12 @@ class LinuxPodHost:
         self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
     ) -> Prepared:
         """Return environment and mounts of an attempt."""
-        references = replace(await self._refer(pod), services=await self._services())
+        references = await self._refer(pod)
+        try:
+            references = replace(references, services=await self._services())
+        except UnavailableError:
+            if not pod.static:  # which must start on a node that has never seen a master
+                raise
         if any(v.value_from and v.value_from.file_key_ref for v in container.env):
             files = await asyncio.to_thread(self._env_files, pod, container)
             references = replace(references, files=files)

@@ -107,10 +107,15 @@ def test_env_from_and_order() -> None:
         env=[{"name": "B", "value": "$(A)$(S_P)"}],
     )
     references = References(
-        {"m": ConfigMap(data={"A": "a", "B": "b", "not a name": "x"})},
+        {"m": ConfigMap(data={"A": "a", "B": "b", "1-a": "x"})},
         {"s": Secret(data={"P": base64.b64encode(b"p").decode()})},
     )
-    assert environment(made, container, references, NODE, ()) == {"A": "a", "B": "ap", "S_P": "p"}
+    assert environment(made, container, references, NODE, ()) == {
+        "A": "a",
+        "B": "ap",
+        "S_P": "p",
+        "1-a": "x",
+    }
 
 
 @pytest.mark.parametrize(

@@ -114,6 +114,8 @@ def on(verb: str, resource: str, name: str = "", namespace: str = "default") -> 
         (NODE, on("get", "secrets", "env", "kube-system"), False),
         (NODE, selected(on("watch", "pods"), "spec.nodeName=n1"), True),
         (NODE, selected(on("watch", "pods", "other"), "spec.nodeName=n1"), False),
+        (NODE, on("watch", "secrets", "wherry-registries", "kube-system"), True),
+        (NODE, on("update", "secrets", "wherry-registries", "kube-system"), False),
         (NODE, on("update", "secrets", "env"), False),
         (NODE, on("get", "configmaps", "env"), False),
         (NODE, on("watch", "configmaps", "kube-root-ca.crt"), True),

@@ -113,6 +113,8 @@ def test_scalars_with_messages_of_their_own() -> None:
         "Lease", (4, message((1, 1_767_323_045), (2, 6000))), api_version="coordination.k8s.io/v1"
     )
     assert lease == {"renewTime": "2026-01-02T03:04:05.000006Z"}
+    early = spec("Lease", (4, message((1, -62_135_596_798))), api_version="coordination.k8s.io/v1")
+    assert early == {"renewTime": "0001-01-01T00:00:02.000000Z"}
     port = message((3, 1), (4, message((1, 1), (2, 0), (3, "web"))))
     assert spec("Service", (1, port))["ports"] == [{"port": 1, "targetPort": "web"}]
 

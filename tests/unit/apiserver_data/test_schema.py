@@ -165,6 +165,8 @@ def test_normal_forms(given_obj: dict[str, Any], stored: dict[str, Any]) -> None
 def test_micro_times_get_six_digits() -> None:
     obj, _ = normalize(kinds.LEASE, {"spec": {"renewTime": "2026-01-02T03:04:05Z"}})
     assert obj == {"spec": {"renewTime": "2026-01-02T03:04:05.000000Z"}}
+    early = {"spec": {"renewTime": "0001-01-01T00:00:02.000000Z"}}
+    assert normalize(kinds.LEASE, early) == (early, [])
 
 
 def test_unknown_fields_by_field_validation() -> None:

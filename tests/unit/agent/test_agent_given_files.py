@@ -1,0 +1,121 @@
+"""Files that the agent is given: static pods, registries.yaml, env files, an older checkpoint."""
+
+import asyncio
+import os
+import re
+import tomllib
+from pathlib import Path
+
+import orjson
+import pytest
+from node_storage import FakeMounter
+
+from wherry.agent.checkpoint import DiskCheckpoint
+from wherry.agent.config_file import parse_file
+from wherry.agent.env_file import read_env_file
+from wherry.agent.environment import ContainerConfigError
+from wherry.agent.plan import Rejection
+from wherry.agent.pod_json import decode_pod, pod_json
+from wherry.agent.registries.config import Registries, render
+from wherry.agent.static.manifest import static_pod
+from wherry.api.errors import ConfigError
+
+POD = (
+    "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec:\n  containers: [{name: c, image: i}]\n"
+)
+REGISTRIES = b"""
+mirrors:
+  docker.io: {endpoint: ["cache.test/v2/hub", "http://plain.test:5000"]}
+  quay.test:
+configs:
+  cache.test: {auth: {username: a, password: b}, tls: {ca_file: ca, cert_file: crt, key_file: key}}
+  docker.io: {auth: {auth: Yzpk}}
+"""
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_static_pod_is_the_same_however_it_is_saved(encoding: str) -> None:
+    pod = static_pod(f"---\n# mine\n{POD}".replace("\n", "\r\n").encode(encoding), "n1", {})
+    assert pod == static_pod(POD.encode(), "n1", {})
+    assert (pod.metadata.key, pod.static, pod.critical) == ("default/web-n1", True, True)
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ("", "expected apiVersion v1 and kind Pod"),
+        ("[", "yaml: line"),
+        ("- 1", "Expected `object`"),
+        (f"{POD}---\n{POD}", "expected one document"),
+        (POD.replace("web", "../web"), "metadata.name: Invalid value"),
+        (POD.replace("name: c", "name: 1"), "cannot unmarshal number"),
+        (POD.partition("spec")[0], "spec.containers: Required value"),
+        (f"{POD}  hostUser: false", 'unknown field "spec.hostUser"'),
+        (f"{POD}  hostNetwork: true\n  hostnameOverride: a", "when hostNetwork is true"),
+        (f"{POD}  imagePullSecrets: [{{name: s}}]", "static pods may not reference secrets"),
+    ],
+)
+def test_what_is_no_static_pod(text: str, why: str) -> None:
+    with pytest.raises(ConfigError, match=re.escape(why)):
+        static_pod(text.encode(), "n1", {})
+
+
+def test_mirrors_keep_their_order_and_logins_their_server() -> None:
+    registries = parse_file(REGISTRIES, Registries)
+    files = render(registries, str.encode)
+    hosts = tomllib.loads(files["docker.io/hosts.toml"].decode())["host"]
+    assert list(hosts) == ["https://cache.test/v2/hub", "http://plain.test:5000"]
+    cache, plain = hosts.values()
+    assert (cache["override_path"], list(plain)) == (True, ["capabilities"])
+    assert [files[f"docker.io/{n}"] for n in (cache["ca"], *cache["client"][0])] == [
+        b"ca",
+        b"crt",
+        b"key",
+    ]
+    logins = [(login.username, login.server) for login in registries.logins("nginx")]
+    assert logins == [("a", "https://cache.test"), ("c", "https://registry-1.docker.io")]
+    assert registries.logins("quay.test/nginx") == []
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ("mirror: {}", "unknown field `mirror`"),
+        ("mirrors: {../x: {}}", "is not HOST"),
+        ("mirrors: {a: {endpoint: ['ftp://b']}}", "an endpoint must be"),
+        ("mirrors: {a: {rewrite: {b: c}}}", "rewrite needs"),
+        ("configs: {a: {auth: {auth: eA==}}}", "username:password"),
+        ("configs: {a: {tls: {key_file: k}}}", "need each other"),
+        ("configs: {'*': {auth: {username: u}}}", "any registry"),
+    ],
+)
+def test_what_is_no_registries_yaml(text: str, why: str) -> None:
+    with pytest.raises(ConfigError, match=why):
+        parse_file(text.encode(), Registries)
+
+
+def test_env_files(tmp_path: Path) -> None:
+    (tmp_path / "good").write_text("\ufeff# x\r\n\r\n A='1' # y\r\nB='$A\n#2'\nA='3'")
+    assert read_env_file(tmp_path, "good") == {"A": "1", "B": "$A\n#2"}
+    assert read_env_file(tmp_path, "no/file") == {}
+    (tmp_path / "bare").write_text("\nA=1")
+    (tmp_path / "link").symlink_to(tmp_path)
+    os.mkfifo(tmp_path / "pipe")
+    for name, why in {
+        "bare": "line 2",
+        "link/good": "Not a directory",
+        "link": "regular",
+        "pipe": "regular",
+    }.items():
+        with pytest.raises(ContainerConfigError, match=why):
+            read_env_file(tmp_path, name)
+
+
+def test_the_checkpoint_keeps_unknown_fields_and_an_eviction(tmp_path: Path) -> None:
+    came = {"apiVersion": "v1", "kind": "Pod", "metadata": {"uid": "u"}, "spec": {"ofTomorrow": 1}}
+    evicted = Rejection("Evicted", "low on memory", 5, disruption=True)
+    asyncio.run(
+        DiskCheckpoint(tmp_path, FakeMounter()).save_pod(decode_pod(orjson.dumps(came)), evicted)
+    )
+    pod, rejection = asyncio.run(DiskCheckpoint(tmp_path, FakeMounter()).load_pods())["u"]
+    assert (pod_json(pod), rejection) == (came, evicted)

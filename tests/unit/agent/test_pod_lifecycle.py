@@ -1,0 +1,277 @@
+"""Termination, restart rules, probes, isolation, and shutdown, in virtual time."""
+
+import asyncio
+import contextlib
+import math
+
+import pytest
+from agent_objects import phase, ready
+from hollow_bench import Bench, container, play
+from virtual_loop import until
+
+from wherry.agent.hollow import HollowRuntime
+from wherry.agent.probes import ProbeResult
+from wherry.agent.runtime import ExecResult
+from wherry.agent.shutdown.graceful import GracefulShutdown, ShutdownFlags
+from wherry.api.kinds import NODE, POD, RUNTIME_CLASS
+
+
+class Stubborn(HollowRuntime):
+    """Its containers need `takes_s` to end; `told` is what they were told, and when."""
+
+    def __init__(self, *args, **options) -> None:
+        super().__init__(*args, **options)
+        self.takes_s: dict[str, float] = {}
+        self.told: list[tuple[float, str, object]] = []
+
+    def _note(self, container_id: str, what: object) -> str:
+        name = self._find(container_id)[1].name
+        self.told.append((self._clock.now(), name, what))
+        return name
+
+    async def stop_container(self, container_id: str, grace_s: float) -> None:
+        name = self._note(container_id, grace_s)
+        await asyncio.sleep(min(self.takes_s.get(name, math.inf), grace_s))
+        await super().stop_container(container_id, grace_s)
+
+    async def exec_sync(self, container_id, command, timeout_s) -> ExecResult:
+        self._note(container_id, command[0])
+        return ExecResult(0)
+
+    def story(self) -> list[tuple[int, str, object]]:
+        return [(round(at - self.told[0][0]), name, what) for at, name, what in self.told]
+
+
+def one(name: str, **more):
+    return {"name": name, "image": "i:1", **more}
+
+
+def sidecar(name: str, **more):
+    return one(name, restartPolicy="Always", **more)
+
+
+def on_42(action: str, operator: str = "In"):
+    rule = {"action": action, "exitCodes": {"operator": operator, "values": [42]}}
+    return {"restartPolicy": "Never", "restartPolicyRules": [rule]}
+
+
+def condition(pod, type_: str):
+    (found,) = (c for c in pod["status"]["conditions"] if c["type"] == type_)
+    return found
+
+
+async def crash(bench: Bench, name: str, code: int) -> None:
+    (pod,) = await bench.runtime.list_pods()
+    bench.runtime.crash(pod.attempts(name)[0].id, code)
+    await asyncio.sleep(5)
+
+
+def answer_probes(bench: Bench, success: bool | None) -> None:
+    async def run(*_):
+        return ProbeResult(success)
+
+    bench.agent._parts.probes.run = run
+
+
+PRE_STOP = {"preStop": {"exec": {"command": ["hook"]}}}
+PROBE = {"exec": {"command": ["probe"]}, "periodSeconds": 1}
+
+
+def test_hooks_apps_and_sidecars_share_one_grace_period() -> None:
+    async def scenario(bench: Bench) -> None:
+        bench.runtime.takes_s = {"c": 12, "s3": 3}
+        await bench.create(
+            "p", initContainers=[sidecar("s1", lifecycle=PRE_STOP), sidecar("s2"), sidecar("s3")]
+        )
+        await bench.until(ready)
+        await bench.api.delete(POD, "p", "default", grace_s=30)
+        await until(lambda: not bench.api.objects(POD), within_s=33)
+        assert bench.runtime.story() == [
+            (0, "s1", "hook"),
+            (0, "c", 30),
+            (12, "s3", 18),
+            (15, "s2", 15),
+            (30, "s1", 2),
+        ]
+
+    play(scenario, runtime=Stubborn)
+
+
+def test_a_new_agent_keeps_the_end_time() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p")
+        await bench.until(ready)
+        await bench.api.delete(POD, "p", "default", grace_s=30)
+        await asyncio.sleep(20)
+        await bench.kill()
+        bench.start()
+        await until(lambda: not bench.api.objects(POD), within_s=12)
+        assert bench.runtime.story() == [(0, "c", 30), (20, "c", 10)]
+
+    play(scenario, runtime=Stubborn)
+
+
+def test_a_forced_deletion_runs_the_hook() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p", containers=[one("c", lifecycle=PRE_STOP)])
+        await bench.until(ready)
+        await bench.api.delete(POD, "p", "default", grace_s=0)
+        await until(lambda: bench.agent.find("default", "p") is None, within_s=60)
+        assert bench.runtime.story()[0] == (0, "c", "hook")
+
+    play(scenario, runtime=Stubborn)
+
+
+def test_a_sidecars_readiness_counts_also_while_the_pod_terminates() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p", initContainers=[sidecar("s", readinessProbe=PROBE)])
+        await bench.until(ready)
+        await bench.api.delete(POD, "p", "default", grace_s=30)
+        answer_probes(bench, success=False)
+        pod = await bench.until(lambda p: not ready(p), within_s=5)
+        assert condition(pod, "Ready")["message"] == "containers with unready status: [s]"
+
+    play(scenario, runtime=Stubborn)
+
+
+def test_a_probe_that_cannot_be_run_changes_nothing() -> None:
+    async def scenario(bench: Bench) -> None:
+        answer_probes(bench, None)
+        probe = PROBE | {"terminationGracePeriodSeconds": 5}
+        await bench.create("p", containers=[one("c", startupProbe=probe)])
+        await asyncio.sleep(20)
+        assert (container(await bench.pod("p"))["started"], bench.runtime.told) == (False, [])
+        answer_probes(bench, success=False)
+        await asyncio.sleep(4)
+        assert bench.runtime.story() == [(0, "c", 5)]
+
+    play(scenario, runtime=Stubborn)
+
+
+@pytest.mark.parametrize(
+    ("policy", "own", "code", "then"),
+    [
+        ("Always", {"restartPolicy": "Never"}, 0, ("Succeeded", 0)),
+        ("Never", {"restartPolicy": "Always"}, 0, ("Running", 1)),
+        ("Never", {"restartPolicy": "OnFailure"}, 1, ("Running", 1)),
+        ("Never", on_42("Restart"), 42, ("Running", 1)),
+        ("Always", on_42("Restart"), 1, ("Failed", 0)),
+        ("Never", on_42("Restart", "NotIn"), 42, ("Failed", 0)),
+    ],
+)
+def test_restart_rules_go_before_policies(policy, own, code, then) -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p", restartPolicy=policy, containers=[one("c", **own)])
+        await bench.until(ready)
+        await crash(bench, "c", code)
+        pod = await bench.pod("p")
+        assert (phase(pod), container(pod)["restartCount"]) == then
+
+    play(scenario)
+
+
+def test_all_containers_restart_in_the_same_sandbox() -> None:
+    async def scenario(bench: Bench) -> None:
+        inits = [
+            one("i"),
+            sidecar("s") | on_42("RestartAllContainers", "NotIn") | {"restartPolicy": "Always"},
+        ]
+        apps = [one("a"), one("b", **on_42("RestartAllContainers"))]
+        await bench.create("p", restartPolicy="Never", initContainers=inits, containers=apps)
+        for count, name, code in ((1, "b", 42), (2, "s", 1)):
+            await bench.until(ready)
+            await crash(bench, name, code)
+            status = (await bench.until(ready))["status"]
+            every = status["initContainerStatuses"] + status["containerStatuses"]
+            assert [s["restartCount"] for s in every] == [count] * 4
+        assert "SandboxChanged" not in bench.reasons()
+        await crash(bench, "a", 0)
+        await crash(bench, "b", 0)
+        assert phase(await bench.pod("p")) == "Succeeded", (
+            "the sidecar's last exit restarts nothing"
+        )
+
+    play(scenario)
+
+
+def test_a_dead_pause_process_costs_no_address() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p")
+        before = await bench.until(ready)
+        (pod,) = await bench.runtime.list_pods()
+        bench.runtime.lose_sandbox(pod.sandbox.id, containers=False)
+        after = await bench.until(lambda p: container(p)["restartCount"] == 1)
+        assert after["status"]["podIP"] == before["status"]["podIP"]
+
+    play(scenario)
+
+
+def test_sandboxes_get_their_handler_and_ids_of_their_own() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.api.create(
+            RUNTIME_CLASS, b'{"metadata": {"name": "gvisor"}, "handler": "runsc"}'
+        )
+        await bench.create("p", runtimeClassName="gvisor")
+        for name in "ab":
+            await bench.create(name, hostUsers=False)
+            await bench.until(ready, name)
+            await bench.kill()
+            bench.start()
+        made = {p.pod.name: p.sandbox for p in await bench.runtime.list_pods()}
+        assert (made["p"].runtime_handler, made["p"].root_id) == ("runsc", 0)
+        assert made["b"].root_id - made["a"].root_id == 65536 < made["a"].root_id
+
+    play(scenario)
+
+
+class Logind:
+    """Allows a delay of a minute."""
+
+    locked = shutting_down = False
+
+    async def most_delay_s(self) -> float:
+        return 60
+
+    @contextlib.asynccontextmanager
+    async def delaying(self):
+        self.locked = True
+        yield
+        self.locked = False
+
+    async def wait_until(self, *, shutting_down: bool) -> None:
+        await until(lambda: self.shutting_down == shutting_down, within_s=600)
+
+
+@pytest.mark.parametrize(("total", "critical", "story"), [
+    ("30s", "10s", [(0, "web", 20), (20, "logs", 10)]),
+    ("4m", "3m", [(0, "web", 15), (15, "logs", 30)]),
+])  # fmt: skip
+def test_a_shutdown_waits_for_ordinary_then_critical_pods(total, critical, story) -> None:
+    async def scenario(bench: Bench) -> None:
+        flags = ShutdownFlags(
+            shutdown_grace_period=total, shutdown_grace_period_critical_pods=critical
+        )
+        logind = Logind()
+        shutdown = GracefulShutdown(flags, bench.agent, logind)
+        bench.agent.plugins.append(shutdown)
+        async with asyncio.TaskGroup() as tasks:
+            task = tasks.create_task(shutdown.run())
+            await bench.create("logs", containers=[one("logs")], priority=2_000_001_000)
+            await bench.create("p", containers=[one("web")])
+            await bench.until(ready)
+            logind.shutting_down = True
+            await until(lambda: not ready(bench.api.objects(NODE)[0]), within_s=1)
+            await bench.create("late")
+            await until(lambda: not logind.locked, within_s=60)
+            assert bench.runtime.story() == story
+            reasons = {p["metadata"]["name"]: p["status"]["reason"] for p in bench.api.objects(POD)}
+            assert reasons == {"p": "Terminated", "logs": "Terminated", "late": "NodeShutdown"}
+            assert (
+                condition(await bench.pod("p"), "DisruptionTarget")["reason"]
+                == "TerminationByKubelet"
+            )
+            logind.shutting_down = False
+            await until(lambda: logind.locked and ready(bench.api.objects(NODE)[0]), within_s=15)
+            task.cancel()
+
+    play(scenario, runtime=Stubborn)
