@@ -101,7 +101,10 @@ class _Peers:
         return data.vtep_mac.lower(), port
 
     def _unreachable(self, peer: Peer, data: BackendData) -> str:
-        backend = self._backend
+        backend, host = self._backend, peer.public_ip
+        broadcast = host == self._segment.broadcast_address and self._segment.num_addresses > 2
+        if broadcast or host.is_multicast or host.is_unspecified:
+            return f"PublicIP {host} is not the address of a host"
         if backend.type == HOST_GW and peer.public_ip not in self._segment:
             return (
                 f"host-gw needs both hosts on one layer 2 network, and {peer.public_ip} is not in "

@@ -44,6 +44,7 @@ CNI_FILE = "10-wherry.conflist"
 CNI_PLUGINS = ("bridge", "host-local", "loopback", "portmap")
 TUNNEL_CHAIN = "WHERRY-TUNNEL"
 """Not FLANNEL-: an older version of the overlay, without this chain, must leave it alone."""
+_PROBE_CHAIN = f"{TUNNEL_CHAIN}-PROBE"
 OWNED_CHAINS = ("FLANNEL-", TUNNEL_CHAIN)
 
 
@@ -214,7 +215,7 @@ def host_rules(
     """
     note = '-m comment --comment "flanneld masq"'
     forward = '-m comment --comment "flanneld forward"'
-    tunnel = '-m comment --comment "flanneld vxlan"'
+    udp = "-p udp -m udp --dport"
     masquerade = (
         f"-m mark --mark 0x4000/0x4000 {note} -j RETURN",
         f"-s {network} -d {network} {note} -j RETURN",
@@ -227,16 +228,14 @@ def host_rules(
         chains={
             Chain("nat", "FLANNEL-POSTRTG"): masquerade if options.masquerade else (),
             Chain("filter", "FLANNEL-FWD"): accept if options.forward_rules else (),
-            Chain("filter", TUNNEL_CHAIN): (
-                f"-s {network} -p udp -m udp --dport {PROBE_PORT} -j ACCEPT",
-                f"-p udp -m udp ! --dport {port} -j RETURN",
-                *(f"-s {sender} {tunnel} -j ACCEPT" for sender in _collapse(peers)),
-            ),
+            Chain("filter", TUNNEL_CHAIN): tuple(f"-s {s} -j ACCEPT" for s in _collapse(peers)),
+            Chain("filter", _PROBE_CHAIN): (f"-s {network} -j ACCEPT",),
         },
         jumps=(
             Jump(Chain("nat", "POSTROUTING"), f"{note} -j FLANNEL-POSTRTG"),
             Jump(Chain("filter", "FORWARD"), f"{forward} -j FLANNEL-FWD"),
-            Jump(Chain("filter", "INPUT"), f"-p udp {tunnel} -j {TUNNEL_CHAIN}", first=True),
+            Jump(Chain("filter", "INPUT"), f"{udp} {PROBE_PORT} -j {_PROBE_CHAIN}", first=True),
+            Jump(Chain("filter", "INPUT"), f"{udp} {port} -j {TUNNEL_CHAIN}", first=True),
         ),
     )
 

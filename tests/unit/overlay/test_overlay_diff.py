@@ -124,6 +124,7 @@ def test_which_way_packets_take(backend: Backend, peer: SubnetLease, direct: boo
         ("vxlan", lease(2, vni=7), "VNI is 7, ours 1"),
         ("vxlan", lease(2, ip="nonsense"), "'nonsense' is no IPv4 address"),
         ("vxlan", lease(2, ip="192.0.2.100"), "is our own"),
+        ("host-gw", lease(2, backend="host-gw", ip="192.0.2.127"), "not the address of a host"),
         ("vxlan", lease(4, mac=3), "belongs to the host 192.0.2.3"),
         ("vxlan", named("192.0.2.0-24"), "not a part of the pod network"),
         ("vxlan", named("10.244.3.128-25"), "overlaps"),
