@@ -210,11 +210,11 @@ def test_the_life_of_a_csi_volume(play: Play, containerd: ContainerdHost) -> Non
             for part, value in (("name", "key"), ("namespace", "${pvc.namespace}"))
         }
         await m.create(SECRET, "key", stringData={"password": "p"})
-        await m.create(CSI_DRIVER, name, **driver)
-        await m.create(STORAGE_CLASS, "csi", **chosen)
+        await m.world.api.create(CSI_DRIVER, orjson.dumps(driver))
+        await m.world.api.create(STORAGE_CLASS, orjson.dumps(chosen))
         await m.until(CSI_NODE, lambda found: found and found[0]["spec"].get("drivers"))
 
-        template = {"volumeClaimTemplate": {"spec": claim_spec(storageClassName="csi")}}
+        template = {"volumeClaimTemplate": {"spec": claim_spec(storageClassName="csi-hostpath")}}
         volumes = {"v": {"ephemeral": template}, "inline": {"csi": {"driver": name}}}
         script = f"touch /inline/f /v/f; {FOREVER}"
         await m.create(POD, "a", spec=spec(script, volumes, securityContext=OWNED))
