@@ -7,11 +7,11 @@ wherry up                                        a node or master, where `wherry
 """
 
 import asyncio
+import contextlib
 import ipaddress
 import logging
 import os
 import shlex
-import shutil
 import sys
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -212,7 +212,16 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         run(lambda given: _up(machine, given), process)
     finally:
         if scratch:
-            shutil.rmtree(machine.directory, ignore_errors=True)
+            _discard(machine.directory)
+
+
+def _discard(directory: Path) -> None:
+    """Remove a data directory, but not the files of volumes that are still mounted in it."""
+    from wherry.agent.mounts import LinuxMounter  # late: `up` stays small while it runs
+    from wherry.agent.storage.built_in import discard
+
+    with contextlib.suppress(OSError):
+        discard(directory, LinuxMounter())
 
 
 def _host(name: str, address: str) -> Host:
