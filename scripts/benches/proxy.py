@@ -16,6 +16,7 @@ import time
 from ipaddress import IPv4Address
 from pathlib import Path
 
+import _policy
 import msgspec
 from _report import Report
 from netns_lab import Place, lab
@@ -113,6 +114,7 @@ async def measure_all(report: Report, *, small: bool) -> None:
         with tempfile.TemporaryDirectory() as directory:
             async with lab(Path(directory), 2) as made:
                 await measure(report, mode, 200 if small else 5000, *made.hosts)
+    await _policy.measure(report, small=small)
 
 
 def main() -> int:
