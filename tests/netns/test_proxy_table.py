@@ -106,9 +106,12 @@ async def ask(place: Place, cell: Cell) -> str:
             return ERRORS.get(error.errno or 0, str(error))
 
 
-async def holds(place: Place, cell: Cell, nodes: dict[str, str]) -> bool | str:
+async def holds(
+    place: Place, cell: Cell, nodes: dict[str, str], seats: asyncio.Semaphore
+) -> bool | str:
     """Return True, or what happened instead."""
-    seen = await ask(place, cell)
+    async with seats:
+        seen = await ask(place, cell)
     if seen == "forbidden" and cell.protocol == "UDP" and cell.source.startswith("node"):
         return cell.expected in ("dropped", "refused") or seen
     names = {place.address: "client", place.address6: "client", **nodes}
@@ -126,7 +129,7 @@ def test_every_cell_in_both_modes(tmp_path: Path, backend: str) -> None:
                 for node, family in product(("node-1", "node-2"), w.families)
                 for address in await NetlinkNodeHost(places[node].thread).local_addresses(family)
             }
-            wrong = []
+            wrong, seats = [], asyncio.Semaphore(64)  # fewer than the listener's backlog
             for mode in PROGRAMS:
                 async with w.proxies(mode):
                     await w.programmed()
@@ -135,7 +138,7 @@ def test_every_cell_in_both_modes(tmp_path: Path, backend: str) -> None:
                     for silent in (False, True):  # silence counts once the paths are known to work
                         part = [c for c in cells(w) if (c.expected == "dropped") == silent]
                         seen = await asyncio.gather(
-                            *(holds(places[c.source], c, nodes) for c in part)
+                            *(holds(places[c.source], c, nodes, seats) for c in part)
                         )
                         assert part
                         wrong += [
