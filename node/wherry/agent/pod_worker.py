@@ -35,7 +35,7 @@ from wherry.agent.pod_state import ending
 from wherry.agent.pod_volumes import PodVolumes
 from wherry.agent.prober import Prober
 from wherry.agent.projection import MountError
-from wherry.agent.resize import NodeSize, promised
+from wherry.agent.resize import NodeSize, as_reported, size_of
 from wherry.agent.resizer import Resizer
 from wherry.agent.runtime import RuntimePod
 from wherry.agent.runtime_config import PodRef
@@ -97,7 +97,7 @@ class PodWorker:
         pod = self._pod
         if pod is None or pod.status.phase in ("Succeeded", "Failed"):
             return NodeSize()
-        return promised(pod, self.runtime, self._resizer.applied)
+        return size_of(self._resizer.granted or as_reported(pod))
 
     def update(self, pod: Pod | None) -> None:
         """Take the pod as the API server has it now; None: it is gone."""

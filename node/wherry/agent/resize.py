@@ -134,7 +134,7 @@ def as_reported(pod: Pod) -> Pod:
 
 def promised(pod: Pod, runtime: RuntimePod, applied: Applied) -> NodeSize:
     """Return the pod's reserved resources: those of its containers, or its requests before that."""
-    return _size(as_running(pod, runtime, applied))
+    return size_of(as_running(pod, runtime, applied))
 
 
 def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[str, str]:
@@ -146,7 +146,7 @@ def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[
         size: What the node has.
         others: What its other pods have reserved.
     """
-    asked = _size(pod)
+    asked = size_of(pod)
     deferred = ""
     for name in ("cpu", "memory"):
         wants, most = asked.of(name), size.of(name)
@@ -162,7 +162,8 @@ def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[
     return ("Deferred", deferred) if deferred else ("", "")
 
 
-def _size(pod: Pod) -> NodeSize:
+def size_of(pod: Pod) -> NodeSize:
+    """Return the cpu and memory that the pod requests."""
     requests = pod_requests(pod)
     return NodeSize(requests["cpu"], requests["memory"])
 
