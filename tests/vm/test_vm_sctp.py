@@ -1,0 +1,14 @@
+"""SCTP Services, on a kernel that has SCTP sockets."""
+
+import pytest
+
+from vmlib.checks import ANSWERS_S, Cluster
+from vmlib.layout import PROJECT
+
+pytestmark = pytest.mark.vm
+
+
+def test_an_association_through_cluster_ip_and_node_port(cluster: Cluster) -> None:
+    cluster.machines[0].run("modprobe", "sctp")
+    program = (f"{PROJECT}/.venv/bin/python", f"{PROJECT}/tests/support/sctp_hosts.py")
+    assert cluster.machines[0].run(*program, timeout_s=ANSWERS_S).strip() == "passed"
