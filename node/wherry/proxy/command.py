@@ -31,9 +31,7 @@ from wherry.proxy.policy.render import TABLE as POLICY_TABLE
 from wherry.proxy.proxy import Proxy
 
 
-def _cleanup(
-    _context: click.Context, _parameter: click.Parameter, asked: bool
-) -> None:  # click's signature
+def _cleanup(_context: click.Context, _parameter: click.Parameter, asked: bool) -> None:
     """Clean up and exit. Click calls this before it misses the flags that were not given."""
 
     async def main(_runtime: Runtime) -> None:
