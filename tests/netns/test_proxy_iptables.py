@@ -9,7 +9,7 @@ from netns_lab import lab
 from portal_cases import every_feature
 
 from wherry.host.iptables import FakeIptables, Iptables, IptablesCommand
-from wherry.host.ruleset import Chain, RuleSet, after, diff
+from wherry.host.ruleset import Chain, RuleSet, diff
 from wherry.host.thread import HostError
 from wherry.overlay.plan import OWNED_CHAINS as OVERLAY_CHAINS
 from wherry.overlay.plan import HostOptions, host_rules
@@ -37,11 +37,12 @@ def test_what_is_rendered_is_what_iptables_prints(tmp_path: Path, variant: str) 
         async with lab(tmp_path, 1) as made:
             iptables = IptablesCommand(made.hosts[0].thread, variant)
             rules = render(PORTALS, FACTS)
-            expected = after(rules, await iptables.save(), owned=OWNED_CHAINS)
+            expected = FakeIptables()
+            await apply(expected, rules, OWNED_CHAINS)
             assert await apply(iptables, rules, OWNED_CHAINS)
             saved = await iptables.save()
             assert {c: sorted(r) for c, r in saved.items()} == {
-                c: sorted(r) for c, r in expected.items()
+                c: sorted(r) for c, r in expected.chains.items()
             }
             assert await apply(iptables, rules, OWNED_CHAINS) == []
 

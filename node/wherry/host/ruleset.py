@@ -114,19 +114,6 @@ def diff(
     return inputs
 
 
-def after(desired: RuleSet, actual: Saved, *, owned: tuple[str, ...]) -> dict[Chain, list[Rule]]:
-    """Return the output of `iptables-save` after the inputs of `diff` were applied."""
-    kept = {c: list(r) for c, r in actual.items() if not c.name.startswith(owned)}
-    for chain, rule in _old_jumps(desired, actual, owned):
-        kept[chain].remove(rule)
-    kept.update({chain: list(rules) for chain, rules in desired.chains.items()})
-    for jump in desired.jumps:
-        rules = kept.setdefault(jump.chain, [])
-        if jump.rule not in rules:
-            rules.insert(0 if jump.first else len(rules), jump.rule)
-    return kept
-
-
 def _jump_lines(jumps: Iterable[Jump], actual: Saved) -> Iterator[tuple[str, str]]:
     for jump in jumps:
         found = list(actual.get(jump.chain, ())).count(jump.rule)

@@ -104,7 +104,6 @@ class FakeNodeHost:
 
     def __init__(self, addresses: frozenset[str] = frozenset()) -> None:
         self.addresses = addresses
-        self.localnet = False
 
     async def local_addresses(self, family: str) -> frozenset[str]:
         """Return the addresses that the test gave."""
@@ -114,8 +113,7 @@ class FakeNodeHost:
         """Do nothing."""
 
     async def tune(self, *, localnet: bool) -> None:
-        """Remember whether `route_localnet` was ever set."""
-        self.localnet |= localnet
+        """Do nothing."""
 
 
 def _conntrack_setting(name: str) -> int:
