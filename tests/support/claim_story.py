@@ -116,8 +116,6 @@ def play(told: Callable[[Story], Awaitable[None]], *, unlucky_seed: int = 0) -> 
     async def main(world: World) -> None:
         story, rng = Story(world), Random(unlucky_seed)
         await story.create(manifest(kinds.NAMESPACE, "kube-system"))
-        for namespace in ("default", "kube-system"):
-            await world.create(kinds.SERVICE_ACCOUNT, namespace, name="default")
         for name in ("n1", "n2"):
             await world.create(kinds.NODE, **node_object(name))
             await world.api.patch(kinds.NODE, name, b'{"spec": {"taints": null}}')

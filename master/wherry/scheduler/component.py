@@ -2,21 +2,24 @@
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from random import Random
 from typing import Any, Final, TypeVar
 
 from wherry.api.clock import Clock
+from wherry.api.errors import StatusError, UnavailableError
 from wherry.api.kinds import (
     NAMESPACE,
     NODE,
     POD,
     POD_DISRUPTION_BUDGET,
+    RESOURCE_CLAIM,
     SERVICE,
     Kind,
 )
-from wherry.api.objects import Service
+from wherry.api.objects import Decoder, Service
 from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.events import EventRecorder
@@ -31,6 +34,7 @@ from wherry.scheduler.term import Term
 from wherry.scheduler.views import Node, Object, Pod, PodDisruptionBudget
 
 LEASE_NAME: Final = "kube-scheduler"
+_CATCH_UP_S: Final = 0.2
 T = TypeVar("T", bound=HasMetadata)
 
 
@@ -151,9 +155,26 @@ class Scheduler:
             )
             await elector.run(lead)
 
+    async def _catch_up(self) -> None:
+        """Wait until the watch shows the former leader's allocations.
+
+        A volume is protected by its resourceVersion, but a device has no object that would conflict.
+        """
+        watch = next(each for each, _ in self._informers if each.kind == RESOURCE_CLAIM)
+        newest = None
+        while True:
+            with suppress(StatusError, UnavailableError):
+                if newest is None:
+                    claims = map(Decoder(Object), (await self._api.list(RESOURCE_CLAIM)).items)
+                    newest = max((int(c.metadata.resource_version) for c in claims), default=0)
+                if watch.revision >= newest:
+                    return
+            await asyncio.sleep(_CATCH_UP_S)
+
     async def _lead(self, events: Mapping[str, EventRecorder]) -> None:
         """Start from what the API server has: what a former term assumed may not have happened."""
         config = self._config
+        await self._catch_up()
         self._term = term = Term(
             self._api,
             clock=self._clock,

@@ -55,6 +55,15 @@ def takers(
     return taken + evicting
 
 
+def claim_events(pod: PodInfo) -> ClusterEvent:
+    """Return the events that a pod with claims waits for, whichever plugin has rejected it.
+
+    It may lack room now, get it while its claim is not ready, and need only the claim after that.
+    """
+    events = ClusterEvent.STORAGE | ClusterEvent.POD_GONE if pod.claims else ClusterEvent(0)
+    return events | ClusterEvent.DEVICE if pod.pod.spec.resource_claims else events
+
+
 def claimants(waiting: Iterable[Queued], kind: Kind, old: Any, new: Any) -> list[str]:
     """Return the uids of the pods that a change of an object in `Claimable` may help."""
     event = ClusterEvent.DEVICE if kind.group == RESOURCE_CLAIM.group else ClusterEvent.STORAGE

@@ -27,7 +27,7 @@ from wherry.scheduler.cache import Cache
 from wherry.scheduler.core import Bind, Decision, Unschedulable, prepare, schedule
 from wherry.scheduler.equivalence import EquivalenceCache
 from wherry.scheduler.framework import BindPlugin, ClusterEvent, Profile, Rejection
-from wherry.scheduler.hints import claimants, related, takers
+from wherry.scheduler.hints import claim_events, claimants, related, takers
 from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.nomination import Nominations
 from wherry.scheduler.pre_binder import PreBinder
@@ -272,7 +272,8 @@ class Term:
                 entry.offered = ""
                 return decision
             case Unschedulable():
-                self.queue.park(entry, self._profile(entry.info).wakes(decision.plugins))
+                wakes = self._profile(entry.info).wakes(decision.plugins)
+                self.queue.park(entry, wakes | claim_events(entry.info))
                 return Pending(decision.message, room)
 
     def _schedule(self, info: PodInfo) -> Decision:

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from claim_objects import claim, disk, manifest, mounts, pod_with, storage_class, volume
 from claim_story import Story, play
+from schedule_objects import node_object
 from virtual_loop import until
 
 from wherry.api.errors import ForbiddenError
@@ -60,6 +61,20 @@ def test_the_life_of_a_static_volume() -> None:
     play(told)
 
 
+def test_a_pod_that_lacked_a_node_first_still_hears_of_its_claim() -> None:
+    async def told(s: Story) -> None:
+        for name in ("n1", "n2"):
+            await s.delete(NODE, name)
+        await s.create(
+            claim("c"), pod_with("p", volumes=mounts("c"), tolerations=[{"operator": "Exists"}])
+        )
+        await s.create((NODE, node_object("n3")))
+        await s.create(volume("v"))
+        assert s.placed() == {"p": "n3"}
+
+    play(told)
+
+
 def test_which_volume_a_claim_gets() -> None:
     async def told(s: Story) -> None:
         await s.create(
@@ -98,7 +113,7 @@ def test_which_volume_a_claim_gets() -> None:
 
 
 def test_provisioning_and_expansion(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(term, "MOST_CALLS", 1)
+    monkeypatch.setattr(term, "MOST_CALLS", 2)  # as many as there are pods that wait
 
     async def told(s: Story) -> None:
         await s.create(claim("data"), claim("none", storageClassName=""))
