@@ -1,0 +1,39 @@
+"""When the agent deletes the ResourceSlices of a DRA driver."""
+
+import asyncio
+
+import pytest
+from claim_objects import DRIVER, devices
+from default_rights import user_named
+from registry_world import World, in_world
+
+from wherry.agent.dra.drivers import WIPE_AFTER_S, Drivers
+from wherry.agent.plugin_watcher import Plugin
+from wherry.api.kinds import RESOURCE_SLICE
+from wherry.apiserver.registry.local_api import LocalApi
+from wherry.client.plugin import PluginError
+
+
+def test_slices_outlast_a_restart_of_their_driver_but_not_its_removal() -> None:
+    async def story(w: World) -> None:
+        async def left_after(seconds: float) -> list[str]:
+            await asyncio.sleep(seconds)
+            return [each["metadata"]["name"] for each in await w.objects(RESOURCE_SLICE)]
+
+        for kind, obj in (devices("n1"), devices("n2"), devices("n1", name="old", driver="old.io")):
+            await w.create(kind, **obj)
+        drivers = Drivers(LocalApi(w.registry, user_named("system:node:n1")), "n1")
+        plugin = Plugin(DRIVER, "", ("v1beta1.DRAPlugin",))
+        with pytest.raises(PluginError, match="none of the services"):
+            await drivers.register(Plugin("old.io", "", ("1.0.0",)))
+        async with asyncio.TaskGroup() as group:
+            task = group.create_task(drivers.run())
+            for _ in range(2):
+                await drivers.register(plugin)
+                assert await left_after(WIPE_AFTER_S + 1) == ["n1", "n2"]
+                drivers.deregister(plugin)
+                assert await left_after(WIPE_AFTER_S - 1) == ["n1", "n2"]
+            assert await left_after(2) == ["n2"]
+            task.cancel()
+
+    in_world(story)

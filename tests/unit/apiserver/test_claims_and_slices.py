@@ -1,0 +1,141 @@
+"""Rules for ResourceSlices, selectors and allocations; what a node may write for its drivers."""
+
+from typing import Any
+
+import pytest
+from claim_objects import DRIVER, Json, claim, device_claim, devices, on, request, selectors
+from default_rights import user_named
+from registry_world import World, in_world
+from strategy_cases import created, cut, refused, status_refused, step_refused
+
+from wherry.api import kinds
+from wherry.api.errors import ForbiddenError
+from wherry.apiserver.access import node
+from wherry.apiserver.access.gate import selected
+from wherry.apiserver.registry.local_api import LocalApi
+from wherry.apiserver.verbs import Attributes
+from wherry.kinds.usage import tracked, usage_of
+
+R, D = "resource.k8s.io/v1", "spec.devices[0]"
+
+
+def one(**fields: Any) -> Json:
+    return {"devices": [{"name": "a", **fields}]}
+
+
+@pytest.mark.parametrize(
+    ("spec", "expected"),
+    [
+        (one(attributes={"v": {"version": "1.2.3"}, "a.b/c": {"bool": False}}), []),
+        (
+            {"pool": {"resourceSliceCount": None}},
+            ["spec.pool.resourceSliceCount: Invalid value: 0"],
+        ),
+        ({"pool": {"name": "a/B"}}, ['spec.pool.name: Invalid value: "B"']),
+        ({"devices": [{"name": "a"}] * 2}, ['spec.devices[1].name: Duplicate value: "a"']),
+        (one(attributes={"v": {"version": "1"}}), [f"{D}.attributes[v].version: Invalid"]),
+        (one(attributes={"a-b": {"int": 1}}), [f'{D}.attributes[a-b]: Invalid value: "a-b"']),
+        (one(attributes={"v": {}}), [f"{D}.attributes[v]: Invalid"]),
+        (one(attributes={"v": {"ints": [1]}}), [f"{D}.attributes[v].ints: Forbidden"]),
+        (
+            one(capacity={"c": {"value": "1", "requestPolicy": {}}}),
+            [f"{D}.capacity[c].requestPolicy"],
+        ),
+        (one(taints=[{"key": "k"}]), [f"{D}.taints[0].effect: Required"]),
+        (one(nodeName="n1"), [f"{D}: Invalid"]),
+        (one() | {"nodeName": None, "perDeviceNodeSelection": True}, [f"{D}: Required"]),
+        ({"nodeSelector": on("n1")}, ['spec: Invalid value: "{`nodeName`, `nodeSelector`}"']),
+    ],
+)
+def test_slices(spec: Json, expected: list[str]) -> None:
+    assert (
+        cut(refused(f"{R}/ResourceSlice", devices("n1")[1], {"spec": spec}), expected) == expected
+    )
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("", "Required"),
+        ("1 +", "compilation failed"),
+        ("device.typo", "undefined field"),
+        ("device.driver", "must evaluate to bool"),
+    ],
+)
+def test_selectors_are_compiled(text: str, said: str) -> None:
+    [cause] = refused(f"{R}/DeviceClass", {"spec": {"selectors": selectors(text)}})
+    assert said in cause
+
+
+def given(name: str = "r") -> Json:
+    result = {"request": name, "driver": DRIVER, "pool": "p", "device": "a"}
+    return {"allocation": {"devices": {"results": [result]}}}
+
+
+POD = {"resource": "pods", "name": "p", "uid": "u"}
+REPORT = {"devices": [{"driver": DRIVER, "pool": "p", "device": "a"}]}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "fields"),
+    [
+        ({}, given() | REPORT | {"reservedFor": [POD]}, []),
+        ({}, {"allocation": {}}, []),
+        (given() | REPORT, REPORT, []),
+        ({}, REPORT, ["status.devices[0]"]),
+        ({}, {"reservedFor": [POD]}, ["status.reservedFor"]),
+        ({}, given() | {"reservedFor": [POD, POD]}, ["status.reservedFor[1].uid"]),
+        ({}, given("other"), ["status.allocation.devices.results[0].request"]),
+        (given(), {"allocation": {}}, ["status.allocation"]),
+    ],
+)
+def test_the_status_of_a_claim(old: Json, new: Json, fields: list[str]) -> None:
+    found = status_refused(f"{R}/ResourceClaim", device_claim("c")[1] | {"status": old}, new)
+    assert [text.partition(":")[0] for text in found] == fields
+
+
+def test_a_quota_counts_the_most_devices_that_a_claim_may_get() -> None:
+    either = {"firstAvailable": [{"deviceClassName": "gpu", "count": n} for n in (4, 2)]}
+    kind, obj = device_claim("c", request(), request(allocationMode="All"), either)
+    [name] = tracked(kind, ["pods", "gpu.deviceclass.resource.k8s.io/devices"])
+    assert usage_of(kind, obj, now=0)[name] == "37"
+
+
+def test_a_data_source_stands_in_both_fields() -> None:
+    address, source = "v1/PersistentVolumeClaim", {"kind": "PersistentVolumeClaim", "name": "a"}
+    old = created(address, claim("c", dataSourceRef=source)[1])
+    assert old["spec"]["dataSource"] == source
+    assert step_refused(address, old, {"spec": {"dataSource": None}}) == []
+
+
+@pytest.mark.parametrize("name", ["n1", "n2"])
+def test_a_node_reads_only_its_own(name: str) -> None:
+    slices = Attributes("list", "resource.k8s.io", "v1", "resourceslices")
+    csi_node = Attributes("get", "storage.k8s.io", "v1", "csinodes", "", "", name)
+    for asked in (selected(slices, f"spec.nodeName={name}"), csi_node):
+        assert node.decide("n1", asked, lambda *_: False).allowed == (name == "n1")
+
+
+def test_a_node_writes_only_its_own() -> None:
+    async def story(w: World) -> None:
+        api, pvc = LocalApi(w.registry, user_named("system:node:n1")), kinds.PERSISTENT_VOLUME_CLAIM
+        await w.create(kinds.RESOURCE_SLICE, **devices("n2")[1])
+        await w.create(pvc, "default", **claim("c")[1])
+        await api.create(kinds.CSI_NODE, b'{"metadata": {"name": "n1"}, "spec": {}}')
+        await api.patch(
+            pvc,
+            "c",
+            b'{"status": {"capacity": {"storage": "2Gi"}}}',
+            "default",
+            subresource="status",
+        )
+        with pytest.raises(ForbiddenError, match="CSINode with the same name"):
+            await api.create(kinds.CSI_NODE, b'{"metadata": {"name": "n2"}, "spec": {}}')
+        with pytest.raises(ForbiddenError, match="same NodeName"):
+            await api.delete(kinds.RESOURCE_SLICE, "n2")
+        with pytest.raises(ForbiddenError, match="fields other than"):
+            await api.patch(
+                pvc, "c", b'{"status": {"phase": "Bound"}}', "default", subresource="status"
+            )
+
+    in_world(story)
