@@ -1,8 +1,7 @@
 """The agent of one node: a worker for each pod, and what they share.
 
     pods informer (or, before it has synced, the checkpoint) -> workers by uid
-    runtime events -> the worker of the container's pod
-    slow relist    -> workers of pods that changed unseen; orphans, once the pods were listed
+    `pleg`: changes in the runtime -> the worker of the pod; orphans, once the pods were listed
     heartbeats, garbage, log rotation, the HTTPS server
 
 `Agent` starts tasks and passes events to workers; it decides nothing. It may be killed at any moment
@@ -28,16 +27,14 @@ from wherry.agent.isolation.plugin import Isolation
 from wherry.agent.machine import Machine
 from wherry.agent.node_object import NodeIdentity, NodeState
 from wherry.agent.plan import Rejection
+from wherry.agent.pleg import RECONNECT_S, Pleg
 from wherry.agent.pod_host import PodHost
 from wherry.agent.pod_plugin import PodPlugin
 from wherry.agent.pod_worker import PodWorker
 from wherry.agent.probe_runner import ProbeRunner
 from wherry.agent.resize import NodeSize
 from wherry.agent.runtime import (
-    ContainerState,
     Runtime,
-    RuntimeEvent,
-    RuntimeEventKind,
     RuntimeHealth,
     RuntimePod,
     RuntimeRefusedError,
@@ -53,8 +50,6 @@ from wherry.client.api import Api
 from wherry.client.informer import Informer
 
 log = logging.getLogger(__name__)
-RELIST_S: Final = 15.0
-RECONNECT_S: Final = 1.0
 FIRST_LIST_S: Final = 3.0
 """How long a new agent waits for an API server before it acts on its checkpoint."""
 START_SLOTS: Final = 8
@@ -128,10 +123,8 @@ class Agent:
         self._pods = pods
         self._nodes = nodes
         self._workers: dict[str, PodWorker] = {}
-        self._homes: dict[str, PodRef] = {}
-        self._prints: dict[str, tuple[object, ...]] = {}
+        self._pleg = Pleg(parts.runtime, self._workers, self._orphan, rng)
         self._tasks: asyncio.TaskGroup | None = None
-        self._relist = asyncio.Event()
         self._node_state: NodeState | None = None
         self._isolation = Isolation(api, parts.runtime, config.settings)
         self.plugins: list[PodPlugin] = [self._isolation, Fit(parts.offer, self._node)]
@@ -243,8 +236,9 @@ class Agent:
             self._adopt(saved)
             self.started.set()
             self._tasks.create_task(self._forget_unbound())
-            self._tasks.create_task(self._follow_events())
-            self._tasks.create_task(self._relist_loop())
+            if self.config.runtime_events:
+                self._tasks.create_task(self._pleg.follow_events())
+            self._tasks.create_task(self._pleg.run())
 
     def _adopt(self, saved: Mapping[str, SavedPod]) -> None:
         """Start the workers; pods that were admitted before come first, then the older ones."""
@@ -318,9 +312,7 @@ class Agent:
     async def _run_worker(self, worker: PodWorker) -> None:
         await worker.run()
         self._workers.pop(worker.ref.uid, None)
-        self._prints.pop(worker.ref.uid, None)
-        for known in [i for i, ref in self._homes.items() if ref.uid == worker.ref.uid]:
-            del self._homes[known]
+        self._pleg.forget(worker.ref.uid)
 
     async def _forget_unbound(self) -> None:
         """End pods of the checkpoint that the API server's first list does not have."""
@@ -329,64 +321,18 @@ class Agent:
         for uid, worker in list(self._workers.items()):
             if uid not in bound and not (worker.pod is not None and worker.pod.static):
                 worker.update(None)
-        self._relist.set()
+        self._pleg.relist.set()
 
     # -- the runtime --------------------------------------------------------------------------
 
     def _seen(self, runtime: RuntimePod) -> None:
-        uid = runtime.pod.uid
         self._parts.host.link_logs(runtime)
-        self._prints[uid] = _fingerprint(runtime)
-        for sandbox in runtime.sandboxes:
-            self._homes[sandbox.id] = runtime.pod
-        for container in runtime.containers:
-            self._homes[container.id] = runtime.pod
+        self._pleg.seen(runtime)
 
-    async def _follow_events(self) -> None:
-        if not self.config.runtime_events:
-            return
-        while True:
-            try:
-                async for event in self._parts.runtime.events():
-                    self._route(event)
-            except UnavailableError as error:
-                log.warning("%s; again in %.0f s", error, RECONNECT_S)
-            await asyncio.sleep(RECONNECT_S)
-
-    def _route(self, event: RuntimeEvent) -> None:
-        home = self._homes.get(event.id)
-        worker = self._workers.get(home.uid) if home is not None else None
-        if worker is None:
-            if event.kind is not RuntimeEventKind.STARTED:
-                self._relist.set()
-            return
-        worker.wake()
-
-    async def _relist_loop(self) -> None:
-        """List all pods of the runtime from time to time, because events may have been lost."""
-        while True:
-            try:
-                async with asyncio.timeout(RELIST_S * (0.9 + 0.2 * self._rng.random())):
-                    await self._relist.wait()
-            except TimeoutError:
-                pass
-            self._relist.clear()
-            try:
-                await self._compare()
-            except (UnavailableError, RuntimeRefusedError) as error:
-                log.warning("relist: %s", error)
-            await asyncio.sleep(RECONNECT_S / 10)
-
-    async def _compare(self) -> None:
-        actual = {p.pod.uid: p for p in await self._parts.runtime.list_pods()}
-        for uid, worker in list(self._workers.items()):
-            runtime = actual.pop(uid, RuntimePod(worker.ref))
-            if _fingerprint(runtime) != self._prints.get(uid):
-                worker.wake()
-        if self._pods.synced.is_set():
-            for orphan in actual.values():  # its pod is gone, so nothing else stops it
-                log.info("orphan %s/%s", orphan.pod.namespace, orphan.pod.name)
-                self._new_worker(orphan.pod).update(None)
+    def _orphan(self, ref: PodRef) -> None:
+        if self._pods.synced.is_set():  # its pod is gone, so nothing else stops it
+            log.info("orphan %s/%s", ref.namespace, ref.name)
+            self._new_worker(ref).update(None)
 
     # -- the node -----------------------------------------------------------------------------
 
@@ -429,10 +375,3 @@ def _seniority(pod: Pod) -> tuple[bool, str]:
 def _youth(worker: PodWorker) -> tuple[bool, str]:
     meta = worker.pod.metadata if worker.pod is not None else None
     return meta is not None, (meta.creation_timestamp or "") if meta is not None else ""
-
-
-def _fingerprint(runtime: RuntimePod) -> tuple[object, ...]:
-    return (
-        tuple((s.id, s.ready) for s in runtime.sandboxes),
-        tuple((c.id, c.state) for c in runtime.containers if c.state is not ContainerState.CREATED),
-    )

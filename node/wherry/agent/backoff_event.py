@@ -1,14 +1,16 @@
-"""Records one BackOff event for each container that waits before its restart."""
+"""Records one BackOff event for each container that waits before its restart or its next pull."""
 
 import logging
 
 from wherry.agent.container_actions import PodEvents
 from wherry.agent.crash_loop import restart_at
+from wherry.agent.failures import Failures
 from wherry.agent.plan import Snapshot
 from wherry.agent.pod_state import newest
 from wherry.agent.restart import will_restart
 from wherry.agent.runtime import ContainerState
 from wherry.agent.status import crash_loop_message
+from wherry.agent.views import Pod
 
 log = logging.getLogger(__name__)
 
@@ -39,3 +41,19 @@ class CrashLoops:
             text = f"Back-off restarting failed container {container.name} in pod {pod.full_name}"
             self._events.container(pod, container, "Warning", "BackOff", text)
             log.info(crash_loop_message(container.name, pod, record.backoff_s))
+
+
+def begin_image_backoff(
+    pod: Pod, failures: Failures, events: PodEvents, now: float
+) -> float | None:
+    """Change a reported ErrImagePull to ImagePullBackOff; return when that is due."""
+    due = []
+    for name, change_at in failures.failed_pulls():
+        if container := pod.container(name):
+            due.append(change_at)
+            if now >= change_at:
+                message = f'Back-off pulling image "{container.image}"'
+                failures.back_off(name, message)
+                events.container(pod, container, "Normal", "BackOff", message)
+                events.container(pod, container, "Warning", "Failed", "Error: ImagePullBackOff")
+    return min(due, default=None)

@@ -3,10 +3,9 @@
 One gRPC channel carries the CRI and containerd's own event stream; the channel re-connects by
 itself when containerd returns. Exits and OOM kills come from the event stream (containerd 1.6
 does not serve CRI's own); it loses what happens while it is cut off, so it begins with RESYNC.
-gRPC's errors are mapped in `cri_calls`. Conversions: `cri_values`.
+gRPC's errors are mapped in `cri_calls`. Conversions: `cri_values`, `cri_requests`.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import Final
@@ -16,7 +15,20 @@ import grpc.aio
 
 from wherry.agent import cri_values as values
 from wherry.agent.configure import POD_UID
-from wherry.agent.cri_calls import gone_is_fine, pass_not_found, reply_of, uninterrupted
+from wherry.agent.cri_calls import (
+    QUICK_TIMEOUT_S,
+    exit_shown,
+    gone_is_fine,
+    pass_not_found,
+    reply_of,
+    uninterrupted,
+)
+from wherry.agent.cri_requests import (
+    auth_message,
+    container_message,
+    sandbox_message,
+    write_resources,
+)
 from wherry.agent.program import running
 from wherry.agent.runtime import (
     ContainerRecord,
@@ -49,9 +61,7 @@ from wherry.wire.cri import runtime_pb2_grpc as rpc
 NAMESPACE: Final = "k8s.io"
 """The containerd namespace in which its CRI plugin keeps everything."""
 CALL_TIMEOUT_S: Final = 120.0
-QUICK_TIMEOUT_S: Final = 10.0
 PULL_TIMEOUT_S: Final = 1800.0
-MOST_SETTLE_S: Final = 0.6
 TASK_FILTER: Final = 'topic~="/tasks/(start|exit|oom)"'
 
 
@@ -223,7 +233,7 @@ class CriRuntime:
     async def run_sandbox(self, config: SandboxConfig) -> str:
         """Make and start a sandbox."""
         request = pb.RunPodSandboxRequest(
-            config=values.sandbox_message(config), runtime_handler=config.runtime_handler
+            config=sandbox_message(config), runtime_handler=config.runtime_handler
         )
         reply = await uninterrupted(self._runtime.RunPodSandbox(request, timeout=CALL_TIMEOUT_S))
         return reply.pod_sandbox_id
@@ -244,8 +254,8 @@ class CriRuntime:
         """Make a container."""
         request = pb.CreateContainerRequest(
             pod_sandbox_id=sandbox_id,
-            config=values.container_message(config, sandbox),
-            sandbox_config=values.sandbox_message(sandbox),
+            config=container_message(config, sandbox),
+            sandbox_config=sandbox_message(sandbox),
         )
         reply = await uninterrupted(self._runtime.CreateContainer(request, timeout=CALL_TIMEOUT_S))
         return reply.container_id
@@ -268,7 +278,7 @@ class CriRuntime:
     async def update_resources(self, container_id: str, resources: Resources) -> None:
         """Change the limits of its cgroup."""
         request = pb.UpdateContainerResourcesRequest(container_id=container_id)
-        values.write_resources(resources, request.linux)
+        write_resources(resources, request.linux)
         await reply_of(self._runtime.UpdateContainerResources(request, timeout=QUICK_TIMEOUT_S))
 
     async def reopen_log(self, container_id: str) -> None:
@@ -327,7 +337,7 @@ class CriRuntime:
 
     async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:
         """Fetch an image."""
-        login = values.auth_message(auth) if auth else None
+        login = auth_message(auth) if auth else None
         request = pb.PullImageRequest(image=pb.ImageSpec(image=image), auth=login)
         return (await reply_of(self._images.PullImage(request, timeout=PULL_TIMEOUT_S))).image_ref
 
@@ -384,44 +394,13 @@ class CriRuntime:
                 event = values.event(envelope)
                 if event is None:
                     continue
-                if event.kind is RuntimeEventKind.EXITED:
-                    await self._until_visible(event.id)
+                if event.kind is RuntimeEventKind.EXITED and not await exit_shown(
+                    self._runtime, event.id
+                ):
+                    event = RuntimeEvent(RuntimeEventKind.RESYNC)
                 yield event
         except grpc.aio.AioRpcError as error:
             raise UnavailableError(f"containerd's event stream ended: {error.details()}") from error
         finally:
             call.cancel()
         raise UnavailableError("containerd's event stream ended")
-
-    async def _until_visible(self, subject: str) -> None:
-        """Wait until the CRI shows the exit, too: its plugin learns of it by the same events.
-
-        That takes a few milliseconds, sometimes 30. A worker that was woken before would find the
-        container running, and nothing would wake it again.
-        """
-        delay_s = 0.002
-        while delay_s < MOST_SETTLE_S:
-            try:
-                if not await self._alive(subject):
-                    return
-            except (UnavailableError, RuntimeRefusedError):
-                return  # the worker gets the same error, and retries
-            await asyncio.sleep(delay_s)
-            delay_s *= 2
-
-    async def _alive(self, subject: str) -> bool:
-        """Tell whether the CRI shows a container as running or a sandbox as ready."""
-        try:
-            request = pb.ContainerStatusRequest(container_id=subject)
-            reply = await reply_of(self._runtime.ContainerStatus(request, timeout=QUICK_TIMEOUT_S))
-        except RuntimeRefusedError as error:
-            pass_not_found(error)
-        else:
-            return reply.status.state == pb.CONTAINER_RUNNING
-        try:
-            sandbox = pb.PodSandboxStatusRequest(pod_sandbox_id=subject)
-            found = await reply_of(self._runtime.PodSandboxStatus(sandbox, timeout=QUICK_TIMEOUT_S))
-        except RuntimeRefusedError as error:
-            pass_not_found(error)
-            return False
-        return found.status.state == pb.SANDBOX_READY

@@ -10,7 +10,10 @@ import grpc.aio
 from wherry.agent.runtime import RuntimeRefusedError
 from wherry.api.errors import UnavailableError
 from wherry.wire.cri import runtime_pb2 as pb
+from wherry.wire.cri import runtime_pb2_grpc as rpc
 
+QUICK_TIMEOUT_S: Final = 10.0
+MOST_SETTLE_S: Final = 0.6
 _OWN_DEADLINE: Final = "Deadline Exceeded"
 """What gRPC says when a call's timeout runs out here; containerd's own timeouts say more."""
 _STARTING: Final = "server is not initialized yet"
@@ -64,3 +67,39 @@ def _refusal(error: grpc.aio.AioRpcError) -> UnavailableError | RuntimeRefusedEr
         return UnavailableError(f"the container runtime does not answer: {details}")
     name = "".join(part.capitalize() for part in code.name.split("_"))  # as Go prints codes
     return RuntimeRefusedError(name, details)
+
+
+async def exit_shown(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bool:
+    """Wait until the CRI shows the exit, too: its plugin learns of it by the same events.
+
+    That takes a few milliseconds, sometimes 30. A worker that was woken before would find the
+    container running, and nothing would wake it again. Returns False if it takes too long.
+    """
+    delay_s = 0.002
+    while delay_s < MOST_SETTLE_S:
+        try:
+            if not await _alive(runtime, subject):
+                return True
+        except (UnavailableError, RuntimeRefusedError):
+            return True  # the worker gets the same error, and retries
+        await asyncio.sleep(delay_s)
+        delay_s *= 2
+    return False
+
+
+async def _alive(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bool:
+    """Tell whether the CRI shows a container as running or a sandbox as ready."""
+    try:
+        request = pb.ContainerStatusRequest(container_id=subject)
+        reply = await reply_of(runtime.ContainerStatus(request, timeout=QUICK_TIMEOUT_S))
+    except RuntimeRefusedError as error:
+        pass_not_found(error)
+    else:
+        return reply.status.state == pb.CONTAINER_RUNNING
+    try:
+        sandbox = pb.PodSandboxStatusRequest(pod_sandbox_id=subject)
+        found = await reply_of(runtime.PodSandboxStatus(sandbox, timeout=QUICK_TIMEOUT_S))
+    except RuntimeRefusedError as error:
+        pass_not_found(error)
+        return False
+    return found.status.state == pb.SANDBOX_READY

@@ -8,12 +8,13 @@ from collections.abc import Callable
 
 import msgspec
 
+from wherry.agent.conditions import OURS
 from wherry.agent.container_actions import NodeServices
 from wherry.agent.plan import Plan, Snapshot
 from wherry.agent.prober import Prober
 from wherry.agent.runtime import ContainerState, RuntimePod
 from wherry.agent.runtime_config import PodRef
-from wherry.agent.status import OURS, Observed, render_status
+from wherry.agent.status import Observed, render_status
 from wherry.agent.views import Pod, PodStatus
 
 

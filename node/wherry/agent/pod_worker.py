@@ -8,10 +8,10 @@ take minutes) or its grace period becomes shorter; the next pass finds what was 
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Final
 
-from wherry.agent.backoff_event import CrashLoops
+from wherry.agent.backoff_event import CrashLoops, begin_image_backoff
 from wherry.agent.container_actions import ContainerActions, NodeServices, PodEvents, StartError
 from wherry.agent.environment import ContainerConfigError
 from wherry.agent.failures import Failures
@@ -29,6 +29,7 @@ from wherry.agent.plan import (
     StartContainer,
     StopSandbox,
 )
+from wherry.agent.pod_changes import ends_sooner, other_images, volatile
 from wherry.agent.pod_plugin import PrepareError
 from wherry.agent.pod_reporter import PodReporter
 from wherry.agent.pod_state import ending
@@ -39,9 +40,7 @@ from wherry.agent.resize import NodeSize, as_reported, size_of
 from wherry.agent.resizer import Resizer
 from wherry.agent.runtime import RuntimePod
 from wherry.agent.runtime_config import PodRef
-from wherry.agent.sync import (
-    sync_pod,
-)
+from wherry.agent.sync import sync_pod
 from wherry.agent.termination import alive
 from wherry.agent.views import Container, Pod
 from wherry.api.errors import WherryError
@@ -105,12 +104,12 @@ class PodWorker:
         self._last_seen = pod or self._last_seen
         if pod is not None:
             self._reporter.seen(pod)
-        if old is not None and _sooner(old, pod):
+        if old is not None and ends_sooner(old, pod):
             self._interrupt.set()
         if pod is not None and old is not None:
-            if _volatile(old) != _volatile(pod):
+            if volatile(old) != volatile(pod):
                 self._volumes.outdate()
-            for name in _other_images(old, pod):
+            for name in other_images(old, pod):
                 self._failures.end(name)  # the pod has another image now: try at once
         self._wake.set()
 
@@ -143,6 +142,8 @@ class PodWorker:
                 except _ORDINARY as error:
                     pod = f"{self.ref.namespace}/{self.ref.name}"
                     log.warning("pod %s: %s; again in %.0f s", pod, error, retry_s)
+                    if self._pod is not None:
+                        self._events.pod("Warning", "FailedSync", str(error))
                     wake_at = self._node.clock.now() + retry_s
                     retry_s = min(retry_s * 2, MOST_RETRY_S)
                 except Exception:  # a bug that one pod meets must not stop the others
@@ -241,25 +242,9 @@ class PodWorker:
         refresh_at, sandbox = None, self.runtime.sandbox
         if pod.spec.volumes and sandbox is not None and self._node.settings.refreshes_volumes:
             refresh_at = await self._volumes.refresh(pod, sandbox, self._pod_ips(pod), snapshot.now)
-        times = [t for t in (plan.wake_at, refresh_at, self._begin_image_backoff(pod)) if t]
+        backoff_at = begin_image_backoff(pod, self._failures, self._events, self._node.clock.now())
+        times = [t for t in (plan.wake_at, refresh_at, backoff_at) if t]
         return min(times, default=None)
-
-    def _begin_image_backoff(self, pod: Pod) -> float | None:
-        """Change a reported ErrImagePull to ImagePullBackOff; return when that is due."""
-        now, due = self._node.clock.now(), None
-        for name, change_at in self._failures.failed_pulls():
-            container = pod.container(name)
-            if container is None:
-                continue
-            if now < change_at:
-                due = change_at if due is None else min(due, change_at)
-                continue
-            message = f'Back-off pulling image "{container.image}"'
-            self._failures.back_off(name, message)
-            self._container_event(container, "Normal", "BackOff", message)
-            self._container_event(container, "Warning", "Failed", "Error: ImagePullBackOff")
-            due = now
-        return due
 
     # -- act ----------------------------------------------------------------------------
 
@@ -399,25 +384,3 @@ class PodWorker:
     def _container_event(self, container: Container, type_: str, reason: str, message: str) -> None:
         if self._pod is not None:
             self._events.container(self._pod, container, type_, reason, message)
-
-
-def _sooner(old: Pod, new: Pod | None) -> bool:
-    """Tell whether a new request should interrupt the present action."""
-    if new is None:
-        return True
-    if new.metadata.deleting and not old.metadata.deleting:
-        return True
-    before, now = (p.metadata.deletion_grace_period_seconds for p in (old, new))
-    return before is not None and now is not None and now < before
-
-
-def _other_images(old: Pod, new: Pod) -> list[str]:
-    """Return the containers whose image is another than it was."""
-    before = {c.name: c.image for c in (*old.spec.containers, *old.spec.init_containers)}
-    now = (*new.spec.containers, *new.spec.init_containers)
-    return [c.name for c in now if before.get(c.name, c.image) != c.image]
-
-
-def _volatile(pod: Pod) -> tuple[Mapping[str, str], Mapping[str, str]]:
-    """Return what the downward API shows and users may change."""
-    return pod.metadata.labels, pod.metadata.annotations

@@ -5,7 +5,7 @@ from agent_objects import pod
 
 from wherry.agent.admission import admit
 from wherry.agent.configure import PodSettings, container_config, sandbox_config
-from wherry.agent.cri_values import container_message, sandbox_message
+from wherry.agent.cri_requests import container_message, sandbox_message
 from wherry.agent.isolation.plugin import isolated
 from wherry.agent.isolation.security import apparmor_profile
 from wherry.agent.isolation.sysctls import parse_allowed, why_forbidden

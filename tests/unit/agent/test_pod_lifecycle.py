@@ -13,6 +13,7 @@ from wherry.agent.hollow import HollowRuntime
 from wherry.agent.probes import ProbeResult
 from wherry.agent.runtime import ExecResult
 from wherry.agent.shutdown.graceful import GracefulShutdown, ShutdownFlags
+from wherry.api.errors import UnavailableError
 from wherry.api.kinds import NODE, POD, RUNTIME_CLASS
 
 
@@ -204,6 +205,29 @@ def test_a_dead_pause_process_costs_no_address() -> None:
         assert after["status"]["podIP"] == before["status"]["podIP"]
 
     play(scenario)
+
+
+class Mortal(HollowRuntime):
+    dead = False
+
+    def _pod(self, uid: str):
+        if self.dead:
+            raise UnavailableError("the container runtime does not answer")
+        return super()._pod(uid)
+
+
+def test_the_status_is_true_seconds_after_the_runtime_returns() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p", restartPolicy="Never")
+        running = container(await bench.until(ready))["containerID"].partition("//")[2]
+        bench.runtime.dead = True
+        bench.runtime.crash(running)
+        await asyncio.sleep(40)
+        assert "FailedSync" in bench.reasons()
+        bench.runtime.dead = False
+        await bench.until(lambda p: phase(p) == "Failed", within_s=2)
+
+    play(scenario, runtime=Mortal)
 
 
 def test_sandboxes_get_their_handler_and_ids_of_their_own() -> None:

@@ -12,8 +12,8 @@ from typing import Any, Final
 import orjson
 
 from wherry.agent.agent import Agent
+from wherry.agent.conditions import OURS
 from wherry.agent.pod_json import pod_json
-from wherry.agent.status import OURS
 from wherry.agent.status_writer import StatusWriter
 from wherry.agent.views import Pod
 from wherry.api.errors import NotFoundError, StatusError, UnavailableError
