@@ -10,6 +10,7 @@ import pytest
 from netns_lab import Lab, eventually, lab
 from overlay_hosts import programmed
 
+from wherry.host.addresses import ipv6_beside
 from wherry.host.iptables import IptablesCommand
 from wherry.host.netlink import NetlinkEvents
 from wherry.host.ruleset import diff
@@ -91,6 +92,25 @@ def test_a_new_pod_wakes_nobody_but_a_change_of_the_underlay_does(tmp_path: Path
                 await host.sh("ip", "link", "set", "eth0", "mtu", "1400")
                 await asyncio.wait_for(changed, 60)
             events.close()
+
+    asyncio.run(main())
+
+
+def test_the_underlay_is_found_and_keeps_accepting_router_advertisements(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with lab(tmp_path, 1) as made, AsyncExitStack() as stack:
+            (host,) = made.hosts
+            await host.sh("ip", "addr", "add", "fd00:1::1/64", "dev", "eth0", "preferred_lft", "0")
+            await host.sh("ip", "route", "add", "default", "via", "fd00:77::99")
+            assert await host.call(ipv6_beside, host.address) == host.address6
+            kernel = NetlinkKernel(host.thread)
+            stack.push_async_callback(kernel.close)
+            await kernel.prepare(await kernel.underlay("eth0", "", 6))
+            assert await host.sh("sysctl", "-n", "net.ipv6.conf.eth0.accept_ra") == "2\n"
+            nat = await kernel.underlay("eth0", "203.0.113.1")
+            assert (str(nat.address.ip), str(nat.public_ip)) == (host.address, "203.0.113.1")
+            with pytest.raises(HostError, match="set --iface"):
+                await kernel.underlay("", "203.0.113.1")
 
     asyncio.run(main())
 

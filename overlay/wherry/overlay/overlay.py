@@ -176,9 +176,8 @@ class Overlay:
 
     def _complain(self, wanted: Plan) -> None:
         """Report each problem once. A refused lease is only logged: every node sees it."""
-        for message in wanted.refused:
-            if message not in self._refused:
-                log.error("%s", message)
+        for message in sorted(set(wanted.refused) - self._refused):
+            log.error("%s", message)
         self._refused = set(wanted.refused)
         used = preferred_cni_file(self._files.cni_names())
         if used not in (CNI_FILE, self._cni_used):
