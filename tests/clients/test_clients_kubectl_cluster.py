@@ -299,6 +299,8 @@ def test_every_kind_is_described(kubectl: Session) -> None:
     assert len(names) >= 14
     if kubectl.build < (1, 21):  # it asks for discovery.k8s.io/v1beta1, which is gone since 1.25
         names.remove("endpointslices.discovery.k8s.io")
+    if (1, 29) <= kubectl.build < (1, 33):  # these know only its alpha and beta versions
+        names.remove("servicecidrs.networking.k8s.io")
     for name in names:
         everywhere = () if name in {"pods", "deployments.apps"} else ("--all-namespaces",)
         output = kubectl.attempt("describe", name, *everywhere)
