@@ -156,15 +156,18 @@ def test_static_volumes_on_a_host_path_and_a_device(play: Play, tmp_path: Path) 
             size = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"]}
             await m.create(VOLUME, name, spec=both | size | source)
             await m.create(CLAIM, name, spec=claim_spec(**both))
-        await succeeds(
-            m, "a", spec("echo kept > /disk/f", {"disk": claimed("disk")}, securityContext=OWNED)
-        )
+        first = {
+            "disk": claimed("disk"),
+            "e": {"emptyDir": {}},
+            "m": {"emptyDir": {"medium": "Memory"}},
+        }
+        await succeeds(m, "a", spec("stat -c %a:%g /e /m > /disk/f", first, securityContext=OWNED))
         script = "cat /disk/f > /host/f; dd if=/dev/raw of=/host/magic bs=1 skip=1080 count=2"
         raw = {"volumeDevices": [{"name": "raw", "devicePath": "/dev/raw"}]}
         second = spec(script, {name: claimed(name) for name in ("host", "disk")}, raw)
         second["volumes"].append({"name": "raw", **claimed("raw")})
         await succeeds(m, "b", second)
-        assert (world.shared / "f").read_text() == "kept\n"
+        assert (world.shared / "f").read_text() == "2777:2000\n" * 2
         assert (world.shared / "magic").read_bytes() == b"\x53\xef", "that of ext4"
 
     run("truncate", "--size=8M", tmp_path / "disk")
