@@ -36,6 +36,8 @@ def wait(cluster: Cluster, name: str, condition: str) -> None:
 
 
 def test_an_apparmor_profile_is_enforced(cluster: Cluster) -> None:
+    if cluster.machines[0].attempt("which", "apparmor_parser").returncode:
+        pytest.skip("the machine lacks the package apparmor")
     cluster.machines[0].run("apparmor_parser", "--replace", stdin=PROFILE)
     profile = {"type": "Localhost", "localhostProfile": "no-tmp"}
     run(cluster, "confined", "true", securityContext={"appArmorProfile": profile})
@@ -67,3 +69,4 @@ def test_a_reboot_waits_for_pods(cluster: Cluster) -> None:
     status = json.loads(cluster.kubectl("get", "pod", "slow", "-o", "json"))["status"]
     assert (status["phase"], status["reason"]) == ("Failed", "Terminated")
     assert status["containerStatuses"][0]["state"]["terminated"]["exitCode"] == 7
+    cluster.kubectl("delete", "pods", "--all-namespaces", "--field-selector=status.phase=Failed")
