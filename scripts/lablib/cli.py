@@ -15,6 +15,7 @@ from lablib.errors import LabError
 from lablib.etcdctl import etcdctl_command
 from lablib.images import on_demand
 from lablib.images.applications import APPLICATIONS
+from lablib.ingress import ingress_image, install_ingress
 from lablib.kubectl import Kubectl
 from lablib.layout import Layout
 from lablib.names import Host, Role, Runtime, validate_lab
@@ -55,6 +56,7 @@ def cli() -> None:
 
 
 cli.add_command(chaos)
+cli.add_command(ingress_image)
 
 
 @cli.command()
@@ -84,6 +86,7 @@ cli.add_command(chaos)
 @click.option("--agent-arg", multiple=True, metavar="--FLAG=VALUE", help="A flag for every agent.")
 @click.option("--cluster-cidr", default=CLUSTER_CIDR, show_default=True, help=CLUSTER_HELP)
 @click.option("--service-cidr", default=SERVICE_CIDR, show_default=True, help=SERVICE_HELP)
+@click.option("--ingress", is_flag=True, help="Run the controller for Ingress and Gateway API.")
 def up(
     lab: str,
     masters: int,
@@ -91,6 +94,7 @@ def up(
     runtime: str,
     *,
     demo: bool,
+    ingress: bool,
     cluster_cidr: str,
     service_cidr: str,
     node_disk: int | None,
@@ -105,7 +109,11 @@ def up(
         cidrs = Ranges.parse(cluster_cidr, service_cidr)
     except ConfigError as error:
         raise LabError(str(error)) from error
+    if ingress and (not nodes or runtime != Runtime.CRI):
+        raise LabError("--ingress needs a node that runs containers")
     layout = bringup.up(lab, masters, nodes, Runtime(runtime), steps, options=options, cidrs=cidrs)
+    if ingress:
+        install_ingress(layout, steps)
     steps.note(f"ready after {steps.elapsed_s:.1f} s")
     if demo and nodes and layout.runtime is Runtime.CRI:
         demo_of.run(layout, steps)

@@ -116,7 +116,7 @@ def write_files(layout: Layout, host: Host) -> None:
     """Write its configuration and make its directories."""
     for directory in (cni_conf(layout, host), cni_data(layout, host), layout.run_of(host)):
         directory.mkdir(parents=True, exist_ok=True)
-    for upstream in ("docker.io", "registry.k8s.io", "_default"):
+    for upstream in ("docker.io", "registry.k8s.io", "localhost", "_default"):
         directory = _certs(layout, host) / upstream
         directory.mkdir(parents=True, exist_ok=True)
         (directory / "hosts.toml").write_text(render_mirror(layout.registry))

@@ -30,6 +30,7 @@ from wherry.cli import preflight
 from wherry.cli.cluster_file import ClusterFile
 from wherry.cli.directory import default_directory
 from wherry.cli.front_proxy import ensure_front_proxy
+from wherry.cli.ingress import IngressFlags
 from wherry.cli.init import SAN_HELP, Cluster, initialise, parse_host, parse_sans
 from wherry.cli.kubeconfig_command import add_context, file_to_change, remove_context, user_files
 from wherry.cli.layout import Host
@@ -131,6 +132,7 @@ class Flags:
         str, "How long certificates of nodes that join last; nodes renew them in time."
     ] = "8760h0m0s"
     snapshots: SnapshotFlags
+    addons: IngressFlags
     kube_apiserver_arg: Annotated[
         tuple[str, ...],
         "A flag of 'wherry apiserver', as audit-log-path=/var/log/audit.log; repeat for several.",
@@ -176,6 +178,8 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     ranges = Ranges.parse(flags.cluster_cidr, flags.service_cidr)
     has_pods = "node" in flags.role and flags.runtime == "cri"
     ipv6 = preflight.ipv6_address(flags.ipv6_address, host, ranges) if has_pods else ""
+    if flags.addons.ingress and "master" not in flags.role:
+        raise ConfigError("--ingress is a flag of the masters; they start its pods on all nodes")
     scratch = flags.ephemeral and flags.data_dir is None
     if flags.ephemeral and len(masters) > 1:
         raise ConfigError("--ephemeral keeps state in one process: it cannot have several masters")
@@ -209,7 +213,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     # The supervisor bounds the time itself; what is left is for our own tasks.
     process = replace(process, drain_s=STOP_ALL_S + 10)
     try:
-        run(lambda given: _up(machine, given), process)
+        run(lambda given: _up(machine, flags.addons, given), process)
     finally:
         if scratch:
             _discard(machine.directory)
@@ -242,7 +246,7 @@ def _host(name: str, address: str) -> Host:
         raise ConfigError(f"{error}; choose another --name") from error
 
 
-async def _up(machine: Machine, runtime: Runtime) -> None:
+async def _up(machine: Machine, addons: IngressFlags, runtime: Runtime) -> None:
     if (machine.directory / UNFINISHED).exists():
         raise ConfigError(
             f"'wherry join' did not come to its end in {machine.directory}: run it again, or remove "
@@ -270,6 +274,7 @@ async def _up(machine: Machine, runtime: Runtime) -> None:
     subjects = _settled(machine) if machine.is_worker else {}
     if "master" in machine.roles:
         machine.manifests.mkdir(mode=0o700, parents=True, exist_ok=True)
+        addons.write_manifest(machine.manifests)
         made = ensure_front_proxy(machine.pki, now_s=runtime.clock.now())
         machine = replace(machine, front_proxy=made)
     children = [_child(machine, p) for p in plan(machine)]

@@ -3,6 +3,8 @@
 import hashlib
 import inspect
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,11 +17,24 @@ from lablib.layout import CACHE, Layout
 def ensure(layout: Layout, recipe: Recipe, content: bytes = b"") -> tuple[str, ...]:
     """Put an image into the lab's registry; return its tags.
 
+    Raises:
+        LabError: it cannot be built or pushed.
+    """
+    with built(recipe, content) as (directory, tags):
+        for tag in tags:
+            build.push(directory, tag, f"{layout.registry}/{recipe.repository}")
+    return tags
+
+
+@contextmanager
+def built(recipe: Recipe, content: bytes = b"") -> Iterator[tuple[Path, tuple[str, ...]]]:
+    """An image's OCI layout, which stays while the block runs, and its tags.
+
     The libraries that its packages need are added. The newest build is kept in the cache, until a
     package, the recipe's module or `content` (whatever else the recipe reads) changes.
 
     Raises:
-        LabError: it cannot be built or pushed.
+        LabError: it cannot be built.
     """
     libraries = debian.libraries(recipe.packages) - {*recipes.BASE, *recipe.packages}
     whole = replace(recipe, packages=(*sorted(libraries), *recipe.packages))
@@ -35,6 +50,4 @@ def ensure(layout: Layout, recipe: Recipe, content: bytes = b"") -> tuple[str, .
             ((_, images),) = build.build(versions, packages, [whole])
             build.write_layout(kept.with_suffix(".new"), images)
             kept.with_suffix(".new").rename(kept)
-        for tag in tags:
-            build.push(kept, tag, f"{layout.registry}/{recipe.repository}")
-    return tags
+        yield kept, tags

@@ -1,0 +1,86 @@
+"""`wherry ingress`: the process of the ingress controller's pod."""
+
+import asyncio
+import os
+import socket
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Annotated
+
+from wherry.ingress.controller import Controller
+from wherry.ingress.haproxy import DRAIN_S, Haproxy, HaproxyConfig
+from wherry.ingress.in_cluster import InCluster
+from wherry.ingress.table import HTTP, HTTPS
+from wherry.pki.certificates import create_ca, issue
+from wherry.pki.subject import Subject
+from wherry.process.client import default_identity
+from wherry.process.command import process_command
+from wherry.process.flags import DIRECTORY, PORT, Flag, with_flags
+from wherry.process.run import ProcessOptions, Runtime, run
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Flags:
+    """What the command line says."""
+
+    bind_address: Annotated[
+        tuple[str, ...], "Where HAProxy listens.  [default: all addresses]"
+    ] = ()
+    http_port: Annotated[int, PORT, "The target of the Service's port 80."] = HTTP
+    https_port: Annotated[int, PORT, "The target of the Service's port 443."] = HTTPS
+    status_port: Annotated[int, PORT, "Port of HAProxy's /healthz and /metrics."] = 10254
+    access_log: Annotated[
+        bool, "Print a line for each request.", Flag("--access-log/--no-access-log")
+    ] = True
+    service_account_dir: Annotated[Path, DIRECTORY, "Where token and ca.crt are."] = Path(
+        "/var/run/secrets/kubernetes.io/serviceaccount"
+    )
+    state_dir: Annotated[Path, DIRECTORY, "HAProxy's files, with private keys."] = Path(
+        "/run/ingress"
+    )
+
+
+@process_command("ingress")
+@with_flags(Flags)
+def command(process: ProcessOptions, flags: Flags) -> None:
+    """Serve Ingresses and Gateways with HAProxy; 'wherry up --ingress' runs this in pods."""
+
+    async def main(runtime: Runtime) -> None:
+        state = flags.state_dir.absolute()
+        cluster = InCluster(os.environ, flags.service_account_dir, state / "apiservers")
+        everywhere = ["0.0.0.0", *(["::"] if socket.has_dualstack_ipv6() else [])]  # noqa: S104
+        haproxy = Haproxy(
+            HaproxyConfig(
+                directory=state,
+                addresses=flags.bind_address or everywhere,
+                status_port=flags.status_port,
+                default_pem=default_certificate(runtime.clock.now()),
+                moved={HTTP: flags.http_port, HTTPS: flags.https_port},
+                access_log=flags.access_log,
+            )
+        )
+        runtime.health.add_check("haproxy", lambda: None if haproxy.running else "not running")
+        api = await cluster.connect(runtime.rng)
+        controller = Controller(
+            api,
+            haproxy,
+            state / "table.json",
+            identity=default_identity(),
+            clock=runtime.clock,
+            rng=runtime.rng,
+        )
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(cluster.refresh(api), name="in-cluster")
+                tasks.create_task(controller.run(), name="controller")
+        finally:
+            await api.close()
+
+    run(main, replace(process, drain_s=DRAIN_S + 5))
+
+
+def default_certificate(now_s: float) -> str:
+    """Return certificate and key for hosts that have none; no client trusts it."""
+    subject = Subject("Wherry default certificate", hosts=("ingress.invalid",), server=True)
+    pair = issue(create_ca("wherry-ingress", now_s=now_s), subject, now_s=now_s)
+    return (pair.certificate + pair.key).decode()

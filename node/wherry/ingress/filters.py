@@ -1,0 +1,84 @@
+"""The filters of an HTTPRoute. Pure."""
+
+import re
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from wherry.ingress import syntax
+from wherry.ingress.table import (
+    HTTP,
+    HTTPS,
+    Action,
+    HeaderChange,
+    Match,
+    Port,
+    Redirect,
+    Rewrite,
+    path_pattern,
+)
+from wherry.ingress.views import Filter, HeaderModifier, PathModifier, UrlModifier
+
+
+def apply_filters(action: Action, filters: Iterable[Filter], match: Match, port: Port) -> Action:
+    """Return the action with these filters, for requests of `match` that come to `port`.
+
+    Raises:
+        ValueError: one is invalid or not supported.
+    """
+    request, response = list(action.request_headers), list(action.response_headers)
+    rewrite, redirect = action.rewrite, action.redirect
+    for each in filters:
+        if each.type == "RequestHeaderModifier":
+            request += _changes(each.request_header_modifier)
+        elif each.type == "ResponseHeaderModifier":
+            response += _changes(each.response_header_modifier)
+        elif each.type == "RequestRedirect":
+            rewrite = _rewrite(each.request_redirect.path, match)
+            redirect = _redirect(each.request_redirect, port)
+        elif each.type == "URLRewrite":
+            rewrite = _rewrite(each.url_rewrite.path, match) or rewrite
+            if host := syntax.host(each.url_rewrite.hostname):
+                request.append(HeaderChange("set", "Host", host))
+        else:
+            raise ValueError(f"the filter {each.type!r} is not supported")
+    return replace(
+        action,
+        request_headers=tuple(request),
+        response_headers=tuple(response),
+        rewrite=rewrite,
+        redirect=redirect,
+    )
+
+
+def _changes(given: HeaderModifier) -> list[HeaderChange]:
+    name = syntax.header_to_change
+    return [
+        *(HeaderChange("set", name(each.name), syntax.line(each.value)) for each in given.set),
+        *(HeaderChange("add", name(each.name), syntax.line(each.value)) for each in given.add),
+        *(HeaderChange("del", name(each)) for each in given.remove),
+    ]
+
+
+def _rewrite(given: PathModifier | None, match: Match) -> Rewrite | None:
+    if given is None:
+        return None
+    if given.replace_full_path is not None:
+        return Rewrite("^", syntax.path(given.replace_full_path or "/"))
+    if match.path_type != "prefix":
+        raise ValueError("ReplacePrefixMatch needs a match of type PathPrefix")
+    if prefix := given.replace_prefix_match.rstrip("/"):
+        return Rewrite(path_pattern(match), rf"{syntax.path(prefix)}\1")
+    return Rewrite(f"^{re.escape(match.path.rstrip('/'))}(?:/|$)(.*)", r"/\1")
+
+
+def _redirect(given: UrlModifier, listener: Port) -> Redirect:
+    """Without a port, a redirect goes to that of its scheme; without both, to the listener's."""
+    tls = given.scheme == "https" if given.scheme else listener.tls
+    port = given.port or (0 if given.scheme else listener.number)
+    return Redirect(
+        code=given.status_code,
+        scheme="https" if tls else "http",
+        host=syntax.host(given.hostname),
+        port=0 if port == (HTTPS if tls else HTTP) else port,
+    )

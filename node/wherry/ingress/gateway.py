@@ -1,0 +1,144 @@
+"""Translates the listeners of Gateways into ports and certificates. Pure.
+
+All Gateways share the controller's Service, and so its addresses. A port speaks the protocol of the
+oldest listener on it; 80 is always HTTP and 443 HTTPS.
+"""
+
+from dataclasses import dataclass, field
+
+from wherry.api.kinds import SECRET
+from wherry.ingress import secret, syntax
+from wherry.ingress.cluster import Cluster, oldest_first
+from wherry.ingress.table import STANDARD_PORTS, Certificate, Port
+from wherry.ingress.views import CONTROLLER, GATEWAY, HTTP_ROUTE, Gateway, Listener
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """Reason and message of a condition that reports something wrong."""
+
+    reason: str
+    message: str
+
+
+@dataclass(slots=True)
+class ListenerState:
+    """A listener, what is wrong with it, and the keys of the routes that are attached."""
+
+    spec: Listener
+    unaccepted: Problem | None = None
+    unresolved: Problem | None = None
+    certificates: list[Certificate] = field(default_factory=list)
+    routes: set[str] = field(default_factory=set)
+
+    @property
+    def port(self) -> Port:
+        """Return the port that it needs."""
+        return Port(self.spec.port, self.spec.protocol == "HTTPS")
+
+    @property
+    def takes_http_routes(self) -> bool:
+        """Tell whether its protocol and `allowedRoutes.kinds` allow them."""
+        kinds = self.spec.allowed_routes.kinds
+        allowed = not kinds or any(each.is_a(HTTP_ROUTE) for each in kinds)
+        return allowed and self.spec.protocol in ("HTTP", "HTTPS")
+
+    @property
+    def serves(self) -> bool:
+        """Tell whether it goes into the table."""
+        return self.unaccepted is None and (bool(self.certificates) or not self.port.tls)
+
+
+@dataclass(frozen=True, slots=True)
+class GatewayState:
+    """A Gateway of one of this controller's classes."""
+
+    gateway: Gateway
+    unaccepted: Problem | None
+    listeners: list[ListenerState]
+
+
+def translate_gateways(cluster: Cluster) -> dict[str, GatewayState]:
+    """Return this controller's Gateways by key, the oldest first."""
+    ports = {port.number: port for port in STANDARD_PORTS}
+    taken = _ports_of_other_balancers(cluster) if cluster.gateways else {}
+    found = {}
+    for gateway in oldest_first(cluster.gateways.values()):
+        of_class = cluster.gateway_classes.get(gateway.spec.gateway_class_name)
+        if of_class is None or of_class.spec.controller_name != CONTROLLER:
+            continue
+        problem = _unsupported(gateway, class_parameters=bool(of_class.spec.parameters_ref))
+        listeners = [ListenerState(spec) for spec in gateway.spec.listeners]
+        for each in listeners:
+            each.unaccepted = problem or _claim_port(each, ports, taken)
+            each.unresolved = _add_certificates(each, gateway, cluster) or _unknown_kind(each.spec)
+        found[gateway.metadata.key] = GatewayState(gateway, problem, listeners)
+    return found
+
+
+def _unsupported(gateway: Gateway, *, class_parameters: bool) -> Problem | None:
+    spec = gateway.spec
+    if spec.addresses:
+        return Problem("UnsupportedAddress", "all Gateways have the addresses of one Service")
+    if class_parameters or spec.infrastructure:
+        return Problem("InvalidParameters", "parametersRef and infrastructure are not supported")
+    if spec.tls or any(each.tls.frontend_validation for each in spec.listeners):
+        return Problem("Invalid", "client certificates are not supported")
+    return None
+
+
+def _ports_of_other_balancers(cluster: Cluster) -> dict[int, str]:
+    """Return the ports that other Services have at our addresses: asking for one could cost these."""
+    own = cluster.own_service
+    addresses = {each.ip for each in own.status.load_balancer.ingress if each.ip}
+    return {
+        port.port: key
+        for key, service in cluster.services.items()
+        if service is not own
+        and any(each.ip in addresses for each in service.status.load_balancer.ingress)
+        for port in service.spec.ports
+        if port.protocol == "TCP"
+    }
+
+
+def _claim_port(
+    listener: ListenerState, ports: dict[int, Port], taken: dict[int, str]
+) -> Problem | None:
+    port = listener.port
+    if listener.spec.protocol not in ("HTTP", "HTTPS"):
+        return Problem("UnsupportedProtocol", "the protocols are HTTP and HTTPS")
+    if port.number in taken:
+        return Problem("PortUnavailable", f"Service {taken[port.number]!r} has port {port.number}")
+    if ports.setdefault(port.number, port) != port:
+        other = "HTTP" if port.tls else "HTTPS"
+        return Problem("ProtocolConflict", f"port {port.number} is used for {other}")
+    return None
+
+
+def _add_certificates(
+    listener: ListenerState, gateway: Gateway, cluster: Cluster
+) -> Problem | None:
+    """Add all certificates of a listener, or none."""
+    spec, meta = listener.spec, gateway.metadata
+    if not listener.port.tls:
+        return None
+    found = []
+    for ref in spec.tls.certificate_refs:
+        if not ref.is_a(SECRET):
+            return Problem("InvalidCertificateRef", f"{ref.name!r} is not a Secret")
+        if not cluster.permits(GATEWAY, meta.namespace, SECRET, ref):
+            return Problem("RefNotPermitted", f"no ReferenceGrant allows Secret {ref.name!r}")
+        try:
+            pem = cluster.secret(ref.namespace or meta.namespace, ref.name, secret.key_and_chain)
+            host = syntax.host(spec.hostname)
+        except ValueError as error:
+            return Problem("InvalidCertificateRef", str(error))
+        found.append(Certificate(f"Gateway/{meta.key}", spec.port, host, pem))
+    listener.certificates = found
+    return None if found else Problem("InvalidCertificateRef", "tls.certificateRefs is empty")
+
+
+def _unknown_kind(listener: Listener) -> Problem | None:
+    if all(each.is_a(HTTP_ROUTE) for each in listener.allowed_routes.kinds):
+        return None
+    return Problem("InvalidRouteKinds", "only HTTPRoute is supported")

@@ -1,0 +1,185 @@
+"""Attaches HTTPRoutes to listeners, and translates their rules. Pure.
+
+Weights become rules that differ in `Match.below`. For backends of weight 1 and 3, the first rule takes
+requests whose random number is below a quarter of `ALL`, and the second the rest. The share of a
+backend that cannot be used, and a rule with a filter that is not supported, answer 500.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import accumulate
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.api.duration import parse_duration
+from wherry.api.kinds import SERVICE
+from wherry.ingress import syntax
+from wherry.ingress.cluster import Backend, Cluster, oldest_first
+from wherry.ingress.filters import apply_filters
+from wherry.ingress.gateway import GatewayState, ListenerState, Problem
+from wherry.ingress.table import ALL, LONGEST_MS, Action, Field, Match, PathType, Port, Rule, covers
+from wherry.ingress.views import (
+    GATEWAY,
+    HTTP_ROUTE,
+    BackendRef,
+    HttpRoute,
+    Reference,
+    RouteMatch,
+    RouteRule,
+    Value,
+)
+
+_PATH_TYPES: Final[dict[str, PathType]] = {"Exact": "exact", "RegularExpression": "regex"}
+_OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist")
+_FAILURE: Final = Action(status=500)
+
+
+@dataclass(slots=True)
+class RouteState:
+    """What has become of one HTTPRoute.
+
+    Attributes:
+        parents: Those that are this controller's, and why each did not accept it.
+        unresolved: What is wrong with the first backend that cannot be used.
+        invalid: Why a rule is not served, by its index.
+    """
+
+    route: HttpRoute
+    parents: dict[Reference, Problem | None] = field(default_factory=dict)
+    unresolved: Problem | None = None
+    invalid: dict[int, str] = field(default_factory=dict)
+    rules: dict[Rule, int] = field(default_factory=dict)
+    """The table's rules, each with the index of the route's rule that it comes from."""
+
+
+def translate_routes(cluster: Cluster, gateways: Mapping[str, GatewayState]) -> list[RouteState]:
+    """Translate all routes, the oldest first, and note them in the listeners that they attach to."""
+    found = [RouteState(route) for route in oldest_first(cluster.routes.values())]
+    for state in found:
+        spec, namespace = state.route.spec, state.route.metadata.namespace
+        for ref in spec.parent_refs:
+            gateway = gateways.get(f"{ref.namespace or namespace}/{ref.name}")
+            if gateway is not None and ref.is_a(GATEWAY):
+                state.parents[ref] = _attach(state, ref, gateway, cluster)
+        backends = (_backend(b, namespace, cluster) for r in spec.rules for b in r.backend_refs)
+        state.unresolved = next((each for each in backends if isinstance(each, Problem)), None)
+    return found
+
+
+def _attach(
+    state: RouteState, ref: Reference, gateway: GatewayState, cluster: Cluster
+) -> Problem | None:
+    meta = state.route.metadata
+    named = [
+        each
+        for each in gateway.listeners
+        if ref.section_name in ("", each.spec.name) and ref.port in (0, each.spec.port)
+    ]
+    if not named:
+        return Problem("NoMatchingParent", "the Gateway has no such listener")
+    allowing = [each for each in named if _allows(each, gateway, meta.namespace, cluster)]
+    if not allowing:
+        return Problem("NotAllowedByListeners", "allowedRoutes does not include this route")
+    hosts = [(each, host) for each in allowing for host in _hosts(state.route, each, gateway)]
+    if not hosts:
+        return Problem("NoMatchingListenerHostname", "no listener is for one of these hostnames")
+    for listener, host in hosts:
+        listener.routes.add(meta.key)
+        if listener.serves:
+            _add_rules(state, host, listener.port, cluster)
+    return None
+
+
+def _allows(
+    listener: ListenerState, gateway: GatewayState, namespace: str, cluster: Cluster
+) -> bool:
+    allowed = listener.spec.allowed_routes.namespaces
+    if not listener.takes_http_routes:
+        return False
+    if allowed.source != "Selector":
+        return allowed.source == "All" or namespace == gateway.gateway.metadata.namespace
+    if allowed.selector is None or namespace not in cluster.namespaces:
+        return False
+    # Upstream's definition accepts any operator.
+    valid = all(each.operator in _OPERATORS for each in allowed.selector.match_expressions)
+    labels = cluster.namespaces[namespace].metadata.labels
+    return valid and allowed.selector.compiled().matches(labels)
+
+
+def _hosts(route: HttpRoute, listener: ListenerState, gateway: GatewayState) -> Iterator[Match]:
+    """Yield the hosts of both route and listener, without those of more specific listeners."""
+    own = listener.spec.hostname
+    others = (each.spec.hostname for each in gateway.listeners if each.port == listener.port)
+    narrower = tuple(each for each in others if each != own and covers(own, each))
+    for wanted in route.spec.hostnames or [""]:
+        if covers(own, wanted) or covers(wanted, own):
+            yield Match(host=wanted if covers(own, wanted) else own, except_hosts=narrower)
+
+
+def _add_rules(state: RouteState, host: Match, port: Port, cluster: Cluster) -> None:
+    meta = state.route.metadata
+    for index, rule in enumerate(state.route.spec.rules):
+        for given in rule.matches or [RouteMatch()]:
+            shares = []
+            try:
+                match = _match(host, given)
+                shares = [(match, _FAILURE)]
+                shares = list(_shares(rule, match, port, meta.namespace, cluster))
+            except ValueError as error:
+                state.invalid[index] = str(error)
+            for share in shares:
+                state.rules.setdefault(Rule(f"HTTPRoute/{meta.key}", port.number, *share), index)
+
+
+def _match(host: Match, given: RouteMatch) -> Match:
+    return replace(
+        host,
+        path_type=_PATH_TYPES.get(given.path.type, "prefix"),
+        path=syntax.line(given.path.value or "/"),
+        method=given.method,
+        headers=_fields([replace(each, name=each.name.lower()) for each in given.headers]),
+        query=_fields(given.query_params),
+    )
+
+
+def _fields(given: Sequence[Value]) -> tuple[Field, ...]:
+    firsts = {each.name: each for each in reversed(given)}.values()
+    return tuple(
+        Field(syntax.name(each.name), syntax.line(each.value), each.type == "RegularExpression")
+        for each in firsts
+    )
+
+
+def _shares(
+    rule: RouteRule, match: Match, port: Port, namespace: str, cluster: Cluster
+) -> Iterator[tuple[Match, Action]]:
+    if rule.retry is not None or rule.session_persistence is not None:
+        raise ValueError("retry and sessionPersistence are not supported")
+    limits_ms = [
+        round(1000 * parse_duration(each)) or LONGEST_MS for each in rule.timeouts.values()
+    ]
+    common = Action(silence_ms=min(min(limits_ms, default=0), LONGEST_MS))
+    common = apply_filters(common, rule.filters, match, port)
+    refs = [each for each in rule.backend_refs if each.weight > 0]
+    if common.redirect or not refs:
+        yield match, common if common.redirect else _FAILURE
+        return
+    sums = list(accumulate(each.weight for each in refs))
+    for ref, so_far in zip(refs, sums, strict=True):
+        action, backend = _FAILURE, _backend(ref, namespace, cluster)
+        if isinstance(backend, Backend):
+            action = replace(common, endpoints=backend.endpoints, http2=backend.http2)
+            action = apply_filters(action, ref.filters, match, port)
+        yield replace(match, below=ALL * so_far // sums[-1]), action
+
+
+def _backend(ref: BackendRef, namespace: str, cluster: Cluster) -> Backend | Problem:
+    if not ref.is_a(SERVICE):
+        return Problem("InvalidKind", f"{ref.name!r} is not a Service")
+    if not cluster.permits(HTTP_ROUTE, namespace, SERVICE, ref):
+        return Problem("RefNotPermitted", f"no ReferenceGrant allows Service {ref.name!r}")
+    try:
+        return cluster.backend(ref.namespace or namespace, ref.name, ref.port)
+    except ValueError as error:
+        return Problem("BackendNotFound", str(error))

@@ -1,0 +1,120 @@
+# `wherry up --ingress` writes this file at each start.
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: wherry-ingress, namespace: kube-system}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: "wherry:ingress"}
+rules:
+  - {apiGroups: [""], resources: [namespaces, secrets, services], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [endpoints], resourceNames: [kubernetes], verbs: [get]}
+  - {apiGroups: [""], resources: [events], verbs: [create, patch]}
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
+  - {apiGroups: [networking.k8s.io], resources: [ingressclasses, ingresses], verbs: [list, watch]}
+  - {apiGroups: [networking.k8s.io], resources: [ingresses/status], verbs: [patch]}
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [gatewayclasses, gateways, httproutes, referencegrants]
+    verbs: [list, watch]
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [gatewayclasses/status, gateways/status, httproutes/status]
+    verbs: [patch]
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions]
+    resourceNames:
+      - gatewayclasses.gateway.networking.k8s.io
+      - gateways.gateway.networking.k8s.io
+      - httproutes.gateway.networking.k8s.io
+      - referencegrants.gateway.networking.k8s.io
+    verbs: [get, create, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: "wherry:ingress"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "wherry:ingress"}
+subjects: [{kind: ServiceAccount, name: wherry-ingress, namespace: kube-system}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: "wherry:ingress", namespace: kube-system}
+rules:
+  - {apiGroups: [""], resources: [services], resourceNames: [wherry-ingress], verbs: [patch]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [wherry-ingress]
+    verbs: [get, update]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: "wherry:ingress", namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "wherry:ingress"}
+subjects: [{kind: ServiceAccount, name: wherry-ingress, namespace: kube-system}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: wherry-ingress, namespace: kube-system}
+spec:
+  type: LoadBalancer
+  externalTrafficPolicy: Local  # so that HAProxy sees the address of the client
+  ipFamilyPolicy: PreferDualStack
+  selector: {app.kubernetes.io/name: wherry-ingress}
+  ports:
+    - {name: http, port: 80, protocol: TCP}
+    - {name: https, port: 443, protocol: TCP}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: wherry-ingress, namespace: kube-system}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: wherry-ingress}
+  updateStrategy:
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: wherry-ingress}
+    spec:
+      serviceAccountName: wherry-ingress
+      priorityClassName: system-cluster-critical
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65534
+        runAsGroup: 65534
+        seccompProfile: {type: RuntimeDefault}
+        sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}]
+      containers:
+        - name: controller
+          image: $image
+          ports:
+            - {name: http, containerPort: 80, protocol: TCP}
+            - {name: https, containerPort: 443, protocol: TCP}
+            - {name: metrics, containerPort: 10254, protocol: TCP}
+          readinessProbe:
+            httpGet: {path: /healthz, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 5
+          lifecycle:
+            preStop: {sleep: {seconds: 3}}  # until the nodes send no new connections
+          resources:
+            requests: {cpu: 100m, memory: 100Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts: [{name: state, mountPath: /run/ingress}]
+      volumes: [{name: state, emptyDir: {medium: Memory}}]
+---
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata:
+  name: wherry
+  annotations: {ingressclass.kubernetes.io/is-default-class: "true"}
+spec: {controller: wherry.io/ingress}
+---
+# Applied once the controller has defined its kind.
+apiVersion: gateway.networking.k8s.io/v1
+kind: GatewayClass
+metadata: {name: wherry}
+spec: {controllerName: wherry.io/ingress}

@@ -1,0 +1,60 @@
+"""From all objects to the table. Pure."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from wherry.api.objects import Service
+from wherry.ingress.cluster import Cluster
+from wherry.ingress.gateway import GatewayState, translate_gateways
+from wherry.ingress.http_route import RouteState, translate_routes
+from wherry.ingress.ingress import Translated, translate_ingresses
+from wherry.ingress.table import STANDARD_PORTS, Entry, Table, by_precedence
+from wherry.ingress.views import CONTROLLER, Class, Ingress
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """The table, and what the statuses need.
+
+    `classless` are Ingresses whose class does not exist: no other controller will correct their status.
+    """
+
+    table: Table
+    service: Service
+    ingresses: Sequence[Translated]
+    classless: Sequence[Ingress]
+    classes: Sequence[Class]
+    gateways: Sequence[GatewayState]
+    routes: Sequence[RouteState]
+
+
+def plan(cluster: Cluster) -> Plan:
+    """Translate everything. Where an Ingress and an HTTPRoute match alike, the Ingress wins."""
+    ingresses = translate_ingresses(cluster)
+    gateways = translate_gateways(cluster)
+    routes = translate_routes(cluster, gateways)
+    listeners = [each for gateway in gateways.values() for each in gateway.listeners if each.serves]
+    rules = [rule for each in ingresses for rule in each.rules]
+    rules += [rule for each in routes for rule in each.rules]
+    entries: list[Entry] = [
+        *STANDARD_PORTS,
+        *(each.port for each in listeners),
+        *(one for each in ingresses if each.canary is None for one in each.certificates),
+        *(one for each in listeners for one in each.certificates),
+        *by_precedence(rules),
+    ]
+    return Plan(
+        table=tuple(dict.fromkeys(entries)),
+        service=cluster.own_service,
+        ingresses=ingresses,
+        classless=[
+            each
+            for each in cluster.ingresses.values()
+            if each.spec.ingress_class_name not in ("", *cluster.ingress_classes)
+        ],
+        classes=[
+            c for c in cluster.gateway_classes.values() if c.spec.controller_name == CONTROLLER
+        ],
+        gateways=list(gateways.values()),
+        routes=routes,
+    )

@@ -1,0 +1,195 @@
+"""What the controller tells users: statuses, Events, and the ports of its Service. Pure."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+import msgspec
+
+from wherry.api.kinds import INGRESS, SERVICE, Kind
+from wherry.api.objects import ObjectMeta
+from wherry.api.objects.service import ServicePort
+from wherry.api.objects.view import null_free
+from wherry.ingress.cluster import NAME, NAMESPACE
+from wherry.ingress.gateway import GatewayState, ListenerState, Problem
+from wherry.ingress.http_route import RouteState
+from wherry.ingress.plan import Plan
+from wherry.ingress.table import STANDARD_PORTS, Entry, Port
+from wherry.ingress.views import CONTROLLER, GATEWAY, GATEWAY_CLASS, GROUP, HTTP_ROUTE, Json, Object
+
+_PORT_PREFIX: Final = "gateway-"
+_HTTP_ROUTE: Final = {"group": GROUP, "kind": HTTP_ROUTE.kind}
+_TRUE_IF_WRONG: Final = ("Conflicted", "PartiallyInvalid")
+_NO_ADDRESS: Final = Problem("AddressNotAssigned", f"Service {NAMESPACE}/{NAME} has no address")
+_NO_PARAMETERS: Final = Problem("InvalidParameters", "parametersRef is not supported")
+
+
+@dataclass(frozen=True, slots=True)
+class Patch:
+    """A merge patch of `status` or `spec`, for the version of the object that was seen."""
+
+    kind: Kind
+    meta: ObjectMeta
+    part: str
+    value: Json
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """A plan that HAProxy serves since `now`, but for the entries that it `refused`."""
+
+    plan: Plan
+    refused: Mapping[Entry, str]
+    now: str
+
+    def warnings(self) -> Iterator[tuple[ObjectMeta, str, str]]:
+        """Yield Ingress, reason and message of Events; an Ingress has no conditions."""
+        for each in self.plan.ingresses:
+            entries: list[Entry] = [*each.certificates, *each.rules]
+            refusals = [("Rejected", self.refused[e]) for e in entries if e in self.refused]
+            for reason, message in (*each.warnings, *refusals):
+                yield each.ingress.metadata, reason, message
+
+    def patches(self) -> Iterator[Patch]:
+        """Yield a patch for each object that is not up to date."""
+        yield from self._service_ports()
+        yield from self._ingresses()
+        for each in self.plan.classes:
+            problem = _NO_PARAMETERS if each.spec.parameters_ref else None
+            conditions = self._conditions(each, each.status, {"Accepted": problem})
+            yield from _if_changed(GATEWAY_CLASS, each, {"conditions": conditions})
+        for gateway in self.plan.gateways:
+            yield from _if_changed(GATEWAY, gateway.gateway, self._gateway(gateway))
+        for route in self.plan.routes:
+            yield from _if_changed(HTTP_ROUTE, route.route, {"parents": self._parents(route)})
+
+    def _service_ports(self) -> Iterator[Patch]:
+        """Give the Service the ports of listeners, and leave those that others wrote."""
+        service = self.plan.service
+        ports = {e for e in self.plan.table if isinstance(e, Port) and e not in self.refused}
+        numbers = {each.number for each in ports.difference(STANDARD_PORTS)}
+        kept = [
+            p
+            for p in service.spec.ports
+            if p.port in numbers or not p.name.startswith(_PORT_PREFIX)
+        ]
+        missing = sorted(numbers - {each.port for each in kept})
+        desired = kept + [ServicePort(name=f"{_PORT_PREFIX}{n}", port=n) for n in missing]
+        if service.metadata.name and desired != service.spec.ports:
+            value = {"ports": null_free(msgspec.to_builtins(desired))}
+            yield Patch(SERVICE, service.metadata, "spec", value)
+
+    def _ingresses(self) -> Iterator[Patch]:
+        addresses = [
+            {"ip": each.ip} if each.ip else {"hostname": each.hostname}
+            for each in self.plan.service.status.load_balancer.ingress
+        ]
+        desired = {"loadBalancer": {"ingress": addresses or None}}
+        for ingress in (each.ingress for each in self.plan.ingresses):
+            if ingress.status.get("loadBalancer", {}).get("ingress", []) != addresses:
+                yield Patch(INGRESS, ingress.metadata, "status", desired)
+        for ingress in self.plan.classless:
+            if ingress.status == desired:
+                yield Patch(
+                    INGRESS, ingress.metadata, "status", {"loadBalancer": {"ingress": None}}
+                )
+
+    def _gateway(self, state: GatewayState) -> Json:
+        gateway = state.gateway
+        addresses = [
+            {"type": "IPAddress" if each.ip else "Hostname", "value": each.ip or each.hostname}
+            for each in self.plan.service.status.load_balancer.ingress[:16]  # the schema's limit
+        ]
+        old = {each["name"]: each for each in gateway.status.get("listeners", ())}
+        problems = {each.spec.name: self._listener(each) for each in state.listeners}
+        broken = [name for name, found in problems.items() if found["Programmed"]]
+        invalid = Problem("ListenersNotValid", f"see the listeners {', '.join(broken)}")
+        unaccepted = state.unaccepted or (invalid if broken else None)
+        serving = len(broken) < len(problems)
+        pending = None if addresses else _NO_ADDRESS
+        unprogrammed = pending if serving else Problem("Invalid", invalid.message)
+        verdicts = {"Accepted": unaccepted, "Programmed": unprogrammed}
+        return {
+            "addresses": addresses if serving else [],
+            "conditions": self._conditions(
+                gateway, gateway.status, verdicts, "Accepted" if serving else ""
+            ),
+            "listeners": [
+                {
+                    "name": each.spec.name,
+                    "attachedRoutes": len(each.routes),
+                    "supportedKinds": [_HTTP_ROUTE] if each.takes_http_routes else [],
+                    "conditions": self._conditions(
+                        gateway, old.get(each.spec.name, {}), problems[each.spec.name]
+                    ),
+                }
+                for each in state.listeners
+            ],
+        }
+
+    def _listener(self, state: ListenerState) -> dict[str, Problem | None]:
+        unaccepted = state.unaccepted or self._refusal("PortUnavailable", state.port)
+        rejected = self._refusal("InvalidCertificateRef", *state.certificates)
+        cause = unaccepted or rejected or (None if state.serves else state.unresolved)
+        conflict = unaccepted is not None and unaccepted.reason == "ProtocolConflict"
+        return {
+            "Accepted": unaccepted,
+            "Conflicted": unaccepted if conflict else None,
+            "ResolvedRefs": state.unresolved or rejected,
+            "Programmed": Problem("Invalid", cause.message) if cause else None,
+        }
+
+    def _refusal(self, reason: str, *entries: Entry) -> Problem | None:
+        return next((Problem(reason, self.refused[e]) for e in entries if e in self.refused), None)
+
+    def _parents(self, state: RouteState) -> list[Json]:
+        """Return `status.parents`; the entries of other controllers, and their places, stay."""
+        refused = {
+            at: self.refused[rule] for rule, at in state.rules.items() if rule in self.refused
+        }
+        invalid = sorted((state.invalid | refused).items())
+        dropped = "; ".join(f"Dropped Rule {index}: {why}" for index, why in invalid)
+        unsupported = Problem("UnsupportedValue", dropped) if invalid else None
+        partly = 0 < len(invalid) < len(state.route.spec.rules)
+        old: list[Json] = state.route.status.get("parents", [])
+        own = [each for each in old if each["controllerName"] == CONTROLLER]
+        new = []
+        for ref, problem in state.parents.items():
+            parent = msgspec.to_builtins(ref)
+            verdicts = {
+                "Accepted": problem or (None if partly else unsupported),
+                "ResolvedRefs": state.unresolved,
+                "PartiallyInvalid": unsupported if partly and not problem else None,
+            }
+            before = next((each for each in own if each["parentRef"] == parent), {})
+            conditions = self._conditions(state.route, before, verdicts)
+            new.append(
+                {"parentRef": parent, "controllerName": CONTROLLER, "conditions": conditions}
+            )
+        return old if new == own else [each for each in old if each not in own] + new
+
+    def _conditions(
+        self, of: Object, old: Json, verdicts: Mapping[str, Problem | None], true_anyway: str = ""
+    ) -> list[Json]:
+        """Return the conditions of `old` with these; a time changes only with its status."""
+        found = {each["type"]: each for each in old.get("conditions", ())}
+        for kind, problem in verdicts.items():
+            if problem is None and kind in _TRUE_IF_WRONG:
+                found.pop(kind, None)
+                continue
+            status = str(problem is None or kind in (*_TRUE_IF_WRONG, true_anyway))
+            same = kind in found and found[kind]["status"] == status
+            found[kind] = {
+                "type": kind,
+                "status": status,
+                "reason": problem.reason if problem else kind,
+                "message": problem.message if problem else "",
+                "observedGeneration": of.metadata.generation,
+                "lastTransitionTime": found[kind]["lastTransitionTime"] if same else self.now,
+            }
+        return list(found.values())
+
+
+def _if_changed(kind: Kind, of: Object, lists: Json) -> Iterator[Patch]:
+    if any(of.status.get(name, []) != value for name, value in lists.items()):
+        yield Patch(kind, of.metadata, "status", lists)

@@ -1,0 +1,44 @@
+"""What text of users must look like before it enters the table. Pure.
+
+Escaping keeps text from becoming HAProxy's configuration (`render.py`); these checks keep it from
+becoming HTTP's syntax, as a line break in a header would. Each returns its text or raises ValueError.
+"""
+
+import re
+from typing import Final
+
+_FRAMING: Final = ("connection", "content-length", "transfer-encoding", "upgrade")
+
+
+def checked(text: str, pattern: str, what: str) -> str:
+    """Accept text that matches a regular expression."""
+    if len(text) > 4096 or not re.fullmatch(pattern, text, re.ASCII):
+        raise ValueError(f"{text[:80]!r} is not {what}")
+    return text
+
+
+def host(text: str) -> str:
+    """Accept a host name, a wildcard, or "" for all hosts."""
+    return checked(text, r"(?!.{254})((\*\.)?[a-z0-9-]+(\.[a-z0-9-]+)*)?", "a host name")
+
+
+def name(text: str) -> str:
+    """Accept the name of a header, cookie or query parameter."""
+    return checked(text, r"[\w.~-]+", "a name of letters, digits and _.~-")
+
+
+def header_to_change(text: str) -> str:
+    """Accept the name of a header that does not tell where messages end."""
+    if text.lower() in _FRAMING:
+        raise ValueError(f"the header {text} cannot be changed")
+    return name(text)
+
+
+def line(text: str) -> str:
+    """Accept the value of a header, a path to match, or a regular expression."""
+    return checked(text, r"[^\x00-\x08\x0a-\x1f\x7f]+", "one line of text")
+
+
+def path(text: str) -> str:
+    """Accept a path to send."""
+    return checked(text, r"/[\w/.~%!$&'()*+,;=:@-]*", "a URL path without a query")

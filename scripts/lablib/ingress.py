@@ -1,0 +1,61 @@
+"""The ingress controller in a lab, and its image for real machines."""
+
+from pathlib import Path
+from typing import Final
+
+import click
+
+from lablib import components
+from lablib.images import ingress as image
+from lablib.images import on_demand
+from lablib.kubectl import Kubectl, has_condition
+from lablib.layout import Layout
+from lablib.names import Role
+from lablib.shell import run
+from lablib.steps import Steps
+from lablib.waiting import until
+from wherry.cli.ingress import IngressFlags, default_image
+from wherry.ingress.cluster import NAME, NAMESPACE
+
+READY_S: Final = 300.0
+
+
+def install_ingress(layout: Layout, steps: Steps) -> None:
+    """Build the image, give the masters the manifest, and wait until the controller serves.
+
+    Raises:
+        LabError: a step failed.
+    """
+    with steps.step("image of the ingress controller, from Debian's HAProxy and Python"):
+        on_demand.ensure(layout, image.RECIPE, image.content())
+    with steps.step("ingress controller on every node"):
+        for host in layout.of(Role.MASTER):
+            IngressFlags(ingress=True).write_manifest(components.machine(layout, host).manifests)
+        addresses = until(
+            lambda: _addresses(Kubectl.of(layout), layout.nodes),
+            "the start of the ingress controller",
+            timeout_s=READY_S,
+            interval_s=1,
+            advice=f"see: kubectl describe pods,services -n {NAMESPACE}",
+        )
+    steps.note(f"  Ingresses and Gateways are at {', '.join(addresses)}")
+
+
+def _addresses(kubectl: Kubectl, nodes: int) -> list[str]:
+    """The load balancer's addresses, once all pods are ready and the GatewayClass is there."""
+    pods = kubectl.items("pods", "-n", NAMESPACE, f"--selector=app.kubernetes.io/name={NAME}")
+    if sum(has_condition(pod, "Ready") for pod in pods) < nodes:
+        return []
+    kubectl("get", "--raw", "/apis/gateway.networking.k8s.io/v1/gatewayclasses/wherry")
+    shown = "--output=jsonpath={.status.loadBalancer.ingress[*].ip}"
+    return kubectl("get", "service", NAME, "-n", NAMESPACE, shown).split()
+
+
+@click.command("ingress-image")
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+def ingress_image(file: Path) -> None:
+    """Write the ingress controller's image as an OCI archive; needs no lab."""
+    with on_demand.built(image.RECIPE, image.content()) as (directory, (tag,)):
+        target = f"oci-archive:{file}:{default_image()}"
+        run(["skopeo", "copy", "--quiet", "--insecure-policy", f"oci:{directory}:{tag}", target])
+    click.echo(f"on each node: ctr --namespace k8s.io images import {file.name}")
