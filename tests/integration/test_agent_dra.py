@@ -1,6 +1,6 @@
 """The agent with a DRA driver that speaks gRPC on a Unix socket."""
 
-# ruff: noqa: N802, ARG002 - the methods are gRPC's
+# ruff: noqa: N802 - the methods are gRPC's
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -30,6 +30,7 @@ from wherry.wire.dra import dra_pb2 as pb
 from wherry.wire.dra import dra_pb2_grpc as rpc
 from wherry.wire.pluginregistration import registration_pb2, registration_pb2_grpc
 
+pytestmark = pytest.mark.integration
 SERVICE = "v1.DRAPlugin"
 
 

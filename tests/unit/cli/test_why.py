@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+import claim_objects as claims
 import pytest
 from every_kind import SERVED, samples
 from schedule_objects import node_object, pod_object
@@ -446,6 +447,22 @@ def test_how_an_object_is_named() -> None:
     assert find_kind("Po", served) == POD
     with pytest.raises(ConfigError, match="resource type 'pot'"):
         find_kind("pot", served)
+
+
+def test_a_pod_that_waits_for_a_volume_or_a_device() -> None:
+    def about(waiting: Json, *objects: claims.Manifest) -> str:
+        return " ".join(why(POD, "p", node("a"), waiting, *(of(*o) for o in objects)).split())
+
+    mounting = pod(volumes=claims.mounts("c"))
+    assert "create the PersistentVolumeClaim" in about(mounting)
+    assert "ask why the claim is not bound" in about(mounting, claims.claim("c"))
+    chosen = {"annotations": {"volume.kubernetes.io/selected-node": "a"}}
+    late = claims.claim("c", storageClassName="late", meta=chosen)
+    assert "until its claim c has a volume for node a" in about(
+        mounting, late, claims.storage_class()
+    )
+    using = pod(resourceClaims=claims.uses("c"))
+    assert "cannot allocate" in about(using, claims.device_claim("c"), claims.device_class())
 
 
 def test_an_object_of_another_namespace() -> None:

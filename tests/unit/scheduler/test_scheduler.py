@@ -252,6 +252,37 @@ def test_a_pod_waits_for_its_claim() -> None:
     play(story)
 
 
+def test_a_new_leader_waits_until_its_watch_shows_all_resource_claims() -> None:
+    class Lagging(FakeApi):
+        async def watch(self, kind: Kind, *args: Any, **named: Any) -> Any:
+            await asyncio.sleep(100 if kind == kinds.RESOURCE_CLAIM else 0)
+            async for batch in super().watch(kind, *args, **named):
+                yield batch
+
+    async def main() -> None:
+        cluster = Cluster()
+        cluster.api = Lagging(cluster.clock)
+        await cluster.add_nodes("n")
+        async with asyncio.TaskGroup() as group:
+            tasks = []
+            for name in "ab":
+                one = Scheduler(
+                    SchedulerConfig(name), cluster.api, clock=cluster.clock, rng=Random(1)
+                )
+                tasks.append(group.create_task(one.run()))
+                await asyncio.sleep(5)
+            await cluster.create(kinds.RESOURCE_CLAIM, {"metadata": {"name": "c"}})
+            tasks[0].cancel()
+            await asyncio.sleep(1)
+            await cluster.add_pods("p")
+            await asyncio.sleep(60)
+            assert not cluster.placed()
+            await until(lambda: cluster.placed() == {"p": "n"})
+            tasks[1].cancel()
+
+    run(main())
+
+
 def test_a_pod_follows_the_one_that_it_must_be_near() -> None:
     async def story(cluster: Cluster) -> None:
         await cluster.add_nodes("a", "b")

@@ -116,6 +116,7 @@ def _starting(pod: Pod, name: str, events: tuple[Event, ...]) -> Trouble:
     node = pod.spec.node_name
     for reason, what, helps in (
         ("FailedMount", "a volume is missing", "create what the volume names, or correct it"),
+        ("FailedPrepareDynamicResources", "a device is not prepared", "look at its DRA driver"),
         ("FailedAttachVolume", "a volume is missing", ""),
         (
             "FailedCreatePodSandBox",

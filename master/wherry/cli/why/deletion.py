@@ -27,6 +27,8 @@ _BUILT_IN: Final = {
     "batch.kubernetes.io/job-tracking": "the Job controller counts the pod first",
     "kubernetes.io/pvc-protection": "it goes when no pod uses it",
     "kubernetes.io/pv-protection": "it goes when no claim is bound to it",
+    "kubernetes.io/vac-protection": "it goes when no volume or claim names it",
+    "resource.kubernetes.io/delete-protection": "it goes when no pod uses its devices",
 }
 """Finalizers of Kubernetes' own controllers, and what they wait for."""
 _OWNED: Final = (

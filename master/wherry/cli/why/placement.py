@@ -23,6 +23,7 @@ from wherry.cli.why.sight import Sight
 from wherry.cli.why.views import Pod
 from wherry.scheduler import views
 from wherry.scheduler.cache import Cache
+from wherry.scheduler.devices.allocator import NO_DEVICES
 from wherry.scheduler.explain import Verdict, explain
 from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.obstacle import ELSEWHERE, Obstacle, obstacles
@@ -240,6 +241,7 @@ _CLAIMS: Final = (
         "create a PersistentVolume of the claim's class, size and access modes",
     ),
     (volume_binding.ELSEWHERE, "bring back the node that has the volume (kubectl describe pv)"),
+    (NO_DEVICES, "compare its claims with the free devices (kubectl get resourceslices -o yaml)"),
     (volume_restrictions.IN_USE, "delete the pod that has the claim (kubectl describe pvc)"),
 )
 """What helps against a reason that holds these words."""

@@ -3,9 +3,8 @@
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from wherry.api.objects import LabelSelectorRequirement, Node, NodeSelector, NodeSelectorTerm
+from wherry.api.objects import Node, NodeSelector
 from wherry.api.objects import NodeAffinity as NodeAffinityView
-from wherry.api.selectors import LabelSelector, selector_from
 from wherry.scheduler.framework import NOWHERE_ELSE, Cluster, ClusterEvent, NodeFilter, Rejection
 from wherry.scheduler.node_info import NodeInfo, PodInfo
 from wherry.scheduler.plugins.normalize import scaled
@@ -52,10 +51,12 @@ class NodeAffinity:
         wishes = [w for a in (self.added, affinity) if a is not None for w in a.preferred]
         if not wishes:
             return None
-        terms = [(_term(wish.preference), wish.weight) for wish in wishes]
+        terms = [(wish.preference.compiled(), wish.weight) for wish in wishes]
         return scaled(
             [
-                sum(weight for matches, weight in terms if info.node and matches(info.node))
+                sum(
+                    weight for matches, weight in terms if info.node and matches(info.node.metadata)
+                )
                 for info in nodes
             ]
         )
@@ -83,23 +84,5 @@ def selected_by(required: NodeSelector | None) -> NodeTest:
     """Compile alternatives, of which a node must meet one; None allows every node."""
     if required is None:
         return lambda _: True
-    terms = [_term(term) for term in required.node_selector_terms]
-    return lambda node: any(term(node) for term in terms)
-
-
-def _term(term: NodeSelectorTerm) -> NodeTest:
-    """Compile one term; a term without conditions matches no node."""
-    labels = _selector(term.match_expressions)
-    fields = _selector(term.match_fields)
-
-    def matches(node: Node) -> bool:
-        if not labels and not fields:
-            return False
-        meta = node.metadata
-        return labels.matches(meta.labels) and fields.matches({"metadata.name": meta.name})
-
-    return matches
-
-
-def _selector(requirements: Sequence[LabelSelectorRequirement]) -> LabelSelector:
-    return selector_from({}, ((r.key, r.operator, r.values) for r in requirements))
+    terms = [term.compiled() for term in required.node_selector_terms]
+    return lambda node: any(term(node.metadata) for term in terms)
