@@ -2,8 +2,10 @@
 
 from typing import Final
 
+import msgspec
+
 from wherry.api.errors import Cause
-from wherry.api.objects.resource_claim import MOST_CONSUMERS, MOST_DEVICES
+from wherry.api.objects.resource_claim import MOST_CONSUMERS, MOST_DEVICES, Allocation
 from wherry.kinds.device_claim import CONFIGURATION, check_pool_name, check_reference, request_names
 from wherry.kinds.pod.scheduling import validate_node_selector
 from wherry.kinds.pod.volume_source import check_driver_name
@@ -48,6 +50,11 @@ def drop_deallocated(new: Object, old: Object) -> None:
         status["devices"] = kept
 
 
+def _same(one: Object, other: Object) -> bool:
+    """Compare allocations; a Go client drops empty lists from what it has read, and adds structs."""
+    return msgspec.convert(one, Allocation) == msgspec.convert(other, Allocation)
+
+
 def validate_claim_status(new: Object, old: Object) -> list[Cause]:
     """Check a status update. An allocation is set or removed, and never changed."""
     status, was = new.get("status", {}), old.get("status", {})
@@ -69,7 +76,7 @@ def validate_claim_status(new: Object, old: Object) -> list[Cause]:
         detail = "new entries may not be added while `deletionTimestamp` is set"
         wrong.append(fields.forbidden("status.reservedFor", detail))
     allocation, at = status.get("allocation"), "status.allocation"
-    if allocation is None or allocation == was.get("allocation"):
+    if allocation is None or ("allocation" in was and _same(allocation, was["allocation"])):
         return wrong
     if "allocation" in was:
         return [*wrong, fields.invalid(at, allocation, fields.IMMUTABLE)]

@@ -81,6 +81,7 @@ REPORT = {"devices": [{"driver": DRIVER, "pool": "p", "device": "a"}]}
     [
         ({}, given() | REPORT | {"reservedFor": [POD]}, []),
         ({}, {"allocation": {}}, []),
+        ({"allocation": {}}, {"allocation": {"devices": {"results": []}}}, []),
         (given() | REPORT, REPORT, []),
         ({}, REPORT, ["status.devices[0]"]),
         ({}, {"reservedFor": [POD]}, ["status.reservedFor"]),
