@@ -1,6 +1,5 @@
 """`wherry ingress`: the process of the ingress controller's pod."""
 
-import asyncio
 import os
 import socket
 from dataclasses import dataclass, replace
@@ -9,11 +8,10 @@ from typing import Annotated
 
 from wherry.ingress.controller import Controller
 from wherry.ingress.haproxy import DRAIN_S, Haproxy, HaproxyConfig
-from wherry.ingress.in_cluster import InCluster
+from wherry.ingress.rest_api import RestApi
 from wherry.ingress.table import HTTP, HTTPS
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
-from wherry.process.client import default_identity
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, PORT, Flag, with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
@@ -47,7 +45,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 
     async def main(runtime: Runtime) -> None:
         state = flags.state_dir.absolute()
-        cluster = InCluster(os.environ, flags.service_account_dir, state / "apiservers")
+        api = RestApi(os.environ, flags.service_account_dir)
         everywhere = ["0.0.0.0", *(["::"] if socket.has_dualstack_ipv6() else [])]  # noqa: S104
         haproxy = Haproxy(
             HaproxyConfig(
@@ -60,21 +58,18 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             )
         )
         runtime.health.add_check("haproxy", lambda: None if haproxy.running else "not running")
-        api = await cluster.connect(runtime.rng)
         controller = Controller(
             api,
             haproxy,
             state / "table.json",
-            identity=default_identity(),
+            identity=socket.gethostname(),
             clock=runtime.clock,
             rng=runtime.rng,
         )
         try:
-            async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(cluster.refresh(api), name="in-cluster")
-                tasks.create_task(controller.run(), name="controller")
+            await controller.run()
         finally:
-            await api.close()
+            api.close()
 
     run(main, replace(process, drain_s=DRAIN_S + 5))
 

@@ -123,6 +123,7 @@ class Controller:
             return
         planned = plan(self._cluster)
         if planned.table != self._table:
+            self._state.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             atomic_write(self._state, msgspec.json.encode(planned.table), mode=0o600)
             self._table = planned.table
         refused = await self._haproxy.serve(planned.table)

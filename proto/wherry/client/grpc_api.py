@@ -96,11 +96,6 @@ class GrpcApi:
         """Close all connections; calls under way are cancelled."""
         await self._servers.close()
 
-    def use_token(self, token: str) -> None:
-        """Send this bearer token from now on: that of a pod is renewed while it runs."""
-        others = (each for each in self._metadata if each[0] != "authorization")
-        self._metadata = (("authorization", f"Bearer {token}"), *others)
-
     def acting_as(self, user: str) -> "GrpcApi":
         """Return a client that impersonates `user`; it shares this one's connections."""
         other = copy.copy(self)

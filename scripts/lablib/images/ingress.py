@@ -16,16 +16,15 @@ from lablib.images.recipes import PATH, Recipe
 from lablib.images.rootfs import Rootfs
 from wherry.cli.ingress import REPOSITORY
 
-PACKAGES: Final = ("api", "client", "ingress", "pki", "process", "wire")
+PACKAGES: Final = ("api", "client", "http", "ingress", "pki", "process")
 DISTRIBUTIONS: Final = (
     "cffi",
     "click",
     "cryptography",
-    "grpcio",
+    "httptools",
     "msgspec",
     "orjson",
     "prometheus-client",
-    "protobuf",
     "PyYAML",
     "typing-extensions",
     "uvloop",
@@ -67,12 +66,12 @@ def _finish(tree: Rootfs) -> None:
 
 RECIPE: Final = Recipe(
     repository=REPOSITORY,
-    packages=("haproxy", "libstdc++6", "libpython3.11-stdlib", "python3.11-minimal"),
+    packages=("haproxy", "libpython3.11-stdlib", "python3.11-minimal"),
     version_of="",
     finish=_finish,
     config={
         "Entrypoint": ["python3.11", "-m", "wherry.ingress"],
-        "Env": [PATH, "LANG=C.UTF-8", "GRPC_ENABLE_FORK_SUPPORT=0"],
+        "Env": [PATH, "LANG=C.UTF-8"],
         "User": "65534:65534",
     },
     tags=(metadata.version("wherry"),),

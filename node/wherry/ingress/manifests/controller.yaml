@@ -8,7 +8,6 @@ kind: ClusterRole
 metadata: {name: "wherry:ingress"}
 rules:
   - {apiGroups: [""], resources: [namespaces, secrets, services], verbs: [list, watch]}
-  - {apiGroups: [""], resources: [endpoints], resourceNames: [kubernetes], verbs: [get]}
   - {apiGroups: [""], resources: [events], verbs: [create, patch]}
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   - {apiGroups: [networking.k8s.io], resources: [ingressclasses, ingresses], verbs: [list, watch]}
