@@ -107,7 +107,7 @@ def _database(tree: Rootfs, user: str, entrypoint: str, *writable: str) -> None:
 
 
 def _finish_postgres(tree: Rootfs) -> None:
-    _database(tree, "postgres", _POSTGRES, "run/postgresql", "var/lib/postgresql")
+    _database(tree, "postgres", _POSTGRES, "var/run/postgresql", "var/lib/postgresql")
     del tree.entries["usr/lib/postgresql/15/lib/llvmjit.so"]  # see debian.libraries
 
 
