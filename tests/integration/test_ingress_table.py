@@ -66,8 +66,11 @@ async def add_secrets(rig: Rig) -> None:
 
 
 async def add_surroundings(rig: Rig) -> None:
-    for key, port in (("kube-system/wherry-ingress", 80), ("database", 5432)):
-        await rig.put("Service", key, spec={"ports": [{"port": port}]}, status=ADDRESS)
+    address = {"ip": "192.0.2.1", "ports": [{"port": 6443, "error": "wherry.io/PortConflict"}]}
+    status = {"loadBalancer": {"ingress": [address]}}
+    await rig.put(
+        "Service", "kube-system/wherry-ingress", spec={"ports": [{"port": 80}]}, status=status
+    )
     for name in ("ready-1", "ready-2", "unready"):
         await rig.backend(name, "mixed", ready=name != "unready", serving=True)
     await rig.backend("leaving", ready=False, serving=True)
@@ -174,7 +177,7 @@ def test_listeners_count_their_routes_and_get_ports_in_the_service(rig):
     listeners = rig.get("Gateway", "hosts")["status"]["listeners"]
     assert [each["attachedRoutes"] for each in listeners] == [2, 1, 0, 1, 1, 1]
     ports = rig.get("Service", "kube-system/wherry-ingress")["spec"]["ports"]
-    assert [each["port"] for each in ports] == [80, 8080, 8443]
+    assert [each["port"] for each in ports] == [80, 6443, 8080, 8443]
 
 
 def test_a_cookie_keeps_a_client_with_its_endpoint(run, rig):

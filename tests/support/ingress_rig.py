@@ -82,11 +82,11 @@ class Connection:
 
 
 class Rig:
-    """The table's ports 80, 443, 8080 and 8443 are free ports here."""
+    """`ports` says which free port stands for each port of the table."""
 
     def __init__(self, directory: Path, stack: AsyncExitStack) -> None:
         self.api = FakeApi(CLOCK)
-        self.ports = dict(zip((80, 443, 8080, 8443, 10254), claim(5), strict=True))
+        self.ports = dict(zip((80, 443, 6443, 8080, 8443, 10254), claim(6), strict=True))
         self._stack = stack
         self._config = HaproxyConfig(
             directory=directory,

@@ -61,7 +61,6 @@ class GatewayState:
 def translate_gateways(cluster: Cluster) -> dict[str, GatewayState]:
     """Return this controller's Gateways by key, the oldest first."""
     ports = {port.number: port for port in STANDARD_PORTS}
-    taken = _ports_of_other_balancers(cluster) if cluster.gateways else {}
     found = {}
     for gateway in oldest_first(cluster.gateways.values()):
         of_class = cluster.gateway_classes.get(gateway.spec.gateway_class_name)
@@ -70,7 +69,7 @@ def translate_gateways(cluster: Cluster) -> dict[str, GatewayState]:
         problem = _unsupported(gateway, class_parameters=bool(of_class.spec.parameters_ref))
         listeners = [ListenerState(spec) for spec in gateway.spec.listeners]
         for each in listeners:
-            each.unaccepted = problem or _claim_port(each, ports, taken)
+            each.unaccepted = problem or _claim_port(each, ports)
             each.unresolved = _add_certificates(each, gateway, cluster) or _unknown_kind(each.spec)
         found[gateway.metadata.key] = GatewayState(gateway, problem, listeners)
     return found
@@ -87,28 +86,10 @@ def _unsupported(gateway: Gateway, *, class_parameters: bool) -> Problem | None:
     return None
 
 
-def _ports_of_other_balancers(cluster: Cluster) -> dict[int, str]:
-    """Return the ports that other Services have at our addresses: asking for one could cost these."""
-    own = cluster.own_service
-    addresses = {each.ip for each in own.status.load_balancer.ingress if each.ip}
-    return {
-        port.port: key
-        for key, service in cluster.services.items()
-        if service is not own
-        and any(each.ip in addresses for each in service.status.load_balancer.ingress)
-        for port in service.spec.ports
-        if port.protocol == "TCP"
-    }
-
-
-def _claim_port(
-    listener: ListenerState, ports: dict[int, Port], taken: dict[int, str]
-) -> Problem | None:
+def _claim_port(listener: ListenerState, ports: dict[int, Port]) -> Problem | None:
     port = listener.port
     if listener.spec.protocol not in ("HTTP", "HTTPS"):
         return Problem("UnsupportedProtocol", "the protocols are HTTP and HTTPS")
-    if port.number in taken:
-        return Problem("PortUnavailable", f"Service {taken[port.number]!r} has port {port.number}")
     if ports.setdefault(port.number, port) != port:
         other = "HTTP" if port.tls else "HTTPS"
         return Problem("ProtocolConflict", f"port {port.number} is used for {other}")

@@ -128,7 +128,7 @@ class Outcome:
         }
 
     def _listener(self, state: ListenerState) -> dict[str, Problem | None]:
-        unaccepted = state.unaccepted or self._refusal("PortUnavailable", state.port)
+        unaccepted = state.unaccepted or self._unavailable(state.port)
         rejected = self._refusal("InvalidCertificateRef", *state.certificates)
         cause = unaccepted or rejected or (None if state.serves else state.unresolved)
         conflict = unaccepted is not None and unaccepted.reason == "ProtocolConflict"
@@ -138,6 +138,13 @@ class Outcome:
             "ResolvedRefs": state.unresolved or rejected,
             "Programmed": Problem("Invalid", cause.message) if cause else None,
         }
+
+    def _unavailable(self, port: Port) -> Problem | None:
+        for address in self.plan.service.status.load_balancer.ingress:
+            for each in address.ports:
+                if each.error and each.port == port.number:
+                    return Problem("PortUnavailable", f"Service {NAMESPACE}/{NAME}: {each.error}")
+        return self._refusal("PortUnavailable", port)
 
     def _refusal(self, reason: str, *entries: Entry) -> Problem | None:
         return next((Problem(reason, self.refused[e]) for e in entries if e in self.refused), None)

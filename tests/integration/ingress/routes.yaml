@@ -20,7 +20,7 @@ gateways:
       - {name: tcp, port: 9000, protocol: TCP}
       - {name: clash, port: 443, protocol: HTTP}
       - {name: busy, port: 10254, protocol: HTTP}
-      - {name: taken, port: 5432, protocol: HTTP}
+      - {name: taken, port: 6443, protocol: HTTP}
       - {name: kinds, port: 80, protocol: HTTP, hostname: k, allowedRoutes: {kinds: [{kind: GRPCRoute}]}}
       - {name: bad, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: garbage}]}}
       - {name: far, port: 443, protocol: HTTPS, hostname: f, tls: {certificateRefs: [{namespace: far, name: d}]}}
