@@ -1,7 +1,6 @@
 """The ingress controller and a real HAProxy while objects change and processes end."""
 
 import asyncio
-import os
 import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, closing
@@ -32,7 +31,7 @@ def test_no_connection_is_dropped_and_none_keeps_the_old_rules():
     async def main():
         async with ingress_rig() as rig, rig.running() as haproxy:
             await rig.switch("c")
-            await until(lambda: sum(each.returncode is None for each in haproxy._processes) == 1)
+            await until(lambda: sum(each.alive() for each in haproxy._processes) == 1)
             with (
                 closing(await rig.connect()) as socket,
                 closing(await rig.connect(443, "switch")) as idle,
@@ -67,7 +66,7 @@ def test_haproxy_and_the_controller_restart_while_every_master_is_dead():
             async with rig.running() as haproxy:
                 assert (await rig.ask("switch/"))["to"] == "b"
                 killed = haproxy._current
-                os.kill(killed.pid, signal.SIGKILL)
+                killed.send(signal.SIGKILL)
                 await killed.wait()
                 assert (await rig.ask("switch/"))["to"] == "b"
 

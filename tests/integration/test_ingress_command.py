@@ -56,7 +56,7 @@ def controller(cluster, directory):
     assert process.returncode == 0
 
 
-def test_from_the_flag_to_a_request_and_back(cluster, tmp_path):
+def test_from_the_flag_to_a_request_and_back(cluster, tmp_path, capfd):
     def get(kind, name, namespace="default"):
         status, found = cluster.ask(kind.path(namespace, name))
         return found if status == 200 else {}
@@ -86,6 +86,7 @@ def test_from_the_flag_to_a_request_and_back(cluster, tmp_path):
         until(lambda: get(GATEWAY, "a").get("status"), "the Gateway's status")
         until(lambda: len(get(kinds.SERVICE, NAME, NAMESPACE)["spec"]["ports"]) == 3, "the port")
         until(lambda: "InvalidBackend" in str(get(kinds.EVENT, "")), "the Event")
+    assert '"GET /x HTTP/1.1"' in capfd.readouterr().out
     assert get(kinds.DAEMON_SET, NAME, NAMESPACE)
     IngressFlags().write_manifest(cluster.directory / "manifests")
     until(lambda: not get(kinds.DAEMON_SET, NAME, NAMESPACE), "the removal")

@@ -54,7 +54,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
                 status_port=flags.status_port,
                 default_pem=default_certificate(runtime.clock.now()),
                 moved={HTTP: flags.http_port, HTTPS: flags.https_port},
-                access_log=flags.access_log,
+                log_fd=os.dup(1) if flags.access_log else None,
             )
         )
         runtime.health.add_check("haproxy", lambda: None if haproxy.running else "not running")

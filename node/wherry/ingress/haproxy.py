@@ -2,7 +2,7 @@
 
     1  the controller holds the listening sockets, so connections wait while no process accepts them
     2  a new process starts with the new files and the same sockets
-    3  once it answers, the old one gets SIGUSR1: it accepts no more, and ends with its last connection
+    3  once it runs, the old one gets SIGUSR1: it accepts no more, and ends with its last connection
 
 If the new process does not start, the old one goes on. Halves of the table are then checked until
 the entries are found that HAProxy refuses, such as a key that is too short, and these are left out.
@@ -10,7 +10,6 @@ the entries are found that HAProxy refuses, such as a key that is too short, and
 
 import asyncio
 import logging
-import os
 import re
 import signal
 import socket
@@ -22,6 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError, WherryError
+from wherry.ingress.daemon import Daemon
 from wherry.ingress.render import CONFIG, Bound, Setup, render
 from wherry.ingress.table import STANDARD_PORTS, Entry, Port, Table
 
@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 MOST_DRAINING: Final = 100
 """Each replaced process that still has connections takes memory; beyond these the oldest is ended."""
 DRAIN_S: Final = 20.0
-_START_S: Final = 120.0
+_PID_FILE: Final = "haproxy.pid"
 _BACKLOG: Final = 4096
 _ALERT: Final = re.compile(r"^\[ALERT\][^:]*: (?:config : )?(?:parsing \[.*?\] ?: )?(.*)", re.M)
 
@@ -47,7 +47,8 @@ class HaproxyConfig:
     status_port: int
     default_pem: str
     moved: Mapping[int, int] = field(default_factory=dict)
-    access_log: bool = False
+    log_fd: int | None = None
+    """Gets a line for each request; not 1, which a daemon closes."""
     program: str = "/usr/sbin/haproxy"
 
 
@@ -60,15 +61,15 @@ class Haproxy:
         self._ports: dict[int, tuple[Bound, ExitStack]] = {}
         self._status: list[int] = []
         self._closing = ExitStack()
-        self._processes: list[Process] = []
-        self._current: Process | None = None
+        self._processes: list[Daemon] = []
+        self._current: Daemon | None = None
         self._table: Table = ()
         self._refused: dict[Entry, str] = {}
 
     @property
     def running(self) -> bool:
         """Tell whether a process accepts connections."""
-        return self._current is not None and self._current.returncode is None
+        return self._current is not None and self._current.alive()
 
     async def serve(self, table: Table) -> dict[Entry, str]:
         """Serve this table from now on; return the entries that are left out, and why.
@@ -97,11 +98,11 @@ class Haproxy:
                     if self.running:  # a process that drains needs a successor
                         await self._replace(self._table)
                     for process in self._processes:
-                        _send(process, signal.SIGUSR1)
+                        process.send(signal.SIGUSR1)
                         await process.wait()
         finally:
             for process in self._processes:
-                _send(process, signal.SIGKILL)
+                process.send(signal.SIGKILL)
             for _, sockets in self._ports.values():
                 sockets.close()
             self._closing.close()
@@ -144,50 +145,50 @@ class Haproxy:
 
     async def _replace(self, table: Table) -> bool:
         """Start a process and let the others drain; tell whether it started."""
-        # Only the new process gets this socket: it answers there, or its end resets the connection.
-        path = self._config.directory / "new.sock"
-        with ExitStack() as connection:
-            with _listen_at(path) as private:
-                reader, writer = await asyncio.open_unix_connection(path)
-                connection.callback(writer.close)
-                writer.write(b"GET /healthz HTTP/1.0\r\n\r\n")
-                process = await self._spawn(table, [*self._status, private.fileno()], check=False)
-            answer = b""
-            with suppress(OSError):
-                async with asyncio.timeout(_START_S):
-                    answer = await reader.readline()
-        if not answer:
-            _send(process, signal.SIGKILL)
+        # As a daemon: in the foreground, HAProxy 2.6 leaves the shared sockets in its epoll set when
+        # it stops, and then wakes up for each connection of its successors.
+        starter = await self._spawn(table, "-D", "-p", _PID_FILE, stderr=DEVNULL)
+        try:
+            await starter.wait()
+        finally:  # also when cancelled, so that `close` ends the daemon
+            process = self._adopt() if await starter.wait() == 0 else None
+        if process is None:
             return False
         if self._current is not None:
-            _send(self._current, signal.SIGUSR1)
+            self._current.send(signal.SIGUSR1)
         self._current, self._table = process, table
         for oldest in self._processes[: -MOST_DRAINING - 1]:
             log.warning("too many HAProxy processes drain; closing the connections of the oldest")
-            _send(oldest, signal.SIGTERM)
+            oldest.send(signal.SIGTERM)
         log.info("HAProxy serves a new table", extra={"entries": len(table), "pid": process.pid})
         return True
 
-    async def _spawn(self, table: Table, status: Sequence[int], *, check: bool) -> Process:
+    def _adopt(self) -> Daemon | None:
+        with suppress(ProcessLookupError):
+            process = Daemon(int((self._files / _PID_FILE).read_text()))
+            self._processes = [*(each for each in self._processes if each.alive()), process]
+            return process
+        return None
+
+    async def _spawn(self, table: Table, *flags: str, stderr: int) -> Process:
         ports = {e.number: self._ports[e.number][0] for e in table if isinstance(e, Port)}
-        setup = Setup(ports, status, self._config.default_pem, self._config.access_log)
+        setup = Setup(ports, self._status, self._config.default_pem, self._config.log_fd)
+        fds = [*self._status, *(fd for p in ports.values() for fd in (*p.public, p.handover))]
         try:
             self._write(render(table, setup))
-            process = await asyncio.create_subprocess_exec(
-                *(self._config.program, "-c" if check else "-db", "-f", CONFIG),
+            return await asyncio.create_subprocess_exec(
+                *(self._config.program, "-f", CONFIG, *flags),
                 cwd=self._files,
                 env={},
-                pass_fds=[*status, *(fd for p in ports.values() for fd in (*p.public, p.handover))],
+                pass_fds=fds if setup.log_fd is None else [*fds, setup.log_fd],
                 stdin=DEVNULL,
-                stdout=DEVNULL if check else None,
-                stderr=PIPE if check else DEVNULL,  # a process that stops reports on each backend
+                stdout=DEVNULL,
+                stderr=stderr,
             )
         except FileNotFoundError as error:
             raise ConfigError(f"{self._config.program} is missing: install HAProxy") from error
         except OSError as error:
             raise HaproxyError(f"cannot start HAProxy: {error}") from error
-        self._processes = [*(each for each in self._processes if each.returncode is None), process]
-        return process
 
     def _write(self, files: Mapping[str, str]) -> None:
         """Replace the files; HAProxy reads them only at its start."""
@@ -218,7 +219,7 @@ class Haproxy:
 
     async def _check(self, table: Table) -> str:
         """Return HAProxy's first objection to a table, "" if it has none."""
-        process = await self._spawn(table, self._status, check=True)
+        process = await self._spawn(table, "-c", stderr=PIPE)
         _, said = await process.communicate()
         alert = _ALERT.search(said.decode(errors="replace"))
         return f"HAProxy: {alert[1][:500]}" if process.returncode and alert else ""
@@ -232,10 +233,3 @@ def _listen_at(path: Path) -> socket.socket:
         made.listen(_BACKLOG)
         on_failure.pop_all()
     return made
-
-
-def _send(process: Process, number: signal.Signals) -> None:
-    # Not `send_signal`: it may reap the process before asyncio's own watcher does.
-    if process.returncode is None:
-        with suppress(ProcessLookupError):
-            os.kill(process.pid, number)

@@ -110,7 +110,7 @@ class Setup:
     ports: Mapping[int, Bound]
     status: Sequence[int]
     default_pem: str
-    access_log: bool
+    log_fd: int | None
 
 
 def render(table: Table, setup: Setup) -> dict[str, str]:
@@ -165,9 +165,9 @@ def _frontend(port: Port, setup: Setup) -> Iterator[str]:
     yield f"frontend port_{port.number}"
     yield from (f"  bind fd@{each}{tls}" for each in bound.public)
     yield f"  bind fd@{bound.handover} accept-proxy"
-    if setup.access_log:
+    if setup.log_fd is not None:
         yield from (
-            "  log stdout format raw local0 info",
+            f"  log fd@{setup.log_fd} format raw local0 info",
             "  option httplog",
             "  option dontlognull",
         )

@@ -49,7 +49,7 @@ class RestApi:
     def close(self) -> None:
         """Close the connections that wait for a request."""
         while self._idle:
-            self._idle.pop().writer.transport.abort()
+            self._idle.pop().writer.close()
 
     async def get(
         self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""
