@@ -23,8 +23,11 @@ def takers(
     cache: Cache,
     profile_of: Callable[[PodInfo], Profile],
     nominated: Collection[str] = (),
-) -> list[PodInfo]:
-    """Return the pods that are worth another try after a change of one node.
+) -> tuple[list[PodInfo], dict[str, ClusterEvent]]:
+    """Return the pods that are worth another try after a change of one node, and others' events.
+
+    The node may now reject a pod for a new reason, such as its affinity where it lacked room.
+    The pod then waits for that plugin's events too; the second result has them by uid.
 
     Args:
         waiting: Unschedulable pods; those of one sequence are alike, and fit or fail alike.
@@ -35,6 +38,7 @@ def takers(
     """
     taken: list[PodInfo] = []
     evicting: list[PodInfo] = []
+    awaited: dict[str, ClusterEvent] = {}
     try:
         for alike in sorted(waiting, key=lambda pods: -pods[0].priority):
             profile = profile_of(alike[0])
@@ -48,20 +52,13 @@ def takers(
                     other.priority < pod.priority for other in info.pods.values()
                 ):
                     evicting += [p for p in alike[index:] if p.uid not in nominated]
+                if events := profile.wakes(frozenset((rejection.plugin,))):
+                    awaited |= {other.uid: events for other in alike[index:]}
                 break
     finally:
         for pod in taken:
             cache.remove_pod(pod.uid)
-    return taken + evicting
-
-
-def claim_events(pod: PodInfo) -> ClusterEvent:
-    """Return the events that a pod with claims waits for, whichever plugin has rejected it.
-
-    It may lack room now, get it while its claim is not ready, and need only the claim after that.
-    """
-    events = ClusterEvent.STORAGE | ClusterEvent.POD_GONE if pod.claims else ClusterEvent(0)
-    return events | ClusterEvent.DEVICE if pod.pod.spec.resource_claims else events
+    return taken + evicting, awaited
 
 
 def claimants(waiting: Iterable[Queued], kind: Kind, old: Any, new: Any) -> list[str]:

@@ -15,7 +15,7 @@ Time is an argument; the caller sleeps until `next_due`. Source: kubernetes
 """
 
 import heapq
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final
@@ -147,6 +147,12 @@ class SchedulingQueue:
         if wakes:
             self._listening[uid] = entry
         self._alike.setdefault(entry.likeness, {})[uid] = entry
+
+    def listen(self, events: Mapping[str, ClusterEvent]) -> None:
+        """Add to the events that parked pods wait for, by uid."""
+        for uid, more in events.items():
+            entry = self._listening[uid] = self._parked[uid]
+            entry.wakes |= more
 
     def _unpark(self, entry: Queued) -> None:
         uid = entry.info.uid

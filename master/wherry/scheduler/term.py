@@ -27,7 +27,7 @@ from wherry.scheduler.cache import Cache
 from wherry.scheduler.core import Bind, Decision, Unschedulable, prepare, schedule
 from wherry.scheduler.equivalence import EquivalenceCache
 from wherry.scheduler.framework import BindPlugin, ClusterEvent, Profile, Rejection
-from wherry.scheduler.hints import claim_events, claimants, related, takers
+from wherry.scheduler.hints import claimants, related, takers
 from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.nomination import Nominations
 from wherry.scheduler.pre_binder import PreBinder
@@ -123,9 +123,11 @@ class Term:
         """Take over a pod that is bound, and tell those whom it concerns."""
         uid, node = new.metadata.uid, new.spec.node_name
         self.queue.remove(uid)
-        self._nominations.remove(uid)
+        self._end_nomination(uid)
         if old is not None and old.spec.node_name and not _counts_else(old, new):
             return
+        if old is not None and old.metadata.labels != new.metadata.labels:
+            self._happened(ClusterEvent.POD_GONE, PodInfo.of(old))
         if self.cache.node_of(uid) != node or old is None or _counts_else(old, new):
             self.cache.set_pod(PodInfo.of(new), node)
         if old is not None and old.spec.node_name:  # it may have shrunk, or begun to end
@@ -136,12 +138,18 @@ class Term:
         if node:
             self._nominations.add(info, node)
         else:
-            self._nominations.remove(info.uid)
+            self._end_nomination(info.uid)
+
+    def _end_nomination(self, uid: str) -> None:
+        if node := self._nominations.node_of(uid):  # others can have the room
+            self._nominations.remove(uid)
+            self._changed_nodes.add(node)
+            self._wake.set()
 
     def _gone(self, pod: Pod) -> None:
         uid, node = pod.metadata.uid, self.cache.node_of(pod.metadata.uid)
         entry = self.queue.remove(uid)
-        self._nominations.remove(uid)
+        self._end_nomination(uid)
         self._pre_binder.abandon(uid, "pod does not exist any more")
         if node:
             self._changed_nodes.add(node)
@@ -175,6 +183,8 @@ class Term:
         """Take over a change of a namespace."""
         if new is not None:
             self.cache.set_namespace(new.metadata.name, new.metadata.labels)
+            if old is not None and old.metadata.labels != new.metadata.labels:
+                self._happened(ClusterEvent.POD_ADDED)  # to those that a namespaceSelector finds
         elif old is not None:
             self.cache.set_namespace(old.metadata.name, None)
 
@@ -211,7 +221,8 @@ class Term:
             info, waiting = self.cache.node(name), self.queue.parked_alike
             if info is not None and waiting:
                 nominated = self._nominations.uids
-                pods = takers(waiting, info, self.cache, self._profile, nominated)
+                pods, awaited = takers(waiting, info, self.cache, self._profile, nominated)
+                self.queue.listen(awaited)
                 self.queue.wake((pod.uid for pod in pods), offered=name)
 
     # -- the loop -----------------------------------------------------------------
@@ -265,15 +276,14 @@ class Term:
         match decision:
             case Bind(node=node, examined=examined):
                 self._start += examined
-                self._nominations.remove(entry.info.uid)
+                self._end_nomination(entry.info.uid)
                 self.cache.set_pod(entry.info, node)
                 if entry.offered not in ("", node):  # others can have the room
                     self._changed_nodes.add(entry.offered)
                 entry.offered = ""
                 return decision
             case Unschedulable():
-                wakes = self._profile(entry.info).wakes(decision.plugins)
-                self.queue.park(entry, wakes | claim_events(entry.info))
+                self.queue.park(entry, self._profile(entry.info).wakes(decision.plugins))
                 return Pending(decision.message, room)
 
     def _schedule(self, info: PodInfo) -> Decision:
@@ -309,7 +319,7 @@ class Term:
         with self.cache.supposing(self._nominations.ahead_of(info)):
             answer = preempt(info, self.cache, profile, no.rejections, self._budgets.values())
         if isinstance(answer, Hopeless):
-            self._nominations.remove(info.uid)
+            self._end_nomination(info.uid)
             return answer.message
         for other in self._nominations.behind(info, answer.node):
             self._nominations.remove(other.uid)

@@ -22,7 +22,7 @@ def woken(
 ) -> list[str]:
     """Return whom a node of 4 cpu wakes that has these pods."""
     cache = cluster([node("n")], {"n": there})
-    found = takers(waiting, cache.nodes[0], cache, lambda _: DEFAULT_PROFILE, nominated)
+    found, _ = takers(waiting, cache.nodes[0], cache, lambda _: DEFAULT_PROFILE, nominated)
     cache.check_invariants()
     assert len(cache.nodes[0].pods) == len(there)
     return named(found)

@@ -477,3 +477,57 @@ def test_the_leader_tells_its_configuration_in_its_lease() -> None:
         assert lease["metadata"]["annotations"] == {PUBLISHED: "{}"}
 
     play(story, document="{}")
+
+
+def by_zone(rule: str, **more: Any) -> Json:
+    term = {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "x"}}, **more}
+    return {rule: {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+
+
+async def waits_for(cluster: Cluster, change: Awaitable[object]) -> None:
+    """Check that the pod p is pending before a change, and bound soon after it."""
+    await asyncio.sleep(20)
+    assert "p" not in cluster.placed()
+    await change
+    await asyncio.sleep(20)
+    assert "p" in cluster.placed()
+
+
+def test_a_pod_that_lacked_a_node_first_still_hears_of_its_partner() -> None:
+    async def story(cluster: Cluster) -> None:
+        await cluster.add_pods("p", affinity=by_zone("podAffinity"))
+        await until(lambda: bool(cluster.events("FailedScheduling")))
+        await cluster.add_nodes("n1", labels={"zone": "a"})
+        await waits_for(cluster, cluster.add_pods("q", labels={"app": "x"}))
+
+    play(story)
+
+
+@pytest.mark.parametrize("kind", [POD, kinds.NAMESPACE, NODE], ids=lambda kind: kind.kind)
+def test_anti_affinity_ends_with_a_label_or_a_node(kind: Kind) -> None:
+    async def story(cluster: Cluster) -> None:
+        labels, api = {"app": "x"}, cluster.api
+        await cluster.create(kinds.NAMESPACE, {"metadata": {"name": "default", "labels": labels}})
+        await cluster.add_nodes("small", cpu="1", labels={"zone": "a"})
+        await cluster.add_nodes("large", labels={"zone": "a"})
+        await cluster.add_pods("q", labels=labels, nodeName="small")
+        apart = by_zone("podAntiAffinity", namespaceSelector={"matchLabels": labels})
+        await cluster.add_pods("p", cpu="2", affinity=apart)
+        name, home = ("q", "default") if kind == POD else ("default", "")
+        body = b'{"metadata": {"labels": {"app": "y"}}}'
+        change = api.delete(NODE, "small") if kind == NODE else api.patch(kind, name, body, home)
+        await waits_for(cluster, change)
+
+    play(story)
+
+
+def test_the_room_of_a_deleted_nominee_is_offered_to_others() -> None:
+    async def story(cluster: Cluster) -> None:
+        await cluster.add_nodes("n1", cpu="2")
+        await cluster.add_pods("victim", cpu="1", nodeName="n1")
+        await cluster.add_pods("high", cpu="2", priority=9)
+        await until(lambda: "nominatedNodeName" in cluster.pod("high").get("status", {}))
+        await cluster.add_pods("p", cpu="1")
+        await waits_for(cluster, cluster.api.delete(POD, "high", "default"))
+
+    play(story)

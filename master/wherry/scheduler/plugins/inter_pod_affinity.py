@@ -45,7 +45,12 @@ class InterPodAffinity:
     local: bool = False
     hard_weight: int = 1
     ignore_preferred: bool = False
-    wakes: ClusterEvent = ClusterEvent.NODE_LABEL | ClusterEvent.POD_ADDED | ClusterEvent.POD_GONE
+    wakes: ClusterEvent = (
+        ClusterEvent.NODE_GONE
+        | ClusterEvent.NODE_LABEL
+        | ClusterEvent.POD_ADDED
+        | ClusterEvent.POD_GONE
+    )
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:
         """Reject nodes in domains where a term forbids the pod."""
