@@ -147,6 +147,8 @@ async def _mirror_pod(node: str, pod: Object, view: View) -> str:
     if [{k: v for k, v in ref.items() if v} for ref in meta.get("ownerReferences", ())] != [own]:
         return f"{only} pods with a controller owner reference set to itself"
     used = {ref[0] for ref in of_pod({**pod, "metadata": {"name": "", "namespace": ""}}) if ref[2]}
+    if pod["spec"].get("resourceClaims"):  # a controller would create those from templates
+        used.add("resourceclaims")
     return f'node "{node}" can not create pods that reference {min(used)}' if used else ""
 
 
