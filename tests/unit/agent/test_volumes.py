@@ -285,7 +285,7 @@ def test_a_node_removes_only_its_own_released_volumes(tmp_path: Path, change: Js
         "spec": {
             "local": {"path": str(tmp_path / said["path"])},
             "persistentVolumeReclaimPolicy": said["policy"],
-            "claimRef": {"name": "data"},
+            "claimRef": {"name": "data", "uid": "gone"},
         },
         "status": {"phase": said["phase"]},
     }

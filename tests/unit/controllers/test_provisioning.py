@@ -4,10 +4,15 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 from random import Random
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
+import msgspec
 import pytest
 import virtual_loop
 from agent_objects import ready
+from claim_objects import volume as volume_manifest
+from registry_world import World, in_world
 from storage_story import CLAIM, VOLUME, Json, Masters, claim_spec, masters
 
 from wherry.agent.fleet import FleetConfig, HollowFleet
@@ -17,13 +22,17 @@ from wherry.api.kinds import NODE, POD, STORAGE_CLASS
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import (
     IS_DEFAULT_CLASS,
+    PROVISIONED_BY,
     SELECTED_NODE,
+    PersistentVolume,
     PersistentVolumeClaim,
     SecretReference,
     StorageClass,
 )
+from wherry.controllers.driver import Pass
 from wherry.controllers.provisioning import csi_parameters
 from wherry.controllers.provisioning.backend import BackendError, Order
+from wherry.controllers.provisioning.lifecycle import Deleter
 
 
 def play(story) -> None:
@@ -117,6 +126,32 @@ def test_retain_withdraws_the_request() -> None:
         await m.none(VOLUME)
 
     play(story)
+
+
+@pytest.mark.parametrize("rescue", ["none", "unseen Retain", "no uid", "another claim"])
+def test_the_data_of_a_rescued_volume_is_not_deleted(rescue: str) -> None:
+    async def story(world: World) -> None:
+        heir = await world.create(CLAIM, "default", name="c", spec=claim_spec())
+        uid = {"no uid": "", "another claim": heir["metadata"]["uid"]}.get(rescue, "gone")
+        _, body = volume_manifest(
+            "v",
+            meta={"annotations": {PROVISIONED_BY: "disks"}},
+            claimRef={"namespace": "default", "name": "c", "uid": uid},
+            persistentVolumeReclaimPolicy="Delete",
+        )
+        await world.create(VOLUME, **body)
+        released = b'{"status": {"phase": "Released"}}'
+        seen = await world.api.patch(VOLUME, "v", released, subresource="status")
+        if rescue == "unseen Retain":
+            retain = b'{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}'
+            await world.api.patch(VOLUME, "v", retain)
+        caches = {VOLUME: {"v": msgspec.json.decode(seen, type=PersistentVolume)}, CLAIM: {}}
+        backend = SimpleNamespace(name="disks", sources=(), indices=(), delete=AsyncMock())
+        env = Pass(caches, 0.0, current=True, failure="", api=world.api)
+        await Deleter("disks", backend).reconcile("v", env)
+        assert backend.delete.called == (rescue == "none")
+
+    in_world(story)
 
 
 def test_refusals_become_events() -> None:

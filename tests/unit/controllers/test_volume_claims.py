@@ -178,6 +178,18 @@ def test_delete_and_recycle() -> None:
     play(told)
 
 
+@pytest.mark.parametrize("spec", [{"claimRef": None}, {"persistentVolumeReclaimPolicy": "Retain"}])
+def test_a_volume_that_is_taken_back_loses_its_recycler(spec: dict[str, object]) -> None:
+    async def told(s: Story) -> None:
+        await s.create(volume("v", node="n2", persistentVolumeReclaimPolicy="Recycle"), claim("c"))
+        await s.delete(PVC, "c")
+        assert s.placed()
+        await s.patch(PV, "v", spec=spec)
+        assert not s.placed()
+
+    play(told)
+
+
 def test_an_ephemeral_claim_belongs_to_its_pod() -> None:
     async def told(s: Story) -> None:
         template = {"metadata": {"labels": {"a": "b"}}, "spec": claim("")[1]["spec"]}

@@ -93,8 +93,8 @@ _CONTROLLERS_ALSO: Final = {
 }
 
 _PROVISIONS: Final = (
-    _rule("list create patch delete", "persistentvolumes"),
-    _rule("patch", "persistentvolumeclaims"),
+    _rule("get list create patch delete", "persistentvolumes"),
+    _rule("get patch", "persistentvolumeclaims"),
     _rule("patch", "persistentvolumeclaims/status"),
 )
 

@@ -46,6 +46,7 @@ from wherry.controllers.provisioning.backend import (
     Order,
     WrongNodeError,
 )
+from wherry.controllers.volume.reclaim import is_abandoned
 
 RETRY_S: Final = 15.0
 FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"
@@ -188,6 +189,8 @@ class Deleter:
             deletes = volume.spec.persistent_volume_reclaim_policy == "Delete"
             will_be = deletes and volume.status.phase not in ("Available", "Failed")
             return Result(let_go) if meta.deleting and not will_be else NOTHING
+        if not await is_abandoned(volume, env):
+            return Result(again_s=RETRY_S)
         try:
             step = None if meta.deleting and not let_go else await self._backend.delete(volume, env)
         except BackendError as error:

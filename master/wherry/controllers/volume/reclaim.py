@@ -23,16 +23,20 @@ from wherry.api.objects.storage import (
 )
 from wherry.api.volume_match import mismatch
 from wherry.controllers.framework import (
+    CONTROLLER_UID,
     NOTHING,
     Action,
     Caches,
     Create,
     Delete,
     Environment,
+    Index,
     Json,
     Result,
     Source,
     Telling,
+    controller_reference,
+    controller_uid_index,
     own_key,
     reference,
 )
@@ -54,7 +58,7 @@ class VolumeReclaimer:
     """See the module."""
 
     name = "persistentvolume-reclaimer"
-    indices = (VOLUMES_BY_CLAIM, PODS_BY_CLAIM)
+    indices = (VOLUMES_BY_CLAIM, PODS_BY_CLAIM, Index(POD, CONTROLLER_UID, controller_uid_index))
     sources = (Source(VOLUME, own_key), Source(CLAIM, _volumes_of_claim))
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -62,16 +66,34 @@ class VolumeReclaimer:
         volume: PersistentVolume | None = env.caches[VOLUME].get(key)
         if volume is None or not env.current:
             return NOTHING
+        if withdrawn := _withdrawn_recyclers(volume, env.caches):
+            return Result(withdrawn, _RECYCLER_POLL_S)
         ref = volume.spec.claim_ref
         if ref is None or not ref.uid:
             return Result(_enter(volume, "Available"))
         claim: PersistentVolumeClaim | None = env.caches[CLAIM].get(volume.claim_key)
         if claim is not None and claim.metadata.uid == ref.uid:
             return _with_claim(volume, claim, env.caches)
-        live = await env.fetch(CLAIM, ref.name, ref.namespace)
-        if live is not None and live.metadata.uid == ref.uid:
-            return Result(again_s=5.0)
-        return _reclaim(volume, env.caches)
+        abandoned = await is_abandoned(volume, env)
+        return _reclaim(volume, env.caches) if abandoned else Result(again_s=5.0)
+
+
+async def is_abandoned(volume: PersistentVolume, env: Environment) -> bool:
+    """Ask the API server whether the volume is unchanged, and its claim gone or bound elsewhere.
+
+    A precondition protects an object, but not the data that a driver or a pod deletes. And the
+    phase is still Released just after a user has given the volume to another claim.
+    """
+    meta, ref = volume.metadata, volume.spec.claim_ref
+    live = await env.fetch(VOLUME, meta.name)
+    if ref is None or live is None or live.metadata.resource_version != meta.resource_version:
+        return False
+    claim = await env.fetch(CLAIM, ref.name, ref.namespace)
+    if claim is None or claim.metadata.uid != ref.uid:
+        return True
+    known: PersistentVolumeClaim | None = env.caches[CLAIM].get(volume.claim_key)
+    chosen = known.spec.volume_name if known and known.metadata.uid == ref.uid else ""
+    return chosen not in ("", meta.name)  # it never changes once it is set
 
 
 def _enter(volume: PersistentVolume, phase: str, message: str | None = None) -> list[Action]:
@@ -88,7 +110,8 @@ def _with_claim(volume: PersistentVolume, claim: PersistentVolumeClaim, caches: 
     meta, chosen = volume.metadata, claim.spec.volume_name
     if not chosen and (why := mismatch(volume, claim)):
         message = f'Cannot bind PersistentVolume "{meta.name}" to the claim that it names: {why}'
-        return Result([warning(CLAIM, claim.metadata, "VolumeMismatch", message)])
+        event = warning(CLAIM, claim.metadata, "VolumeMismatch", message)
+        return Result([*_enter(volume, "Available"), event] if volume.reclaimable else [event])
     if chosen in ("", meta.name):
         return NOTHING
     deletes = volume.spec.persistent_volume_reclaim_policy == "Delete"
@@ -125,14 +148,13 @@ def _reclaim(volume: PersistentVolume, caches: Caches) -> Result:
 
 def _recycle(volume: PersistentVolume, caches: Caches) -> list[Action]:
     meta, spec = volume.metadata, volume.spec
-    if spec.claim_ref is None or not (spec.host_path or spec.nfs):
+    if not (spec.host_path or spec.nfs):
         return _fail(volume, _NOT_RECYCLED, "No recycler plugin found for the volume!")
     pods = pods_of(caches, volume.claim_key)
     users = sorted(pod.metadata.key for pod in pods if pod.spec.node_name and not pod.finished)
     if users:
         return [normal(VOLUME, meta, _NOT_RECYCLED, f"Volume is used by pods: {','.join(users)}")]
-    # With the claim's uid in the name, the pod of an earlier release is not taken for this one's.
-    name = f"recycler-for-{meta.name[:200].rstrip('.')}-{spec.claim_ref.uid}"
+    name = _recycler_name(volume)
     pod: Pod | None = caches[POD].get(f"{_RECYCLER_NAMESPACE}/{name}")
     if pod is None:
         told = Telling(reference(VOLUME, meta), failure=(_NOT_RECYCLED, "Recycle failed: {error}"))
@@ -146,6 +168,25 @@ def _recycle(volume: PersistentVolume, caches: Caches) -> list[Action]:
         normal(VOLUME, meta, "VolumeRecycled", "Volume recycled"),
     ]
     return done if pod.finished else []
+
+
+def _recycler_name(volume: PersistentVolume) -> str:
+    """Include the claim's uid, so that the pod of an earlier release is not taken for this one's."""
+    ref = volume.spec.claim_ref
+    return f"recycler-for-{volume.metadata.name[:200].rstrip('.')}-{ref.uid if ref else ''}"
+
+
+def _withdrawn_recyclers(volume: PersistentVolume, caches: Caches) -> list[Action]:
+    """Delete a recycler whose volume a user has taken back: it could start over the new data."""
+    recycles = volume.spec.persistent_volume_reclaim_policy == "Recycle"
+    wanted = _recycler_name(volume) if recycles else ""
+    return [
+        Delete(POD, _RECYCLER_NAMESPACE, meta.name, meta.uid, grace_s=0)
+        for pod in caches[POD].by_index(CONTROLLER_UID, volume.metadata.uid)
+        if (meta := pod.metadata).namespace == _RECYCLER_NAMESPACE
+        and meta.name != wanted
+        and not meta.deleting
+    ]
 
 
 def _recycler(name: str, volume: PersistentVolume) -> Json:
@@ -167,8 +208,5 @@ def _recycler(name: str, volume: PersistentVolume) -> Json:
         "containers": [container],
         "volumes": [{"name": "vol", "hostPath": spec.host_path, "nfs": spec.nfs}],
     }
-    owner = {
-        key: reference(VOLUME, volume.metadata)[key]
-        for key in ("apiVersion", "kind", "name", "uid")
-    }
+    owner = controller_reference(VOLUME, volume.metadata) | {"blockOwnerDeletion": False}
     return {"metadata": {"name": name, "ownerReferences": [owner]}, "spec": to_dict(pod)}

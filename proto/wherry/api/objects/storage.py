@@ -144,9 +144,9 @@ class PersistentVolume(View, frozen=True, kw_only=True):
 
     @property
     def reclaimable(self) -> bool:
-        """Whether its provisioner shall delete its data."""
-        policy = self.spec.persistent_volume_reclaim_policy
-        return policy == "Delete" and self.status.phase == "Released" and bool(self.claim_key)
+        """Whether its provisioner shall delete its data; `claimRef` without a uid reserves it."""
+        policy, ref = self.spec.persistent_volume_reclaim_policy, self.spec.claim_ref
+        return policy == "Delete" and self.status.phase == "Released" and bool(ref and ref.uid)
 
     def names(self, claim: ObjectMeta) -> bool:
         """Tell whether `claimRef` means this claim; a user who reserves a volume gives no uid."""
