@@ -49,7 +49,7 @@ class RestApi:
     def close(self) -> None:
         """Close the connections that wait for a request."""
         while self._idle:
-            self._idle.pop().writer.close()
+            _drop(self._idle.pop())
 
     async def get(
         self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""
@@ -190,18 +190,26 @@ class RestApi:
             if answer is not None and answer.keep_alive and answer.status < 500:
                 self._idle.append(answer.connection)
             elif answer is not None:
-                answer.connection.writer.close()
+                _drop(answer.connection)
 
     async def _connection(self) -> Connection:
         while self._idle:
-            if not (idle := self._idle.pop()).writer.is_closing():
+            idle = self._idle.pop()
+            if not idle.reader.at_eof() and idle.reader.exception() is None:
                 return idle
+            _drop(idle)
         tls = ssl.create_default_context(cafile=self._account / "ca.crt")
         async with asyncio.timeout(_CONNECT_S):
             reader, writer = await asyncio.open_connection(self._host, int(self._port), ssl=tls)
         for option in _KEEPALIVE:
             writer.get_extra_info("socket").setsockopt(*option)
         return Connection(reader, writer)
+
+
+def _drop(connection: Connection) -> None:
+    """Close without waiting for the server's part of the TLS shutdown."""
+    connection.writer.transport.abort()
+    connection.writer.close()
 
 
 def _url(path: str, query: Mapping[str, object]) -> str:
