@@ -22,7 +22,7 @@ from wherry.api.kinds import CONFIG_MAP
 from wherry.client.api import EventType
 from wherry.client.endpoints import format_endpoints
 from wherry.client.grpc_api import GrpcApi
-from wherry.client.grpc_channel import CONNECT_S
+from wherry.client.grpc_channel import CONNECT_S, PONG_S
 
 pytestmark = pytest.mark.integration
 PROMPT_S = 30.0
@@ -193,6 +193,25 @@ def test_a_dead_master_is_noticed_within_seconds(
             with pytest.raises(UnavailableError):
                 await anext(watch)
             assert loop.time() - began < PROMPT_S
+
+    in_loop(main)
+
+
+def test_the_only_server_may_pause_after_it_has_missed_a_ping(pki: TestPki, tmp_path: Path) -> None:
+    async def main() -> None:
+        async with child(pki, tmp_path) as (process, address), client(pki, [address]) as api:
+            first = aiter(api.watch(CONFIG_MAP, revision=1))
+            await anext(first)
+            process.send_signal(signal.SIGSTOP)
+            with pytest.raises(UnavailableError):
+                await anext(first)
+            process.send_signal(signal.SIGCONT)
+            second = asyncio.ensure_future(anext(aiter(api.watch(CONFIG_MAP, revision=1))))
+            await api.list(CONFIG_MAP)
+            await api.list(CONFIG_MAP)  # sent after the watch, on its connection
+            process.send_signal(signal.SIGSTOP)
+            await asyncio.wait([second], timeout=3 * PONG_S)
+            assert second.cancel(), second.exception()
 
     in_loop(main)
 

@@ -174,7 +174,7 @@ class GrpcApi:
         except grpc.aio.AioRpcError as failure:
             error = translate(failure, server.address)
             if isinstance(error, LostError):
-                await self._servers.leave(server)
+                await self._servers.leave(server, silent="ping timeout" in str(error))
                 raise UnavailableError(str(error)) from failure
             if not (isinstance(error, UnauthorizedError) and await _outdated(server, link)):
                 raise error from failure

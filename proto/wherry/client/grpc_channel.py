@@ -28,17 +28,15 @@ log = logging.getLogger(__name__)
 LOOK_S: Final = 1.0
 """A call checks whether the files were renewed, at most this often."""
 _PING_S: Final = 2.0
-_PONG_S: Final = 2.0
+PONG_S: Final = 2.0
+SLOW_PONG_S: Final = 20.0
+_PONG_OPTIONS: Final = ("grpc.keepalive_timeout_ms", "grpc.http2.ping_timeout_ms")
+"""The second one counts, and is 60 s by default."""
 CONNECT_S: Final = 2.0
 """How long a TCP connection and its TLS handshake may take; another server may be up."""
 MOST_CONNECT_S: Final = 16.0
 _OPTIONS: Final = (
     ("grpc.keepalive_time_ms", int(_PING_S * 1000)),
-    ("grpc.keepalive_timeout_ms", int(_PONG_S * 1000)),
-    (
-        "grpc.http2.ping_timeout_ms",
-        int(_PONG_S * 1000),
-    ),  # this is the one that counts, 60 s by default
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
@@ -157,6 +155,7 @@ class Server:
         self._given_up: list[Link] = []
         self._looked_s = 0.0
         self._connect_s = CONNECT_S
+        self._pong_s = PONG_S
 
     async def acquire(self) -> Link:
         """Return the link for one more call, to be released after it; it connects with the first.
@@ -168,7 +167,7 @@ class Server:
         if self._link is None:
             credentials = self._files.credentials()
             connect = ("grpc.min_reconnect_backoff_ms", int(self._connect_s * 1000))
-            options = (*_OPTIONS, connect)
+            options = (*_OPTIONS, connect, *((o, int(self._pong_s * 1000)) for o in _PONG_OPTIONS))
             self._link = Link(grpc.aio.secure_channel(self.address, credentials, options=options))
         self._link.enter()
         return self._link
@@ -197,6 +196,12 @@ class Server:
         """
         if link is self._link and self._connect_s < MOST_CONNECT_S:
             self._connect_s *= 2
+            await self.give_up()
+
+    async def wait_for_pongs(self, seconds: float) -> None:
+        """Make the next link with this time for the answer to a ping."""
+        if seconds != self._pong_s:
+            self._pong_s = seconds
             await self.give_up()
 
     async def give_up(self) -> None:

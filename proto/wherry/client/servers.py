@@ -6,7 +6,7 @@ from random import Random
 
 from wherry.api.errors import ConfigError
 from wherry.client.endpoints import expand
-from wherry.client.grpc_channel import Server
+from wherry.client.grpc_channel import PONG_S, SLOW_PONG_S, Server
 
 log = logging.getLogger(__name__)
 
@@ -38,14 +38,21 @@ class Servers:
         for server in self._servers:
             await server.close()
 
-    async def leave(self, server: Server) -> None:
-        """Use the next server from now on, if nobody has switched already."""
+    async def leave(self, server: Server, *, silent: bool = False) -> None:
+        """Use the next server from now on, if nobody has switched already.
+
+        The only server gets more time after it was `silent` to a ping: if it is overloaded, new
+        handshakes and watches of all its clients would keep it so.
+        """
         if self.current is not server:
             return
         gone = self._look()
         self._at = (self._at + 1) % len(self._servers)
         if len(self._servers) > 1:
             log.debug("leaving API server %s for %s", server.address, self.current.address)
+            await server.wait_for_pongs(PONG_S)
+        elif silent:
+            await server.wait_for_pongs(SLOW_PONG_S)
         await server.renew()
         for one in gone:
             await one.give_up()
