@@ -44,6 +44,17 @@ def resources(**fields: Any) -> Object:
     return {"spec": {"containers": [{"name": "c", "resources": fields}]}}
 
 
+def test_an_update_keeps_the_default_tolerations_and_has_sorted_field_sets() -> None:
+    async def run(w: World) -> None:
+        before, own = await pod(w), {"key": "a", "operator": "Exists"}
+        after = await patched(w, "", {"spec": {"tolerations": [own], "activeDeadlineSeconds": 9}})
+        assert after["spec"]["tolerations"] == [own, *before["spec"]["tolerations"]]
+        sets = [entry["fieldsV1"] for entry in after["metadata"]["managedFields"]]
+        assert orjson.dumps(sets) == orjson.dumps(sets, option=orjson.OPT_SORT_KEYS)
+
+    in_world(run)
+
+
 def test_ephemeral_containers_are_added_and_get_defaults() -> None:
     async def run(w: World) -> None:
         before = await pod(w)

@@ -21,11 +21,12 @@ class DefaultTolerationSeconds(Plugin):
     seconds = 300
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select new pods."""
-        return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
+        """Select updates too, which may set the list without what was added to it."""
+        writes = operation in (Operation.CREATE, Operation.UPDATE)
+        return writes and (kind, subresource) == (kinds.POD, "")
 
     async def mutate(self, request: Request, view: View) -> None:
-        """Add tolerations of not-ready and unreachable to a new pod that has none."""
+        """Add tolerations of not-ready and unreachable to a pod that has none."""
         spec = request.object.setdefault("spec", {})
         tolerations = spec.get("tolerations", [])
         for key in ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"):

@@ -4,6 +4,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+import orjson
+
 from wherry.api.errors import Cause, ConflictError
 from wherry.apiserver.apply.fieldset import (
     FieldSet,
@@ -108,7 +110,8 @@ def _entry(owned: Owned) -> Entry:
     if owned.time:
         entry["time"] = owned.time
     entry["fieldsType"] = "FieldsV1"
-    entry["fieldsV1"] = owned.fields
+    # Go clients compare these as bytes, and their conversions sort the keys.
+    entry["fieldsV1"] = orjson.loads(orjson.dumps(owned.fields, option=orjson.OPT_SORT_KEYS))
     if manager.subresource:
         entry["subresource"] = manager.subresource
     return entry
