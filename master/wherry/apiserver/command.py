@@ -16,7 +16,7 @@ import click
 
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
-from wherry.api.families import parse_ranges
+from wherry.api.families import DNS_OFFSET, parse_ranges
 from wherry.apiserver.access.setup import AccessFlags, set_up
 from wherry.apiserver.access.tokens import DEFAULT_ISSUER, TokenConfig
 from wherry.apiserver.admission.config import AdmissionFlags
@@ -46,8 +46,6 @@ log = logging.getLogger(__name__)
 _COUNT = click.IntRange(0)
 _TLS_VERSIONS = {"VersionTLS12": TLSVersion.TLSv1_2, "VersionTLS13": TLSVersion.TLSv1_3}
 _KEPT_BYTES = 32 << 20  # freed memory: a list of 5,000 pods and what was copied of it
-_DNS_ADDRESS = 10
-"""Which address of the service range is the cluster DNS, by convention."""
 _NO_TOKENS = (
     "no --service-account-signing-key-file: ServiceAccount tokens are neither issued nor accepted, "
     "and pods stay in ContainerCreating (FailedMount) on real nodes unless they say "
@@ -289,7 +287,7 @@ def registry_config(flags: Flags) -> RegistryConfig:
         ConfigError: a range cannot be read.
     """
     ranges = parse_ranges(flags.service_cluster_ip_range, "--service-cluster-ip-range")
-    if small := next((each for each in ranges if each.num_addresses <= _DNS_ADDRESS), None):
+    if small := next((each for each in ranges if each.num_addresses <= DNS_OFFSET), None):
         advice = f"use /{small.max_prefixlen - 8} or larger"
         raise ConfigError(f"--service-cluster-ip-range {small} is too small: {advice}")
     first, dash, last = flags.service_node_port_range.partition("-")
@@ -302,7 +300,7 @@ def registry_config(flags: Flags) -> RegistryConfig:
         admission=flags.admission.config(),
         service_cidr=",".join(map(str, ranges)),
         node_ports=(int(first), int(last)),
-        dns_ip=str(ranges[0][_DNS_ADDRESS]),
+        dns_ip=str(ranges[0][DNS_OFFSET]),
         root_ca=read_text(flags.client_ca_file),
         tokens=TokenConfig(
             signing_key=read_text(key_file).encode() if key_file else None,

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.cli.layout import Host
-from wherry.cli.ranges import CLUSTER_CIDR, SERVICE_CIDR
+from wherry.cli.ranges import CLUSTER_CIDR, SERVICE_CIDR, dns_addresses
 
 PORTS: Final = {
     "secure": 6443,
@@ -298,6 +298,7 @@ def listeners(machine: Machine) -> list[tuple[str, str, int]]:
 def _node(machine: Machine) -> list[Planned]:
     name, directory = machine.host.name, machine.directory
     addresses = filter(None, (machine.host.address, machine.ipv6_address))
+    dns = dns_addresses(machine.service_cidr)
     return [
         _planned(
             machine,
@@ -319,6 +320,7 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--runtime-endpoint", machine.runtime_endpoint),
                 *("--node-name", name),
                 *("--node-ip", ",".join(addresses)),
+                *(f"--cluster-dns={address}" for address in dns[:1]),
                 *("--port", machine.ports["agent"]),
                 *("--root-dir", directory / "agent"),
                 *_client(machine, agent_identity(machine.host)),
@@ -333,9 +335,18 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--cluster-cidr", machine.cluster_cidr),
                 *("--service-cidr", machine.service_cidr),
                 *("--state-dir", directory / "proxy"),
+                *(f"--cluster-dns={address}" for address in dns),
                 *_client(machine, "proxy"),
                 *machine.proxy_flags,
             ],
         ),
-        _planned(machine, "dns", ["--state-dir", directory / "dns", *_client(machine, "dns")]),
+        _planned(
+            machine,
+            "dns",
+            [
+                *("--state-dir", directory / "dns"),
+                *(f"--listen={address}" for address in dns),
+                *_client(machine, "dns"),
+            ],
+        ),
     ]

@@ -4,12 +4,24 @@ from dataclasses import dataclass
 from typing import Final, Self
 
 from wherry.api.errors import ConfigError
-from wherry.api.families import parse_ranges
+from wherry.api.families import DNS_OFFSET, parse_ranges
 
 CLUSTER_CIDR: Final = "10.244.0.0/16"
 SERVICE_CIDR: Final = "10.96.0.0/12"
 CLUSTER_HELP: Final = "Range of pod IPs; for dual stack, add an IPv6 range after a comma."
 SERVICE_HELP: Final = "Range of cluster IPs; for dual stack, add an IPv6 range after a comma."
+
+
+def dns_addresses(service_cidr: str) -> list[str]:
+    """Return where a node's DNS answers, first for new pods; none if the defaults are right.
+
+    Earlier releases gave pods the default address in every cluster, and those pods may still run.
+    """
+    ours, default = (
+        str(parse_ranges(cidr, "--service-cidr")[0].network_address + DNS_OFFSET)
+        for cidr in (service_cidr, SERVICE_CIDR)
+    )
+    return [] if ours == default else [ours, default]
 
 
 @dataclass(frozen=True, slots=True)

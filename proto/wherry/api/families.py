@@ -7,6 +7,8 @@ from wherry.api.errors import ConfigError
 
 IPV4: Final = "IPv4"
 IPV6: Final = "IPv6"
+DNS_OFFSET: Final = 10
+"""Which address of the service range is the cluster DNS, by convention."""
 IpAddress = IPv4Address | IPv6Address
 IpNetwork = IPv4Network | IPv6Network
 
