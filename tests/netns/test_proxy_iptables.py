@@ -45,6 +45,7 @@ def test_what_is_rendered_is_what_iptables_prints(tmp_path: Path, variant: str) 
                 c: sorted(r) for c, r in expected.chains.items()
             }
             assert await apply(iptables, rules, OWNED_CHAINS) == []
+            assert await iptables.read(saved) == saved
 
             peers = [IPv4Address(f"192.168.77.{n}") for n in (2, 3, 9)]
             masquerade = host_rules(
@@ -85,6 +86,15 @@ def test_iptables_contract(tmp_path: Path, kind: str) -> None:
             saved = await iptables.save()
             assert saved[chain] == ["-j ACCEPT"]
             assert saved[Chain("nat", "POSTROUTING")] == ["-j WN-A"]
+            some = [
+                chain,
+                Chain("nat", "POSTROUTING"),
+                Chain("nat", "INPUT"),
+                Chain("filter", "INPUT"),
+            ]
+            assert await iptables.read(some) == {each: saved[each] for each in some}
+            with pytest.raises(HostError):
+                await iptables.read([chain, Chain("nat", "WN-MISSING")])
             for refused in (
                 ":WN-A - [0:0]\n-X WN-A",  # still referenced
                 "-A WN-A -j WN-MISSING",

@@ -1,9 +1,10 @@
 """iptables, through its save and restore programs, and a fake with the same rules."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 from typing import Protocol
 
-from wherry.host.ruleset import Chain, Rule, parse_save, target
+from wherry.host.ruleset import Chain, Rule, RuleSet, diff, parse_save, target
 from wherry.host.thread import HostError, HostThread
 
 BUILTIN = {
@@ -11,6 +12,7 @@ BUILTIN = {
     "nat": ("PREROUTING", "INPUT", "OUTPUT", "POSTROUTING"),
 }
 TABLES = tuple(BUILTIN)
+BUILTIN_CHAINS = tuple(Chain(table, name) for table in BUILTIN for name in BUILTIN[table])
 
 
 class Iptables(Protocol):
@@ -24,6 +26,14 @@ class Iptables(Protocol):
         """
         ...
 
+    async def read(self, chains: Collection[Chain]) -> dict[Chain, list[Rule]]:
+        """Return only these chains; `save` takes seconds on a host with thousands of Services.
+
+        Raises:
+            HostError: one of them is missing, or iptables failed.
+        """
+        ...
+
     async def restore(self, text: str) -> None:
         """Apply an `iptables-restore --noflush` input; each table changes as a whole or not at all.
 
@@ -31,6 +41,18 @@ class Iptables(Protocol):
             HostError: iptables refused it.
         """
         ...
+
+
+async def ensure(iptables: Iptables, desired: RuleSet, *, owned: tuple[str, ...]) -> None:
+    """Write what differs of a few chains; read whole tables only if a chain must come or go."""
+    actual = None
+    with suppress(HostError):
+        found = await iptables.read([*BUILTIN_CHAINS, *desired.chains])
+        used = (Chain(c.table, target(rule)) for c, rules in found.items() for rule in rules)
+        if all(chain in found for chain in used if chain.name.startswith(owned)):
+            actual = found
+    for text in diff(desired, actual or await iptables.save(), owned=owned):
+        await iptables.restore(text)
 
 
 class IptablesCommand:
@@ -50,19 +72,31 @@ class IptablesCommand:
             saved.update(parse_save(text))
         return saved
 
+    async def read(self, chains: Collection[Chain]) -> dict[Chain, list[Rule]]:
+        """List the chains by the restore program, which takes many `-S` in one process."""
+        found: dict[Chain, list[Rule]] = {chain: [] for chain in chains}
+        for table in sorted({chain.table for chain in chains}):
+            lines = "".join(f"-S {chain.name}\n" for chain in found if chain.table == table)
+            listing = await self._restore(f"*{table}\n{lines}COMMIT\n")
+            if sum(x.startswith(("-N", "-P")) for x in listing.splitlines()) != lines.count("\n"):
+                raise HostError(f"{self._program}-restore did not list every chain of {table}")
+            found.update(parse_save(f"*{table}\n{listing}"))
+        return found
+
     async def restore(self, text: str) -> None:
         """Apply an input; waits up to 10 s for another program's lock."""
+        await self._restore(text)
+
+    async def _restore(self, text: str) -> str:
         command = [f"{self._program}-restore", "--noflush", "-w", "10"]
-        await self._host.run(command, stdin=text, timeout_s=120)
+        return await self._host.run(command, stdin=text, timeout_s=120)
 
 
 class FakeIptables:
     """iptables in memory; `inputs` is what was restored, for tests to look at."""
 
     def __init__(self) -> None:
-        self.chains: dict[Chain, list[Rule]] = {
-            Chain(table, name): [] for table in BUILTIN for name in BUILTIN[table]
-        }
+        self.chains: dict[Chain, list[Rule]] = {chain: [] for chain in BUILTIN_CHAINS}
         self.inputs: list[str] = []
         self.broken = False
 
@@ -71,6 +105,12 @@ class FakeIptables:
         if self.broken:
             raise HostError("iptables-save: broken")
         return {c: list(rules) for c, rules in self.chains.items() if c.table in tables}
+
+    async def read(self, chains: Collection[Chain]) -> dict[Chain, list[Rule]]:
+        """Return a copy of these chains."""
+        if self.broken or any(chain not in self.chains for chain in chains):
+            raise HostError("iptables-restore: cannot list the chains")
+        return {chain: list(self.chains[chain]) for chain in chains}
 
     async def restore(self, text: str) -> None:
         """Apply an input as `iptables-restore --noflush` does."""

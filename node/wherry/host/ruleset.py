@@ -8,7 +8,7 @@ The difference is a list of `iptables-restore --noflush` inputs:
 
 1. chains that are new or differ are written, those that others jump to first, so that a
    jump never leads to a chain that is not there yet;
-2. jumps from the built-in chains are added where missing;
+2. single jumps, as those from the built-in chains, are added where missing;
 3. outdated jumps to our chains are removed, perhaps those of another version;
 4. outdated chains of ours are removed, those that jump to others first.
 
@@ -35,7 +35,7 @@ class Chain(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Jump:
-    """A rule of ours in a built-in chain that other programs also use; `first` puts it on top."""
+    """A rule of ours in a chain that is not written as a whole; `first` puts it on top."""
 
     chain: Chain
     rule: Rule

@@ -23,9 +23,8 @@ from wherry.client.api import Api
 from wherry.client.backoff import Backoff
 from wherry.client.events import EventRecorder
 from wherry.host.file import File
-from wherry.host.iptables import Iptables
+from wherry.host.iptables import Iptables, ensure
 from wherry.host.netlink import HostEvents
-from wherry.host.ruleset import diff as rule_diff
 from wherry.host.thread import HostError
 from wherry.overlay.diff import diff
 from wherry.overlay.holder import LeaseHolder
@@ -69,9 +68,7 @@ async def program(wanted: Plan, kernel: Kernel, iptables: Mapping[int, Iptables]
     await kernel.ensure_bridge(wanted.bridge)
     for family in wanted.families:
         await kernel.prepare(family.underlay)
-        firewall = iptables[family.subnet.version]
-        for text in rule_diff(family.rules, await firewall.save(), owned=OWNED_CHAINS):
-            await firewall.restore(text)
+        await ensure(iptables[family.subnet.version], family.rules, owned=OWNED_CHAINS)
         if ops := diff(family.tables, await kernel.read(family.underlay, family.tunnel)):
             log.info("kernel entries: %d changes", len(ops))
             await kernel.apply(ops, family.underlay, family.tunnel)

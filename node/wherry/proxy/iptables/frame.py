@@ -20,6 +20,8 @@ EXTERNAL_REFUSALS: Final = Chain("filter", "KUBE-EXTERNAL-SERVICES")
 SOURCE_RANGES: Final = Chain("filter", "KUBE-PROXY-FIREWALL")
 HEALTH_CHECKS: Final = Chain("filter", "KUBE-NODEPORTS")
 SHARED: Final = (SERVICES, NODE_PORTS, REFUSALS, EXTERNAL_REFUSALS, SOURCE_RANGES, HEALTH_CHECKS)
+UNORDERED: Final = (SERVICES, NODE_PORTS)
+"""These begin with the entries, of which no two match the same packet."""
 
 
 def comment(text: str) -> str:

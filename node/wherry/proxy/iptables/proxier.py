@@ -1,18 +1,25 @@
-"""Writes the rules of portals by `iptables-restore`."""
+"""Writes the rules of portals by `iptables-restore`.
+
+The time of `iptables-save` grows with the square of the number of chains, and changes wait for it.
+With many portals a resync therefore reads the chains that all of them use, which shows a flush, and
+those of a few portals in turn.
+"""
 
 import logging
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from wherry.host.iptables import Iptables
-from wherry.host.ruleset import Chain, Rule, RuleSet, diff
+from wherry.host.iptables import BUILTIN_CHAINS, Iptables
+from wherry.host.ruleset import Chain, Jump, Rule, RuleSet, diff
 from wherry.host.thread import HostError
 from wherry.proxy.config import Facts
-from wherry.proxy.iptables.frame import SHARED, shared_chain
+from wherry.proxy.iptables.frame import SHARED, UNORDERED, shared_chain
 from wherry.proxy.iptables.render import OWNED_CHAINS, PortalRules, combine, render
 from wherry.proxy.portal import Portal
 
 log = logging.getLogger(__name__)
+MANY: Final = 500
+SAMPLE: Final = 100
 _SCTP_PROBE: Final = (
     "*nat\n:KUBE-SEP-PROBE - [0:0]\n-A KUBE-SEP-PROBE -p sctp -m sctp --dport 1 -j RETURN\nCOMMIT\n"
     "*nat\n:KUBE-SEP-PROBE - [0:0]\n-X KUBE-SEP-PROBE\nCOMMIT\n"
@@ -26,23 +33,37 @@ class IptablesProxier:
         self._iptables = iptables
         self._parts: dict[tuple[str, str], PortalRules] = {}
         self._has_sctp = False
+        self._facts: Facts | None = None  # None unless all of `_parts` were written
+        self._sampled = 0
 
     async def sync(self, portals: Sequence[Portal], facts: Facts) -> None:
-        """Compare with `iptables-save`."""
+        """Compare with `iptables-save`; with many portals, only if a sample shows drift."""
+        if facts == self._facts and len(self._parts) > MANY and await self._sample_is_intact(facts):
+            applied, wanted = {part.portal for part in self._parts.values()}, set(portals)
+            await self.update(list(applied - wanted), list(wanted - applied), facts)
+            return
+        self._facts = None
         self._parts = await self._render(portals, facts)
         desired = combine(self._in_order(), facts)
-        await self._restore(diff(desired, await self._iptables.save(), owned=OWNED_CHAINS))
+        await self._restore(_repairs(desired, await self._iptables.save(), facts))
+        self._facts = facts
 
     async def update(self, old: Sequence[Portal], new: Sequence[Portal], facts: Facts) -> None:
-        """Write the chains that differ."""
+        """Write the chains that differ; a shared chain that only grows is not rewritten."""
+        self._facts = None
         before = [self._parts.pop(portal.key) for portal in old if portal.key in self._parts]
         after = await self._render(new, facts)
         self._parts.update(after)
-        desired = _chains(after.values())
+        desired, inserted = _chains(after.values()), list[Jump]()
         for chain in SHARED:
-            if _entries(before, chain) != _entries(after.values(), chain):
+            had, has = _entries(before, chain), _entries(after.values(), chain)
+            if chain in UNORDERED and set(had) <= set(has):
+                inserted += [Jump(chain, rule, first=True) for rule in sorted({*has} - {*had})]
+            elif had != has:
                 desired[chain] = shared_chain(chain, _entries(self._in_order(), chain), facts)
-        await self._restore(diff(RuleSet(desired), _chains(before), owned=OWNED_CHAINS))
+        rules = RuleSet(desired, tuple(inserted))
+        await self._restore(diff(rules, _chains(before), owned=OWNED_CHAINS))
+        self._facts = facts
 
     async def cleanup(self) -> bool:
         """Remove our chains and the jumps to them."""
@@ -50,6 +71,19 @@ class IptablesProxier:
         inputs = diff(RuleSet({}), await self._iptables.save(), owned=ours)
         await self._restore(inputs)
         return bool(inputs)
+
+    async def _sample_is_intact(self, facts: Facts) -> bool:
+        parts = self._in_order()
+        first = self._sampled if self._sampled < len(parts) else 0
+        self._sampled = first + SAMPLE
+        sample = combine(parts[first : self._sampled], facts)
+        shared = {chain: shared_chain(chain, _entries(parts, chain), facts) for chain in SHARED}
+        desired = RuleSet({**sample.chains, **shared}, sample.jumps)
+        try:
+            actual = await self._iptables.read([*BUILTIN_CHAINS, *desired.chains])
+        except HostError:
+            return False
+        return not _repairs(desired, actual, facts)
 
     async def _render(
         self, portals: Sequence[Portal], facts: Facts
@@ -70,6 +104,16 @@ class IptablesProxier:
     async def _restore(self, inputs: Iterable[str]) -> None:
         for text in inputs:
             await self._iptables.restore(text)
+
+
+def _repairs(desired: RuleSet, actual: dict[Chain, list[Rule]], facts: Facts) -> list[str]:
+    """Return the difference; entries that `update` inserted out of order are none."""
+    for chain in UNORDERED:
+        wanted, found = list(desired.chains[chain]), actual.get(chain)
+        count = len(wanted) - len(shared_chain(chain, (), facts))
+        if found and found[count:] == wanted[count:] and sorted(found) == sorted(wanted):
+            actual = {**actual, chain: wanted}
+    return diff(desired, actual, owned=OWNED_CHAINS)
 
 
 def _chains(parts: Iterable[PortalRules]) -> dict[Chain, tuple[Rule, ...]]:

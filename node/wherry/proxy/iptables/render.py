@@ -55,7 +55,7 @@ class PortalRules:
     def __init__(self, portal: Portal, facts: Facts) -> None:
         self.chains: dict[Chain, tuple[Rule, ...]] = {}
         self.entries: dict[Chain, list[Rule]] = {}
-        self._portal = portal
+        self.portal = portal
         self._facts = facts
         self._bits = 32 if facts.ipv4 else 128
         self._svc = chain_name("KUBE-SVC", *portal.key)
@@ -77,7 +77,7 @@ class PortalRules:
             self._spread(self._svl, portal.local)
 
     def _internal(self) -> None:
-        portal = self._portal
+        portal = self.portal
         if portal.inner:
             chain = self._svl if portal.internal_local else self._svc
             self._enter(frame.SERVICES, f"{self._to(portal.cluster_ip, 'cluster IP')} -j {chain}")
@@ -86,7 +86,7 @@ class PortalRules:
             self._enter(frame.REFUSALS, f"{self._to(portal.cluster_ip, why)} -j {verdict}")
 
     def _external(self) -> None:
-        portal, proto = self._portal, self._portal.protocol
+        portal, proto = self.portal, self.portal.protocol
         node_port = f"-m {proto} --dport {portal.node_port}"
         if portal.cluster:
             self.chains[Chain("nat", self._ext)] = tuple(self._external_policy())
@@ -105,8 +105,8 @@ class PortalRules:
             self._enter(frame.EXTERNAL_REFUSALS, *(f"{match} -j {verdict}" for match in matches))
 
     def _external_policy(self) -> Iterable[Rule]:
-        what = f"{self._portal.name} external destinations"
-        if not self._portal.external_local:
+        what = f"{self.portal.name} external destinations"
+        if not self.portal.external_local:
             yield f"{comment(f'masquerade traffic for {what}')} -j {MARK_MASQ}"
             yield f"-j {self._svc}"
             return
@@ -116,12 +116,12 @@ class PortalRules:
         local = "-m addrtype --src-type LOCAL"
         yield f"{comment(f'masquerade LOCAL traffic for {what}')} {local} -j {MARK_MASQ}"
         yield f"{comment(f'route LOCAL traffic for {what}')} {local} -j {self._svc}"
-        if self._portal.local:
+        if self.portal.local:
             yield f"-j {self._svl}"
 
     def _balancer(self) -> None:
         """The nat table cannot drop: it leaves other clients' packets to the filter table."""
-        portal, ranges = self._portal, self._portal.source_ranges
+        portal, ranges = self.portal, self.portal.source_ranges
         if portal.cluster and ranges is not None:
             self.chains[Chain("nat", self._fw)] = tuple(f"-s {r} -j {self._ext}" for r in ranges)
         for address in portal.balancer_ips:
@@ -134,7 +134,7 @@ class PortalRules:
 
     def _spread(self, name: str, backends: Sequence[Backend]) -> None:
         """Add a chain that chooses one of the endpoints, each with the same probability."""
-        portal, rules = self._portal, []
+        portal, rules = self.portal, []
         if pods := self._facts.cluster_cidr:
             rules.append(f"! -s {pods} {self._to(portal.cluster_ip, 'cluster IP')} -j {MARK_MASQ}")
         ends = [(comment(f"{portal.name} -> {b}"), self._endpoint(b)) for b in backends]
@@ -148,7 +148,7 @@ class PortalRules:
 
     def _endpoint(self, backend: Backend) -> str:
         """Add an endpoint's chain, and return its name."""
-        portal, proto, note = self._portal, self._portal.protocol, comment(self._portal.name)
+        portal, proto, note = self.portal, self.portal.protocol, comment(self.portal.name)
         name = chain_name("KUBE-SEP", *portal.key, str(backend))
         remember = self._recent("--set", name) if portal.affinity_s else ""
         self.chains[Chain("nat", name)] = (
@@ -162,7 +162,7 @@ class PortalRules:
 
         With policy Local, a load balancer in front must get no answer, so that it tries another node.
         """
-        if self._portal.cluster:
+        if self.portal.cluster:
             return "has no local endpoints", "DROP"
         icmp = "icmp" if self._facts.ipv4 else "icmp6"
         return "has no endpoints", f"REJECT --reject-with {icmp}-port-unreachable"
@@ -172,8 +172,8 @@ class PortalRules:
         return f" -m recent {action} --name {name} --mask {mask} --rsource"
 
     def _to(self, address: str, what: str) -> str:
-        proto, note = self._portal.protocol, comment(f"{self._portal.name} {what}")
-        return f"-d {address}/{self._bits} -p {proto} {note} -m {proto} --dport {self._portal.port}"
+        proto, note = self.portal.protocol, comment(f"{self.portal.name} {what}")
+        return f"-d {address}/{self._bits} -p {proto} {note} -m {proto} --dport {self.portal.port}"
 
     def _enter(self, chain: Chain, *rules: Rule) -> None:
         self.entries.setdefault(chain, []).extend(rules)

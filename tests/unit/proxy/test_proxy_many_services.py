@@ -1,0 +1,69 @@
+"""What iptables mode reads and writes when it has many Services."""
+
+from unittest.mock import AsyncMock
+
+import pytest
+from virtual_loop import run
+
+from wherry.host.iptables import FakeIptables, ensure
+from wherry.host.ruleset import Chain, Jump, RuleSet
+from wherry.proxy.config import Facts
+from wherry.proxy.iptables import proxier as module
+from wherry.proxy.iptables.frame import SERVICES
+from wherry.proxy.iptables.proxier import IptablesProxier
+from wherry.proxy.iptables.render import chain_name
+from wherry.proxy.portal import Backend, Portal
+
+FACTS = Facts("10.244.0.0/16")
+PORTALS = [
+    Portal(f"default/s{n}", "tcp", f"10.96.1.{n}", 80, cluster=(Backend("10.244.1.2", 80),))
+    for n in range(6)
+]
+
+
+@pytest.fixture
+def iptables(monkeypatch: pytest.MonkeyPatch) -> FakeIptables:
+    monkeypatch.setattr(module, "MANY", 3)
+    monkeypatch.setattr(module, "SAMPLE", 2)
+    fake = FakeIptables()
+    monkeypatch.setattr(fake, "save", AsyncMock(wraps=fake.save))
+    return fake
+
+
+def test_a_new_service_is_one_inserted_rule_and_no_drift(iptables: FakeIptables) -> None:
+    proxier = IptablesProxier(iptables)
+    run(proxier.sync(PORTALS[:-1], FACTS))
+    iptables.inputs.clear()
+    run(proxier.sync(PORTALS, FACTS))
+    run(proxier.sync(PORTALS, FACTS))
+    assert iptables.save.await_count == 1
+    run(IptablesProxier(iptables).sync(PORTALS, FACTS))
+    (line,) = (x for x in "".join(iptables.inputs).splitlines() if SERVICES.name in x)
+    assert line.startswith("-I KUBE-SERVICES -d 10.96.1.5/32")
+    run(proxier.sync(PORTALS[:-1], FACTS))
+    assert "10.96.1.5" not in str(iptables.chains)
+
+
+@pytest.mark.parametrize(
+    ("chain", "resyncs"),
+    [("PREROUTING", 1), (SERVICES.name, 1), (chain_name("KUBE-SVC", *PORTALS[-1].key), 3)],
+)
+def test_samples_find_drift_everywhere(iptables: FakeIptables, chain: str, resyncs: int) -> None:
+    proxier = IptablesProxier(iptables)
+    run(proxier.sync(PORTALS, FACTS))
+    wanted = run(iptables.save())
+    for _ in range(2):
+        del iptables.chains[Chain("nat", chain)][0]
+        for _ in range(resyncs):
+            run(proxier.sync(PORTALS, FACTS))
+        assert iptables.chains == wanted
+
+
+def test_other_components_do_not_read_the_chains_of_services(iptables: FakeIptables) -> None:
+    own, jump = Chain("nat", "OWN"), Jump(Chain("nat", "OUTPUT"), "-j OWN")
+    for rule in ("-j RETURN", "-j ACCEPT"):
+        run(ensure(iptables, RuleSet({own: (rule,)}, (jump,)), owned=("OWN",)))
+        assert iptables.chains[own] == [rule]
+    assert iptables.save.await_count == 1
+    run(ensure(iptables, RuleSet({}), owned=("OWN",)))
+    assert iptables.chains == FakeIptables().chains
