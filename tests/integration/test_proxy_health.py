@@ -14,6 +14,7 @@ from ports import claim
 
 from wherry.api import kinds
 from wherry.client.fake import FakeApi
+from wherry.host.file import MemoryFile
 from wherry.host.iptables import FakeIptables
 from wherry.host.netlink import NoHostEvents
 from wherry.process.clock import SystemClock
@@ -75,6 +76,7 @@ def test_the_port_follows_its_service(caplog: pytest.LogCaptureFixture) -> None:
             FakeConntrack(),
             FakeNodeHost(frozenset({"127.0.0.1"})),
             NoHostEvents(),
+            MemoryFile(),
             SystemClock(),
             Random(1),
         )

@@ -7,6 +7,7 @@ from netns_lab import Lab
 
 from wherry.api.errors import UnavailableError
 from wherry.api.families import family_of
+from wherry.host.file import MemoryFile
 from wherry.host.netlink import NoHostEvents
 from wherry.process.clock import SystemClock
 from wherry.proxy.config import ProxyConfig
@@ -34,6 +35,7 @@ def proxy_on(made: Lab, number: int, api: Any, mode: str, *, dual: bool = False)
         NetlinkConntrack(thread),
         NetlinkNodeHost(thread),
         NoHostEvents(),
+        MemoryFile(),
         SystemClock(),
         Random(number),
     )

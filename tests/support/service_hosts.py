@@ -14,6 +14,7 @@ from overlay_hosts import pod_network
 
 from wherry.api import kinds
 from wherry.client.fake import FakeApi
+from wherry.host.file import MemoryFile
 from wherry.host.netlink import NetlinkEvents
 from wherry.process.clock import SystemClock
 from wherry.proxy.config import Facts, ProxyConfig
@@ -129,6 +130,7 @@ class World:
                     NetlinkConntrack(host.thread),
                     NetlinkNodeHost(host.thread),
                     self.stack.enter_context(closing(NetlinkEvents(host.thread))),
+                    MemoryFile(),
                     SystemClock(),
                     Random(number),
                 )

@@ -12,6 +12,7 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.api.families import family_of, parse_ranges
+from wherry.host.file import DiskFile
 from wherry.host.netlink import NetlinkEvents
 from wherry.host.nft import NftCommand, removal
 from wherry.host.thread import HostError, HostThread
@@ -119,6 +120,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             NetlinkConntrack(host),
             NetlinkNodeHost(host, flags.iface, flags.limits),
             events,
+            DiskFile(flags.state_dir / "services.json"),
             runtime.clock,
             runtime.rng,
         )

@@ -7,8 +7,8 @@ failure, the rules are read back, so that what others changed or removed is repa
 least `settle_s` apart, and as far apart as the last one took: a thousand changes a second are a few
 passes a second.
 
-The component changes no rule until all informers have listed. So after a restart while every master is
-dead, the rules that are in the kernel keep working.
+Until all informers have listed, the rules come from the checkpoint; without one, those in the kernel
+stay. The checkpoint is written before the rules, so a restart never goes back to older ones.
 """
 
 import asyncio
@@ -24,8 +24,10 @@ from wherry.api.objects import EndpointSlice, Node, Service
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
 from wherry.client.informer import Informer
+from wherry.host.file import File
 from wherry.host.netlink import HostEvents
 from wherry.host.thread import HostError
+from wherry.proxy.checkpoint import Checkpoint
 from wherry.proxy.config import Facts, ProxyConfig
 from wherry.proxy.conntrack import Conntrack
 from wherry.proxy.family import FamilyRules
@@ -37,6 +39,8 @@ from wherry.proxy.proxier import Proxier
 log = logging.getLogger(__name__)
 ZONE = "topology.kubernetes.io/zone"
 _NO_OTHER_PROXY = "!service.kubernetes.io/service-proxy-name"
+_LIST_S = 3.0
+"""How long a starting proxy waits for a master before it uses the checkpoint."""
 
 
 class Proxy:
@@ -50,6 +54,7 @@ class Proxy:
         conntrack: Conntrack,
         host: NodeHost,
         events: HostEvents,
+        checkpoint: File,
         clock: Clock,
         rng: Random,
     ) -> None:
@@ -58,6 +63,7 @@ class Proxy:
         self._families = [FamilyRules(f, each, conntrack, host) for f, each in proxiers.items()]
         self._host = host
         self._events = events
+        self._checkpoint = Checkpoint(checkpoint)
         self._clock = clock
         self._rng = rng
         self.services = Informer(api, kinds.SERVICE, Service, labels=_NO_OTHER_PROXY, rng=rng)
@@ -124,10 +130,28 @@ class Proxy:
                 log.warning("host not prepared: %s", error)
             await asyncio.sleep(self._config.settle_s)
 
+    async def _listed(self, timeout_s: float) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                for informer in (self.services, self.slices, self.nodes):
+                    await informer.synced.wait()
+                return True
+        return False
+
+    async def _follow_checkpoint(self) -> None:
+        """Keep the last known rules until the informers have listed."""
+        self._checkpoint.recall()
+        known, wait_s = self._checkpoint.known, _LIST_S
+        while not await self._listed(wait_s):
+            wait_s = self._config.resync_s
+            if known and (errors := await self._apply(known.portals, known.node_addresses)):
+                log.warning("last known rules not restored: %s", "; ".join(errors))
+                wait_s = _LIST_S
+        if known:  # some of its Services may have been deleted since
+            self._dirty.update(*known.portals.values())
+
     async def _loop(self) -> None:
-        await self.services.synced.wait()
-        await self.slices.synced.wait()
-        await self.nodes.synced.wait()
+        await self._follow_checkpoint()
         backoff = Backoff(self._rng, first_s=1.0, most_s=self._config.resync_s)
         resync_at = self._clock.monotonic()
         while True:
@@ -150,16 +174,28 @@ class Proxy:
                     await self._wake.wait()
 
     async def _sync(self, *, resync: bool) -> list[str]:
-        """Make one pass and return its errors; a family that fails does not hold up the other."""
+        """Make one pass and return its errors."""
         dirty, self._dirty = self._dirty, set()
         for key in dirty:
             self._note_health_check(key)
+        families = (rules.family for rules in self._families)
+        changes = {f: {key: self._portals(key, f) for key in dirty} for f in families}
+        await self._checkpoint.update(changes, self._node_addresses)
+        return await self._apply(changes, self._node_addresses, resync=resync)
+
+    async def _apply(
+        self,
+        changes: Mapping[str, Mapping[str, list[Portal]]],
+        node_addresses: list[str],
+        *,
+        resync: bool = True,
+    ) -> list[str]:
+        """Return the errors; a family that fails does not hold up the other."""
         errors, addresses = [], set[str]()
-        changes = {r: {key: self._portals(key, r.family) for key in dirty} for r in self._families}
-        for rules, changed in changes.items():
-            facts = self._config.facts(rules.family, self._node_addresses)
+        for rules in self._families:
+            facts = self._config.facts(rules.family, node_addresses)
             try:
-                await rules.apply(changed, facts, resync=resync)
+                await rules.apply(changes.get(rules.family, {}), facts, resync=resync)
                 if resync:
                     await self._host.prepare(facts.service_cidr)
                     await self._host.tune(localnet=facts.localnet)

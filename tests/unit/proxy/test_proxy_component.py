@@ -13,11 +13,14 @@ from virtual_loop import VirtualClock, run, until
 
 from wherry.api import kinds
 from wherry.api.errors import UnavailableError
+from wherry.api.load_balancer import CONDITION, POOL_ADDRESS, message_for
 from wherry.client.fake import FakeApi
+from wherry.host.file import MemoryFile
 from wherry.host.iptables import FakeIptables
 from wherry.host.netlink import NoHostEvents
 from wherry.host.ruleset import Chain
 from wherry.host.thread import HostError
+from wherry.proxy.balancer.candidates import Candidates
 from wherry.proxy.config import ProxyConfig
 from wherry.proxy.conntrack import FakeConntrack
 from wherry.proxy.iptables.proxier import IptablesProxier
@@ -34,6 +37,7 @@ class Node:
 
     def __init__(self) -> None:
         self.iptables = FakeIptables()
+        self.checkpoint = MemoryFile()
         self.conntrack = FakeConntrack()
         self.host = FakeNodeHost(frozenset({"192.0.2.1"}))
 
@@ -45,13 +49,14 @@ class Node:
             self.conntrack,
             self.host,
             NoHostEvents(),
+            self.checkpoint,
             clock,
             Random(1),
         )
 
 
 @asynccontextmanager
-async def running(proxy: Proxy) -> AsyncIterator[None]:
+async def running(proxy: Proxy | Candidates) -> AsyncIterator[None]:
     async with asyncio.TaskGroup() as tasks:
         task = tasks.create_task(proxy.run())
         try:
@@ -107,11 +112,55 @@ def test_only_chains_that_changed_are_written() -> None:
     run(main())
 
 
-def test_a_restart_changes_nothing_and_without_masters_not_even_reads() -> None:
-    class DeadApi(FakeApi):
-        async def list(self, *_args: Any, **_kwargs: Any) -> Any:
-            raise UnavailableError("no API server answers")
+class DeadApi(FakeApi):
+    dead = True
 
+    async def list(self, *args: Any, **kwargs: Any) -> Any:
+        if self.dead:
+            raise UnavailableError("no API server answers")
+        return await super().list(*args, **kwargs)
+
+
+def test_without_masters_rules_return_after_a_reboot_and_after_a_flush() -> None:
+    async def main() -> None:
+        api, clock = await web()
+        node = Node()
+        async with running(first := node.proxy(api, clock)):
+            await first.synced.wait()
+        before, empty = node.iptables.chains, DeadApi(clock)
+        async with running(orphan := node.proxy(empty, clock)):
+            for within_s in (4, 31):
+                node.iptables.chains = FakeIptables().chains
+                await asyncio.sleep(within_s)
+                assert node.iptables.chains == before
+            empty.dead = False
+            await orphan.synced.wait()
+        assert SVC not in node.iptables.chains, "the Service was deleted meanwhile"
+        assert b"web" not in node.checkpoint.data
+
+    run(main())
+
+
+def test_a_full_disk_stops_no_rule_and_leaves_no_outdated_checkpoint() -> None:
+    class Full(MemoryFile):
+        def save(self, data: bytes) -> None:
+            if data:
+                raise HostError("No space left on device")
+            super().save(data)
+
+    async def main() -> None:
+        node = Node()
+        node.checkpoint = Full(b'{"node_addresses": [], "portals": {}}')
+        async with running(proxy := node.proxy(*await web())):
+            await proxy.synced.wait()
+        assert SVC in node.iptables.chains
+        assert node.checkpoint.data == b""
+
+    run(main())
+
+
+@pytest.mark.parametrize("kept", [None, 0, 30], ids=["checkpoint", "empty", "truncated"])
+def test_a_restart_changes_nothing_with_or_without_masters(kept: int | None) -> None:
     async def main() -> None:
         api, clock = await web()
         node = Node()
@@ -120,6 +169,7 @@ def test_a_restart_changes_nothing_and_without_masters_not_even_reads() -> None:
             await until(lambda: first.not_ready() is None)
         before = {chain: list(rules) for chain, rules in node.iptables.chains.items()}
         node.iptables.inputs.clear()
+        node.checkpoint.data = node.checkpoint.data[:kept]
         orphan = node.proxy(DeadApi(clock), clock)
         async with running(orphan):
             await asyncio.sleep(3600)
@@ -249,6 +299,27 @@ def test_what_gets_no_rules(caplog: pytest.LogCaptureFixture) -> None:
         addresses = re.findall(r"([0-9.]+)/32", "".join(node.iptables.inputs))
         assert set(addresses) == {"10.96.0.5", "10.244.1.2"}
         assert "no rules for default/signal: SCTP needs xt_sctp" in caplog.text
+
+    run(main())
+
+
+def test_an_unreadable_address_in_a_status_is_not_announced() -> None:
+    async def main() -> None:
+        api, clock = await web()
+        ips, given = ["192.0.2.08", "192.0.2.9"], []
+        ours = {"type": CONDITION, "status": "True", "reason": POOL_ADDRESS}
+        status = {
+            "conditions": [{**ours, "message": message_for(ips)}],
+            "loadBalancer": {"ingress": [{"ip": ip} for ip in ips]},
+        }
+        body = {"metadata": {"name": "lb"}, "spec": {"type": "LoadBalancer"}, "status": status}
+        await api.create(kinds.SERVICE, json.dumps(body).encode(), "default")
+        await api.create(kinds.NODE, b'{"metadata": {"name": "here"}}')
+        proxy = Node().proxy(api, clock)
+        candidates = Candidates("here", proxy, given.extend, MemoryFile(), "boot")
+        async with running(proxy), running(candidates):
+            await until(lambda: bool(given))
+        assert given == ["192.0.2.9"]
 
     run(main())
 

@@ -1,7 +1,7 @@
 """Which addresses of the pool this node may announce: those whose traffic it can serve.
 
-A proxy that restarts while every master is dead takes them from a file, because its rules are still
-in the kernel. After a reboot they are not, so the file counts for one boot only.
+A proxy that restarts while every master is dead takes them from a file. The file counts for one boot
+only: after a reboot the node's own endpoints are gone, and the other nodes know better.
 """
 
 import asyncio
@@ -12,11 +12,12 @@ from typing import Final
 
 import msgspec
 
-from wherry.api.families import IPV4, family_of
+from wherry.api.families import IPV4
 from wherry.api.load_balancer import EXCLUDE_LABEL, POOL_ADDRESS, origin_of
 from wherry.api.objects import Service
 from wherry.host.file import File
 from wherry.host.thread import HostError
+from wherry.proxy.address import parse_addresses
 from wherry.proxy.proxy import Proxy
 
 log = logging.getLogger(__name__)
@@ -68,7 +69,7 @@ class Candidates:
         for service in self._proxy.services.by_index("origin", POOL_ADDRESS):
             if service.spec.type == "LoadBalancer" and self._can_serve(service):
                 ingress = service.status.load_balancer.ingress
-                yield from (each.ip for each in ingress if each.ip and family_of(each.ip) == IPV4)
+                yield from parse_addresses((each.ip for each in ingress), IPV4)
 
     def _can_serve(self, service: Service) -> bool:
         return service.spec.external_traffic_policy != "Local" or any(
