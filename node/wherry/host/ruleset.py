@@ -102,9 +102,11 @@ def diff(
     changed.sort(key=lambda chain: (depth[chain], chain))
     depth = _depths({chain: actual[chain] for chain in stale})
     stale.sort(key=lambda chain: (-depth[chain], chain))
-    inputs = [_format(part, desired.chains, ()) for part in _parts(changed, chains_per_input)]
-    if jumps := list(_jump_lines(desired.jumps, actual)):
-        inputs.append(_format((), {}, jumps))
+    *parts, last = list(_parts(changed, chains_per_input)) or [()]
+    inputs = [_format(part, desired.chains, ()) for part in parts]
+    # Together, because the kernel validates the whole table for each input that adds a jump.
+    if (jumps := list(_jump_lines(desired.jumps, actual))) or last:
+        inputs.append(_format(last, desired.chains, jumps))
     if old := [(c.table, f"-D {c.name} {r}") for c, r in _old_jumps(desired, actual, owned)]:
         inputs.append(_format((), {}, old))
     inputs.extend(
