@@ -368,6 +368,11 @@ async def mirror_pods(client: Client) -> None:
         (uid, {"nodeName": "n2"}, "spec.nodeName set to itself"),
         ("another", {}, "owner reference set to itself"),
         (uid, {"volumes": [{"name": "v", "configMap": {"name": "other"}}]}, "reference configmaps"),
+        (
+            uid,
+            {"resourceClaims": [{"name": "c", "resourceClaimTemplateName": "t"}]},
+            "reference resourceclaims",
+        ),
         (uid, {}, OK),
     ):
         mirror = mirror_of(static, owner)
