@@ -7,8 +7,10 @@ slice while it lives, because every proxy in the cluster reads each slice that c
 Source: kubernetes `staging/src/k8s.io/endpointslice`, `pkg/controller/endpoint`.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Any, Final
 
 import msgspec
@@ -35,6 +37,7 @@ from wherry.controllers.framework import (
     reference,
     split_key,
 )
+from wherry.controllers.pod_memo import FEWEST_PODS, PodMemo
 from wherry.controllers.topology_hints import ZONE, add_by_cpu, add_near, is_auto, zone_shares
 from wherry.controllers.views import EndpointSlice, SliceEndpoint, to_dict
 from wherry.controllers.zones import node_ready
@@ -50,6 +53,8 @@ BATCH_S: Final = 0.01
 
 PortSet = tuple[tuple[str, str, int, str], ...]
 """(name, protocol, port, appProtocol) of each port; endpoints in a slice share them."""
+_Entries = list[tuple[tuple[str, PortSet], Json]]
+"""A pod's endpoints without zone and hints, each with its family and ports."""
 
 
 @dataclass(slots=True)
@@ -73,6 +78,7 @@ def reconcile(
     slices: Sequence[EndpointSlice],
     *,
     shares: Mapping[str, float] | None = None,
+    memo: PodMemo[_Entries] | None = None,
 ) -> list[Action]:
     """Decide which slices of a Service to create, change and delete.
 
@@ -82,8 +88,9 @@ def reconcile(
         nodes: By name, for the zones.
         slices: The slices that this controller manages for the Service.
         shares: Of the zones in the CPUs, for a Service whose topology mode is Auto.
+        memo: Of the last pass; it changes the speed, not the decision.
     """
-    wanted = _desired(service, pods, nodes)
+    wanted = _desired(service, (memo or PodMemo()).map(_entries, service, list(pods)), nodes)
     living = [s for s in slices if not s.metadata.deleting]
     placed = _place(wanted, living)
     _reuse(placed, living)
@@ -183,21 +190,28 @@ def pod_reference(pod: Pod) -> Json:
     return {"kind": "Pod", "namespace": meta.namespace, "name": meta.name, "uid": meta.uid}
 
 
+def _entries(service: Service, pod: Pod) -> _Entries:
+    ports = ports_of(service, pod)
+    if not eligible(pod) or (service.spec.ports and not ports):
+        return []
+    return [
+        ((family, ports), _endpoint(service, pod, address))
+        for address in addresses_of(pod)
+        if (family := family_of(address)) in families_of(service)
+    ]
+
+
 def _desired(
-    service: Service, pods: Iterable[Pod], nodes: Mapping[str, Node]
+    service: Service, entries: Iterable[_Entries], nodes: Mapping[str, Node]
 ) -> dict[tuple[str, PortSet], dict[str, Json]]:
     """Return endpoints by (address family, ports) and then by pod uid."""
     families = families_of(service)
-    wanted: dict[tuple[str, PortSet], dict[str, Json]] = {}
-    for pod in filter(eligible, pods):
-        ports = ports_of(service, pod)
-        if service.spec.ports and not ports:
-            continue
-        for address in addresses_of(pod):
-            family = family_of(address)
-            if family in families:
-                endpoint = _endpoint(service, pod, nodes.get(pod.spec.node_name), address)
-                wanted.setdefault((family, ports), {})[pod.metadata.uid] = endpoint
+    zones = {name: node.metadata.labels.get(ZONE) for name, node in nodes.items()}
+    wanted: dict[tuple[str, PortSet], dict[str, Json]] = defaultdict(dict)
+    for group, shared in chain.from_iterable(entries):
+        endpoint = wanted[group][shared["targetRef"]["uid"]] = shared.copy()
+        if zone := zones.get(shared.get("nodeName", "")):
+            endpoint["zone"] = zone
     for family in sorted(set(families) - {family for family, _ in wanted}):
         wanted[
             family, ()
@@ -205,7 +219,7 @@ def _desired(
     return wanted
 
 
-def _endpoint(service: Service, pod: Pod, node: Node | None, address: str) -> Json:
+def _endpoint(service: Service, pod: Pod, address: str) -> Json:
     terminating = pod.metadata.deleting
     ready = service.spec.publish_not_ready_addresses or (pod.ready and not terminating)
     endpoint: Json = {
@@ -215,9 +229,6 @@ def _endpoint(service: Service, pod: Pod, node: Node | None, address: str) -> Js
     }
     if pod.spec.node_name:
         endpoint["nodeName"] = pod.spec.node_name
-    zone = node.metadata.labels.get(ZONE) if node is not None else None
-    if zone:
-        endpoint["zone"] = zone
     if hostname := hostname_of(service, pod):
         endpoint["hostname"] = hostname
     return endpoint
@@ -420,11 +431,13 @@ class EndpointSliceController:
             Source(NODE, _zone_keys),
         )
         self.indices = (*INDICES, Index(ENDPOINT_SLICE, SERVICE_NAME, _service_index))
+        self._memos: dict[str, PodMemo[_Entries]] = {}
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """See `reconcile` of this module; the slices of a Service that is gone go too."""
         if not env.current:
             return Result()
+        memo = self._memos.pop(key, None) or PodMemo()
         slices = env.caches[ENDPOINT_SLICE].by_index(SERVICE_NAME, key)
         service: Service | None = env.caches[SERVICE].get(key)
         if service is None:
@@ -436,7 +449,9 @@ class EndpointSliceController:
         if service.metadata.deleting:
             return Result()
         pods = selected_pods(env.caches, service)
+        if len(pods) >= FEWEST_PODS:
+            self._memos[key] = memo
         names = {p.spec.node_name for p in pods}
         nodes = {n: node for n in names if (node := env.caches[NODE].get(n)) is not None}
         shares = zone_shares(env.caches[NODE].values()) if is_auto(service) else None
-        return Result(reconcile(service, pods, nodes, slices, shares=shares))
+        return Result(reconcile(service, pods, nodes, slices, shares=shares, memo=memo))

@@ -6,7 +6,7 @@ Source: kubernetes `pkg/controller/endpoint/endpoints_controller.go`, `pkg/api/v
 """
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -40,6 +40,7 @@ from wherry.controllers.framework import (
     own_key,
     split_key,
 )
+from wherry.controllers.pod_memo import FEWEST_PODS, PodMemo
 from wherry.controllers.views import Endpoints, EndpointSubset
 
 MAX_ADDRESSES: Final = 1000
@@ -50,15 +51,28 @@ MANAGED_BY: Final = "endpoints.kubernetes.io/managed-by"
 _MANAGER: Final = "endpoint-controller"
 
 
-def reconcile(service: Service, pods: Iterable[Pod], have: Endpoints | None) -> list[Action]:
+class _Entry(NamedTuple):
+    order: tuple[str, str]
+    ports: PortSet
+    ready: bool
+    address: Json
+
+
+def reconcile(
+    service: Service,
+    pods: Iterable[Pod],
+    have: Endpoints | None,
+    memo: PodMemo[_Entry | None] | None = None,
+) -> list[Action]:
     """Decide how to bring the Endpoints of a Service up to date.
 
     Args:
         service: With a selector.
         pods: The pods that it selects.
         have: The object as it is, None if there is none yet.
+        memo: Of the last pass; it changes the speed, not the decision.
     """
-    subsets, truncated = _subsets(service, pods)
+    subsets, truncated = _subsets((memo or PodMemo()).map(_entry, service, list(pods)))
     labels = {k: v for k, v in service.metadata.labels.items() if k != HEADLESS}
     labels[MANAGED_BY] = _MANAGER
     if is_headless(service):
@@ -100,23 +114,25 @@ def _comparable(subset: Json) -> Json:
     return {key: value for key, value in subset.items() if value}
 
 
-def _subsets(service: Service, pods: Iterable[Pod]) -> tuple[list[Json], bool]:
-    """Return the subsets of the primary family, and whether addresses had to be left out."""
+def _entry(service: Service, pod: Pod) -> _Entry | None:
     everybody = service.spec.publish_not_ready_addresses
+    if not eligible(pod) or (pod.metadata.deleting and not everybody):
+        return None
+    ports, family = ports_of(service, pod), families_of(service)[0]
+    ip = next((ip for ip in addresses_of(pod) if family_of(ip) == family), "")
+    if not ip or (service.spec.ports and not ports):
+        return None
+    order = (pod.status.pod_ip, pod.metadata.uid)
+    return _Entry(order, ports, everybody or pod.ready, _address(service, pod, ip))
+
+
+def _subsets(entries: Iterable[_Entry | None]) -> tuple[list[Json], bool]:
+    """Return the subsets of the primary family, and whether addresses had to be left out."""
+    listed = sorted(filter(None, entries), key=lambda entry: entry.order)
     groups: dict[PortSet, tuple[list[Json], list[Json]]] = {}
-    count, family = 0, families_of(service)[0]
-    for pod in sorted(pods, key=lambda p: (p.status.pod_ip, p.metadata.uid)):
-        if not eligible(pod) or (pod.metadata.deleting and not everybody):
-            continue
-        ports = ports_of(service, pod)
-        ip = next((ip for ip in addresses_of(pod) if family_of(ip) == family), "")
-        if not ip or (service.spec.ports and not ports):
-            continue
-        count += 1
-        if count > MAX_ADDRESSES:
-            break
-        ready, not_ready = groups.setdefault(ports, ([], []))
-        (ready if everybody or pod.ready else not_ready).append(_address(service, pod, ip))
+    for entry in listed[:MAX_ADDRESSES]:
+        ready, not_ready = groups.setdefault(entry.ports, ([], []))
+        (ready if entry.ready else not_ready).append(entry.address)
     subsets = [
         _comparable(
             {
@@ -127,7 +143,7 @@ def _subsets(service: Service, pods: Iterable[Pod]) -> tuple[list[Json], bool]:
         )
         for ports, (ready, not_ready) in sorted(groups.items())
     ]
-    return subsets, count > MAX_ADDRESSES
+    return subsets, len(listed) > MAX_ADDRESSES
 
 
 def _without_empty(port: Json) -> Json:
@@ -156,6 +172,7 @@ class EndpointsController:
             Source(ENDPOINTS, own_key),
         )
         self.indices = INDICES
+        self._memos: dict[str, PodMemo[_Entry | None]] = {}
 
     async def reconcile(self, key: str, env: Environment) -> Result:
         """See `reconcile` of this module.
@@ -164,6 +181,7 @@ class EndpointsController:
         """
         if not env.current:
             return Result()
+        memo = self._memos.pop(key, None) or PodMemo()
         have: Endpoints | None = env.caches[ENDPOINTS].get(key)
         service: Service | None = env.caches[SERVICE].get(key)
         if service is None:
@@ -176,4 +194,6 @@ class EndpointsController:
         if ignored or service.metadata.deleting:
             return Result()
         pods = selected_pods(env.caches, service)
-        return Result(reconcile(service, pods, have)).paced(len(pods))
+        if len(pods) >= FEWEST_PODS:
+            self._memos[key] = memo
+        return Result(reconcile(service, pods, have, memo)).paced(len(pods))

@@ -12,6 +12,7 @@ from wherry.api.times import format_time
 from wherry.controllers import endpoints, endpoints_object
 from wherry.controllers.endpoints import HEADLESS, MANAGED_BY, MANAGER, SERVICE_NAME
 from wherry.controllers.framework import Action, Create, Delete, Patch
+from wherry.controllers.pod_memo import PodMemo
 from wherry.controllers.views import Endpoints, EndpointSlice
 
 
@@ -249,3 +250,20 @@ def test_a_pod_below_a_headless_service_has_a_hostname() -> None:
     )
     [endpoint] = placed(endpoints.reconcile(service(clusterIP="None"), [named], {}, []))
     assert endpoint["hostname"] == "a-0"
+
+
+def test_the_memo_changes_no_decision() -> None:
+    plain, near = service(), service(trafficDistribution="PreferSameZone", ports=[{"port": 1}])
+    a, b, sick = backend("a"), backend("b", "10.0.0.2"), backend("b", "10.0.0.2", ready=False)
+    node = view(Node, {"metadata": {"name": "n1", "labels": {"topology.kubernetes.io/zone": "z"}}})
+    of_slices, of_object = PodMemo[Any](), PodMemo[Any]()
+    for web, pods, nodes in (
+        (plain, [a, b], {}),
+        (plain, [sick, a], {}),
+        (near, [a], {"n1": node}),
+        (near, [a, b], {}),
+    ):
+        fresh = endpoints.reconcile(web, pods, nodes, [])
+        assert endpoints.reconcile(web, pods, nodes, [], memo=of_slices) == fresh
+        fresh = endpoints_object.reconcile(web, pods, None)
+        assert endpoints_object.reconcile(web, pods, None, of_object) == fresh

@@ -128,9 +128,9 @@ def _possible(value: Any, path: str) -> Iterator[str]:
 
 def depth(value: Any) -> int:
     """Return how deep objects and lists are nested, at most `MAX_DEPTH + 1`."""
-    level, deepest = [value], 0
+    level, deepest, nests = [value], 0, (dict, list)
     while deepest <= MAX_DEPTH:
-        level = [item for item in level if isinstance(item, dict | list)]
+        level = [item for item in level if isinstance(item, nests)]
         if not level:
             break
         deepest += 1

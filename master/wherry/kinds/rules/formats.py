@@ -16,6 +16,8 @@ from wherry.kinds.rules import fields, names
 
 Object = dict[str, Any]
 
+_USUAL_ENDPOINT: Final = re.compile(r"(10|100|172|192)(\.(25[0-5]|(2[0-4]|1[0-9]|[1-9]|)[0-9])){3}")
+"""Valid without parsing, which would be half the cost of writing a thousand endpoints."""
 PROTOCOLS: Final = ("SCTP", "TCP", "UDP")
 PREEMPTION: Final = ("PreemptLowerPriority", "Never")
 NOT_NEGATIVE_TEXT: Final = "must be greater than or equal to 0"
@@ -165,11 +167,11 @@ def check_no_ip(path: str, host: str) -> list[Cause]:
 
 def check_endpoint_ip(path: str, text: str) -> list[Cause]:
     """Check an address that traffic is sent to: not loopback, link-local or multicast."""
+    if _USUAL_ENDPOINT.fullmatch(text):
+        return []
     address = parse_ip(text)
     if address is None:
         return [fields.invalid(path, text, IP_TEXT)]
-    if address.is_global and not address.is_multicast:
-        return []
     reasons = [
         (address.is_unspecified, f"may not be unspecified ({text})"),
         (address.is_loopback, "may not be in the loopback range (127.0.0.0/8, ::1/128)"),
