@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping
 from random import Random
 from typing import Any, Final
 
+from msgspec.structs import replace
 from prometheus_client import Counter, Gauge
 
 from wherry.api.clock import Clock
@@ -128,7 +129,8 @@ class Term:
             return
         if old is not None and old.metadata.labels != new.metadata.labels:
             self._happened(ClusterEvent.POD_GONE, PodInfo.of(old))
-        if self.cache.node_of(uid) != node or old is None or _counts_else(old, new):
+        known = self.cache.pod(uid) if self.cache.node_of(uid) == node else None
+        if known is None or _counts_else(known.pod, new):
             self.cache.set_pod(PodInfo.of(new), node)
         if old is not None and old.spec.node_name:  # it may have shrunk, or begun to end
             self._changed_nodes.add(node)
@@ -399,10 +401,10 @@ Outcome = Bind | Pending | None
 
 
 def _counts_else(old: Pod, new: Pod) -> bool:
-    """Tell whether a bound pod's change concerns what is summed up."""
+    """Tell whether a bound or assumed pod's change concerns what is summed up."""
     return (
         old.metadata.deleting != new.metadata.deleting
         or old.metadata.labels != new.metadata.labels
         or old.metadata.owner_references != new.metadata.owner_references
-        or old.spec != new.spec
+        or replace(old.spec, node_name=new.spec.node_name) != new.spec
     )

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from itertools import pairwise
 from typing import Final
 
@@ -170,23 +171,23 @@ class NodeResourcesBalancedAllocation:
         cluster: Cluster,  # noqa: ARG002
     ) -> Sequence[int] | None:
         """Return 75 where the pod changes nothing, up to 100 where it evens out the shares."""
-        asked = {name: pod.requests.of(name) for name in self.resources}
-        if not any(asked.values()):
+        asked = tuple(map(pod.requests.of, names := self.resources))
+        if not any(asked):
             return None
-        half = MAX_NODE_SCORE // 2
-        return [half + (half + _gain(info, asked)) // 2 for info in nodes]
+        return [
+            _balance(asked, tuple(map(n.requested, names)), tuple(map(n.allocatable.of, names)))
+            for n in nodes
+        ]
 
 
-def _gain(info: NodeInfo, asked: Mapping[str, int]) -> int:
-    """Return by how much a pod raises a node's balance: 100 minus the deviation of used shares."""
-    before, after = [], []
-    for name, more in asked.items():
-        if capacity := info.allocatable.of(name):
-            used = info.requested(name)
-            before.append(used / capacity if used < capacity else 1.0)
-            after.append((used + more) / capacity if used + more < capacity else 1.0)
-    balance = int((1 - _deviation(after)) * MAX_NODE_SCORE)
-    return balance - int((1 - _deviation(before)) * MAX_NODE_SCORE)
+@lru_cache(maxsize=1024)  # many nodes are of one size, and equally full
+def _balance(asked: Sequence[int], used: Sequence[int], sizes: Sequence[int]) -> int:
+    """Score by how much a pod raises a node's balance: 100 minus the deviation of used shares."""
+    amounts = list(zip(asked, used, sizes, strict=True))
+    before = _deviation([min(has / size, 1.0) for _, has, size in amounts if size])
+    after = _deviation([min((has + more) / size, 1.0) for more, has, size in amounts if size])
+    gain = int((1 - after) * MAX_NODE_SCORE) - int((1 - before) * MAX_NODE_SCORE)
+    return MAX_NODE_SCORE // 2 + (MAX_NODE_SCORE // 2 + gain) // 2
 
 
 def _deviation(shares: Sequence[float]) -> float:

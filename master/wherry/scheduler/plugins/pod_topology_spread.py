@@ -15,6 +15,7 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from wherry.scheduler.framework import (
@@ -128,8 +129,8 @@ class PodTopologySpread:
         for constraint in constraints:
             for name, cost in _costs(constraint, keys, pod, sums.keys(), cluster).items():
                 sums[name] += cost
-        scores = _normalized(sums.values())
-        return [scores[sums[name]] if name in sums else 0 for name in names]
+        scores = dict(zip(sums, _normalized(tuple(sums.values())), strict=True))
+        return [scores.get(name, 0) for name in names]
 
     def score_sets(self, pod: PodInfo, nodes: NodeSet, cluster: Cluster) -> Partition[int] | None:
         """Score as `score` does, once for all nodes with the same numbers of alike pods."""
@@ -143,8 +144,8 @@ class PodTopologySpread:
         sums = _set_costs(constraints[0], keys, pod, scored, cluster)
         for constraint in constraints[1:]:
             sums = added(sums, _set_costs(constraint, keys, pod, scored, cluster))
-        scores = _normalized(sums)
-        return merged([(scores[cost], part) for cost, part in sums.items()] + [(0, nodes ^ scored)])
+        scores = merged(zip(_normalized(tuple(sums)), sums.values(), strict=True))
+        return scores if scored == nodes else merged([*scores.items(), (0, nodes ^ scored)])
 
     def _required_keys(self, pod: PodInfo, constraints: Sequence[Constraint]) -> list[str]:
         """Return the labels without which a node is not scored."""
@@ -189,6 +190,8 @@ def _set_costs(
 ) -> Partition[float]:
     """Return the nodes by their `_costs`, 0 for those without the topology key."""
     labelled = nodes & cluster.labelled(constraint.key)
+    if nodes and not labelled:  # a cluster without zones
+        return {0.0: nodes}
     if constraint.key == HOSTNAME:
         size = nodes.bit_count()
         counts = _by_count(_selected(constraint, pod, cluster), labelled, cluster)
@@ -200,8 +203,12 @@ def _set_costs(
         ]
         size = len(counts) + (labelled != nodes)
     weight, least = math.log(size + 2), constraint.max_skew - 1
-    costs = [(least + count * weight, part) for count, part in counts]
-    return merged([*costs, (0.0, nodes ^ labelled)])
+    costs = {} if labelled == nodes else {0.0: nodes ^ labelled}
+    for count, part in counts:
+        if part:
+            cost = least + count * weight
+            costs[cost] = costs.get(cost, 0) | part
+    return costs
 
 
 def _by_count(
@@ -222,15 +229,12 @@ def _by_count(
     return [*parts.items(), (0, nodes - sum(parts.values()))]
 
 
-def _normalized(costs: Collection[float]) -> dict[float, int]:
+@lru_cache(maxsize=256)  # the replicas of a workload meet the same few costs
+def _normalized(costs: tuple[float, ...]) -> Sequence[int]:
     """Return the score of each cost; the lowest gets the best."""
-    if not costs:
-        return {}
-    least, most = int(min(costs) + 0.5), int(max(costs) + 0.5)
-    return {
-        cost: MAX_NODE_SCORE * (most + least - int(cost + 0.5)) // most if most else MAX_NODE_SCORE
-        for cost in costs
-    }
+    whole = [int(cost + 0.5) for cost in costs]
+    least, most = min(whole, default=0), max(whole, default=0)
+    return [MAX_NODE_SCORE * (most + least - n) // most if most else MAX_NODE_SCORE for n in whole]
 
 
 def _own(pod: PodInfo, when: str) -> list[Constraint]:
