@@ -10,7 +10,7 @@ from wherry.agent.isolation.sysctls import dotted
 from wherry.agent.plan import StartContainer
 from wherry.agent.pod_plugin import SandboxError
 from wherry.agent.resize import RESOURCES_ANNOTATION, NodeSize, written
-from wherry.agent.resources import container_resources, pod_cgroup, sandbox_resources
+from wherry.agent.resources import container_resources, pod_cgroup_path, sandbox_resources
 from wherry.agent.runtime import Image
 from wherry.agent.runtime_config import (
     BACKOFF_ANNOTATION,
@@ -119,7 +119,7 @@ def sandbox_config(
         # The runtime refuses a host name where the pod has no UTS namespace of its own.
         hostname="" if spec.host_network else name,
         log_directory=log_directory(pod_ref(pod), settings.log_root),
-        cgroup_parent=pod_cgroup(pod, settings.cgroup_root, driver).path,
+        cgroup_parent=pod_cgroup_path(pod, settings.cgroup_root, driver),
         resources=resources,
         overhead=overhead,
         dns=dns_settings(pod, settings),

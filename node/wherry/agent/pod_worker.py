@@ -204,7 +204,8 @@ class PodWorker:
             self._containers.keep_pre_stops({record.id for record in running})
             for record in running if why is not None else ():  # of sidecars too, before their turn
                 self._containers.begin_pre_stop(pod, record.name, record.id, pod_ip)
-        snapshot = self._snapshot()
+        if why or snapshot.unhealthy or snapshot.started != self._prober.started:
+            snapshot = self._snapshot()
         self._crash_loops.note(snapshot)
         return snapshot
 

@@ -110,6 +110,9 @@ def with_compute(
 def with_resources(pod: Pod, by_name: Mapping[str, ResourceRequirements | None]) -> Pod:
     """Return the pod with other cpu and memory for containers; itself where that changes nothing."""
     spec = pod.spec
+    every = (*spec.containers, *spec.init_containers)
+    if all(with_compute(c.resources, by_name.get(c.name)) is c.resources for c in every):
+        return pod
     apps, inits = (
         [replace(c, resources=with_compute(c.resources, by_name.get(c.name))) for c in containers]
         for containers in (spec.containers, spec.init_containers)

@@ -239,10 +239,15 @@ class PodCgroup:
         )
 
 
+def pod_cgroup_path(pod: Pod, root: str, driver: CgroupDriver) -> str:
+    """Return `<root>/kubepods/<qos>/pod<uid>` in the driver's form."""
+    return driver_path(f"{cgroup_of_class(qos_class(pod), root)}/pod{pod.metadata.uid}", driver)
+
+
 def pod_cgroup(
     pod: Pod, root: str, driver: CgroupDriver, node: NodeLimits = UNLIMITED
 ) -> PodCgroup:
-    """Return the cgroup above the pod's containers: `<root>/kubepods/<qos>/pod<uid>`.
+    """Return the cgroup above the pod's containers.
 
     A limit binds the pod if it is the pod's own, or if every container has one.
     """
@@ -252,7 +257,7 @@ def pod_cgroup(
         if not of((spec.resources or _NONE).limits) and not all(map(of, every)):
             del limits[name]
     return PodCgroup(
-        path=driver_path(f"{cgroup_of_class(qos_class(pod), root)}/pod{pod.metadata.uid}", driver),
+        path=pod_cgroup_path(pod, root, driver),
         cpu_shares=cpu_shares(pod_requests(pod)["cpu"]),
         cpu_quota_us=cpu_quota_us(limits["cpu"]),
         memory_limit_bytes=limits["memory"],

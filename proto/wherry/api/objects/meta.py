@@ -46,7 +46,10 @@ class ObjectMeta(View, frozen=True, kw_only=True):
     @property
     def controller(self) -> OwnerReference | None:
         """Return the managing owner, if any."""
-        return next((ref for ref in self.owner_references if ref.controller), None)
+        for ref in self.owner_references:  # no generator: each event of a pod asks a dozen times
+            if ref.controller:
+                return ref
+        return None
 
 
 class Meta(View, frozen=True, kw_only=True):
