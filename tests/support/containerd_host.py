@@ -45,6 +45,7 @@ disabled_plugins = [
   path = "{dir}/opt"
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "{pause}"
+  cdi_spec_dirs = ["{dir}/cdi"]
   disable_apparmor = true
   restrict_oom_score_adj = true
   disable_hugetlb_controller = true
@@ -60,7 +61,7 @@ disabled_plugins = [
     [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
       runtime_type = "io.containerd.runc.v2"
       [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
-        BinaryName = "/usr/sbin/runc"
+        BinaryName = "{runc}"
         Root = "{dir}/state/runc"
         SystemdCgroup = false
   [plugins."io.containerd.grpc.v1.cri".registry]
@@ -91,9 +92,11 @@ class ContainerdHost:
         self._process: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> "ContainerdHost":
-        for name in ("cni", "certs.d/_default", "opt", "agent", "logs"):
+        for name in ("cdi", "cni", "certs.d/_default", "opt", "agent", "logs"):
             (self.directory / name).mkdir(parents=True)
-        config = _CONFIG.format(dir=self.directory, pause=PAUSE)
+        self.directory.chmod(0o711)  # root of a user namespace must reach its root file system
+        runc = shutil.which("runc") or "/usr/sbin/runc"
+        config = _CONFIG.format(dir=self.directory, pause=PAUSE, runc=runc)
         (self.directory / "config.toml").write_text(config)
         (self.directory / "cni/10-test.conflist").write_text(_CNI.format(dir=self.directory))
         # Pulls go nowhere, quickly: nothing listens on the discard port.
