@@ -20,7 +20,6 @@ from wherry.api.errors import (
 from wherry.api.kinds import Kind
 from wherry.client.api import Api
 from wherry.http import Request
-from wherry.pki.certificates import identity
 
 Json = dict[str, Any]
 
@@ -36,7 +35,6 @@ AUTHENTICATED_S: Final = 120
 ALLOWED_S: Final = 300
 REFUSED_S: Final = 30
 MOST_CACHED: Final = 1024
-_IDENTITY: Final = "identity"
 _VERBS: Final = {"GET": "get", "HEAD": "get", "POST": "create", "PUT": "update"}
 _STREAMS: Final = ("exec", "attach", "portForward", "dial")
 """They need `create` with any method: a WebSocket begins with GET, and `get` must not give a shell."""
@@ -84,9 +82,9 @@ class Access:
         """Return the user as the fields of a SubjectAccessReview."""
         peer = request.peer
         if peer.certificate:
-            if _IDENTITY not in peer.cache:
-                peer.cache[_IDENTITY] = identity(peer.certificate)
-            name, groups = peer.cache[_IDENTITY]
+            pairs = [pair for part in peer.subject for pair in part]
+            name = next((value for key, value in pairs if key == "commonName"), "")
+            groups = [value for key, value in pairs if key == "organizationName"]
             return {"user": name, "groups": [*groups, "system:authenticated"]}
         match request.headers.get("authorization", "").split():
             case [scheme, token] if scheme.lower() == "bearer" and token.isascii():

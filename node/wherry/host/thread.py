@@ -18,8 +18,6 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import ParamSpec, TypeVar
 
-from pyroute2 import netns as pyroute2_netns
-
 from wherry.api.errors import WherryError
 
 logging.getLogger("pyroute2").setLevel(logging.WARNING)  # its debug log is every message
@@ -35,7 +33,7 @@ class HostThread:
     """Runs functions, one at a time, in the network namespace `netns` ("" for our own)."""
 
     def __init__(self, netns: str = "") -> None:
-        enter = (lambda: pyroute2_netns.setns(netns)) if netns else None
+        enter = (lambda: _enter(netns)) if netns else None
         self._executor = ThreadPoolExecutor(1, "host", initializer=enter)
 
     async def call(self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
@@ -62,6 +60,12 @@ class HostThread:
     def close(self) -> None:
         """Wait for the call under way, if any, and end the thread."""
         self._executor.shutdown()
+
+
+def _enter(netns: str) -> None:
+    from pyroute2.netns import setns  # 10 MB, which the agent has no use for
+
+    setns(netns)
 
 
 def _run(command: Sequence[str], stdin: str, timeout_s: float) -> str:

@@ -309,7 +309,8 @@ class Connection(asyncio.Protocol):
             return
         address = transport.get_extra_info("peername") or ("",)
         tls = transport.get_extra_info("ssl_object")
-        peer = Peer(str(address[0]), presented(tls) if tls is not None else None)
+        subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
+        peer = Peer(str(address[0]), presented(tls) if tls is not None else None, subject=subject)
         self._parser = RequestParser(self._limits, peer, self._enqueue, self._expect)
         self._task = self._host.opened(self)
 

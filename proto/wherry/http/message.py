@@ -107,6 +107,8 @@ class Peer:
     """The client certificate, if it sent one, and what it sent along; PEM, verified by TLS."""
     cache: dict[str, Any] = field(default_factory=dict)
     """Data that a handler keeps for this connection, such as the authenticated user."""
+    subject: Sequence[Sequence[tuple[str, str]]] = ()
+    """The certificate's subject as `ssl` decodes it, for servers that do not load cryptography."""
 
 
 @dataclass(slots=True)

@@ -1,9 +1,18 @@
 """Flags of `wherry agent`."""
 
+import subprocess
+import sys
+
 import pytest
 from click.testing import CliRunner
 
 from wherry.agent.command import command
+
+
+def test_large_libraries_stay_out_of_the_agent():
+    script = "import sys, wherry.agent.command; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", script], text=True).split()
+    assert {"cryptography", "pyroute2", "grpc"}.intersection(loaded) == {"grpc"}
 
 
 @pytest.mark.parametrize("driver", ["systemd", "cgroupfs"])
