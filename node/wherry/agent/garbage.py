@@ -6,6 +6,8 @@
 
 Of other pods, the workers keep the last two attempts of each container (`sync`). An image is in use if
 a container, dead or alive, was made from it or an active pod names it. The pause image is pinned.
+An image with a tag and no digest came from an archive, and no pull brings it back: it stays until
+there is disk pressure.
 """
 
 import asyncio
@@ -46,11 +48,13 @@ def images_to_remove(
     now: float,
     disk: Filesystem,
     policy: ImagePolicy,
+    loaded: bool = False,
 ) -> list[Image]:
     """Return the images to delete now, least recently used first.
 
     `in_use` has ids, digests and tags: the runtime names the image of a container by its digest, if
-    it has one. `used_at` is when an image was last seen in use, or first seen.
+    it has one. `used_at` is when an image was last seen in use, or first seen. Images from archives
+    are spared unless `loaded` is set.
     """
     size = disk.used_bytes + disk.bytes.available
     full = disk.used_bytes * 100 >= policy.high_percent * size
@@ -59,6 +63,8 @@ def images_to_remove(
     for image in sorted(images, key=lambda i: (used_at.get(i.id, 0.0), i.id)):
         age_s = now - used_at.get(image.id, 0.0)
         if image.pinned or _used(image, in_use) or age_s < policy.least_age_s:
+            continue
+        if image.tags and not image.digests and not loaded:
             continue
         if excess > 0 or 0 < policy.most_age_s <= age_s:
             chosen.append(image)
@@ -97,7 +103,7 @@ class GarbageCollector:
         try:
             containers = await self.remove_containers(pressure=True)
             everything = replace(self._policy, high_percent=0, low_percent=0)
-            return await self._remove_images(everything) or containers
+            return await self._remove_images(everything, loaded=True) or containers
         except (RuntimeRefusedError, OSError) as error:  # eviction must go on
             log.warning("garbage collection: %s", error)
             return False
@@ -123,14 +129,16 @@ class GarbageCollector:
                     removed = True
         return removed
 
-    async def _remove_images(self, policy: ImagePolicy) -> bool:
+    async def _remove_images(self, policy: ImagePolicy, *, loaded: bool = False) -> bool:
         runtime = self._agent.runtime
         disk = await self._inspector.image_filesystem() or self._agent.machine.disk()
         images, in_use, now = await runtime.list_images(), await self._in_use(), self._clock.now()
         self._used_at = {
             i.id: now if _used(i, in_use) else self._used_at.get(i.id, now) for i in images
         }
-        chosen = images_to_remove(images, in_use, self._used_at, now=now, disk=disk, policy=policy)
+        chosen = images_to_remove(
+            images, in_use, self._used_at, now=now, disk=disk, policy=policy, loaded=loaded
+        )
         for image in chosen:
             log.info("removing the unused image %s", image.tags or image.id)
             await runtime.remove_image(image.id)

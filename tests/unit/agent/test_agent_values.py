@@ -527,6 +527,16 @@ def test_images_that_are_in_the_way(share: float, gone: list[str]) -> None:
     assert [i.id for i in chosen] == gone
 
 
+@pytest.mark.parametrize("loaded", [False, True])
+def test_an_image_from_an_archive_is_spared(loaded: bool) -> None:
+    images = [Image("loaded", ("shop:1",)), Image("replaced")]
+    disk = Filesystem(Supply(1000, 100), Supply(0, 0), 900)
+    chosen = images_to_remove(
+        images, (), {}, now=999, disk=disk, policy=ImagePolicy(), loaded=loaded
+    )
+    assert chosen == (images if loaded else images[1:])
+
+
 def test_resolv_conf() -> None:
     text = "# x\nsearch a b\nnameserver 1.1.1.1\nnameserver 8.8.8.8\noptions edns0 trust-ad\nsearch c\n"
     wanted = DnsSettings(("1.1.1.1", "8.8.8.8"), ("c",), ("edns0", "trust-ad"))
