@@ -88,14 +88,16 @@ async def exit_shown(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bo
 
 
 async def _alive(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bool:
-    """Tell whether the CRI shows a container as running or a sandbox as ready."""
+    """Tell whether the CRI shows a container as not yet exited or a sandbox as ready."""
     try:
         request = pb.ContainerStatusRequest(container_id=subject)
         reply = await reply_of(runtime.ContainerStatus(request, timeout=QUICK_TIMEOUT_S))
     except RuntimeRefusedError as error:
         pass_not_found(error)
     else:
-        return reply.status.state == pb.CONTAINER_RUNNING
+        # A short process ends while StartContainer is under way: the CRI still shows it as
+        # created, then as running, and only then as exited.
+        return reply.status.state in (pb.CONTAINER_CREATED, pb.CONTAINER_RUNNING)
     try:
         sandbox = pb.PodSandboxStatusRequest(pod_sandbox_id=subject)
         found = await reply_of(runtime.PodSandboxStatus(sandbox, timeout=QUICK_TIMEOUT_S))

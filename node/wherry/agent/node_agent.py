@@ -36,6 +36,7 @@ from wherry.agent.runtime_config import CgroupDriver
 from wherry.agent.server import listen
 from wherry.agent.shutdown.graceful import GracefulShutdown, ShutdownFlags
 from wherry.agent.shutdown.logind import Logind
+from wherry.agent.side_task import keep_running
 from wherry.agent.static.mirror import MirrorPods, WithoutMirrors
 from wherry.agent.static.pods import StaticPods
 from wherry.agent.stats.kernel import KernelCounters
@@ -268,15 +269,12 @@ class NodeAgent:
                 self._recorder,
                 self._statuses,
                 self._heartbeats,
-                self._registries,
-                self._static,
-                self._shutdown,
-                self._orphans,
                 self.resources,
                 self.storage,
-                self._dra,
                 self.agent,
             ):
                 tasks.create_task(component.run(), name=type(component).__name__)
+            for part in (self._registries, self._static, self._shutdown, self._orphans, self._dra):
+                tasks.create_task(keep_running(part.run), name=type(part).__name__)
             if self.server is not None:
                 tasks.create_task(self.server.run(), name="server")

@@ -52,22 +52,28 @@ class NodeCgroups:
         self._root = root
         self._limits = limits
         self._written: dict[str, PodCgroup] = {}
+        self._made_from: dict[str, object] = {}  # by uid: a worker asks in each of its passes
         self._lock = asyncio.Lock()
 
     async def ensure(self, pod: Pod, before: Pod) -> None:
         """Make or update the pod's cgroup and those above; `before` is the pod before a resize."""
         driver = await self._driver()
+        inputs = (driver, pod.spec, before.spec)
+        if self._made_from.get(pod.metadata.uid) == inputs:
+            return
         cgroup = pod_cgroup(pod, self._root, driver, self._limits)
         if before is not pod:
             cgroup = cgroup.covering(pod_cgroup(before, self._root, driver))
         if self._written.get(cgroup.path) != cgroup:
             await self._change(make=[cgroup])
+        self._made_from[pod.metadata.uid] = inputs
 
     async def remove(self, uid: str) -> None:
         """Remove the cgroup of a pod that is gone, under either driver's name.
 
         A containerd that died while it made a container leaves `runc init` in there.
         """
+        self._made_from.pop(uid, None)
         paths = pod_cgroups(uid, self._root)
         await asyncio.to_thread(self._kill, paths)
         await self._change(remove=paths)

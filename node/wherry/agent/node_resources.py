@@ -14,6 +14,7 @@ from wherry.agent.garbage import GarbageCollector, ImagePolicy
 from wherry.agent.log_files import MOST_LOG_BYTES, MOST_LOG_FILES, LogFiles, LogRotator
 from wherry.agent.machine import Machine, MachineInfo
 from wherry.agent.resources import STORAGE, NodeLimits
+from wherry.agent.side_task import keep_running
 from wherry.agent.stats.inspector import LinuxInspector
 from wherry.agent.storage.node_storage import NodeStorage
 from wherry.api.clock import Clock
@@ -103,4 +104,4 @@ class NodeResources:
         """Run until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             for part in (self._evictor, self._garbage, self._rotator, self._devices.registry):
-                tasks.create_task(part.run(), name=type(part).__name__)
+                tasks.create_task(keep_running(part.run), name=type(part).__name__)

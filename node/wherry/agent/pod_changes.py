@@ -15,6 +15,13 @@ def ends_sooner(old: Pod, new: Pod | None) -> bool:
     return before is not None and now is not None and now < before
 
 
+def only_status(old: Pod | None, new: Pod | None) -> bool:
+    """Tell whether a change asks nothing of the runtime, as when a written status comes back."""
+    return (
+        old is not None and new is not None and old.spec == new.spec and not new.metadata.deleting
+    )
+
+
 def other_images(old: Pod, new: Pod) -> list[str]:
     """Return the containers whose image is another than it was."""
     before = {c.name: c.image for c in (*old.spec.containers, *old.spec.init_containers)}

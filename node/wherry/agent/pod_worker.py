@@ -29,7 +29,7 @@ from wherry.agent.plan import (
     StartContainer,
     StopSandbox,
 )
-from wherry.agent.pod_changes import ends_sooner, other_images, volatile
+from wherry.agent.pod_changes import ends_sooner, only_status, other_images, volatile
 from wherry.agent.pod_plugin import PrepareError
 from wherry.agent.pod_reporter import PodReporter
 from wherry.agent.pod_state import ending
@@ -79,6 +79,7 @@ class PodWorker:
         self.runtime = RuntimePod(ref)
         self.released = asyncio.Event()  # nothing of the pod runs, and the plugins have released it
         self._removed = False
+        self._changes, self._changes_read = 1, 0  # counts of possible changes in the runtime
 
     @property
     def pod(self) -> Pod | None:
@@ -111,6 +112,7 @@ class PodWorker:
                 self._volumes.outdate()
             for name in other_images(old, pod):
                 self._failures.end(name)  # the pod has another image now: try at once
+        self._changes += not only_status(old, pod)
         self._wake.set()
 
     def reject(self, rejection: Rejection) -> None:
@@ -118,17 +120,18 @@ class PodWorker:
         if self._rejection is None and not self.released.is_set():
             self._rejection = rejection
             self._interrupt.set()
-            self._wake.set()
+            self.wake()
 
     def wake(self) -> None:
         """Make the worker run another pass soon."""
+        self._changes += 1
         self._wake.set()
 
     def references_changed(self) -> None:
         """A ConfigMap or Secret that the pod uses has changed."""
         self._volumes.outdate()
         self._failures.references_changed()
-        self._wake.set()
+        self.wake()
 
     async def run(self) -> None:
         """Work until the pod is gone."""
@@ -159,7 +162,7 @@ class PodWorker:
             async with asyncio.timeout(timeout_s):
                 await self._wake.wait()
         except TimeoutError:
-            return
+            self._changes += 1
 
     # -- look and decide ----------------------------------------------------------------
 
@@ -187,8 +190,10 @@ class PodWorker:
             await self._perform(plan)
 
     async def _look(self) -> None:
-        self.runtime = self._resizer.mark(await self._node.runtime.pod_status(self.ref))
-        self._seen(self.runtime)
+        if (changes := self._changes) != self._changes_read:
+            self.runtime = self._resizer.mark(await self._node.runtime.pod_status(self.ref))
+            self._changes_read = changes
+            self._seen(self.runtime)
 
     def _observe(self) -> Snapshot:
         """Start and stop probes and hooks to fit what runs; return the snapshot after that."""
@@ -288,6 +293,8 @@ class PodWorker:
                     return
         except _ORDINARY as error:
             errors.append(error)
+        finally:
+            self._changes += 1
 
     async def _act(self, action: Action) -> bool:
         """Perform one action; False ends the plan (look again first)."""

@@ -3,18 +3,22 @@
 import asyncio
 import contextlib
 import math
+from unittest.mock import AsyncMock
 
 import pytest
 from agent_objects import phase, ready
 from hollow_bench import Bench, container, play
 from virtual_loop import until
 
+from wherry.agent.cri_calls import exit_shown
 from wherry.agent.hollow import HollowRuntime
 from wherry.agent.probes import ProbeResult
 from wherry.agent.runtime import ExecResult
 from wherry.agent.shutdown.graceful import GracefulShutdown, ShutdownFlags
+from wherry.agent.side_task import keep_running
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import NODE, POD, RUNTIME_CLASS
+from wherry.wire.cri import runtime_pb2 as pb
 
 
 class Stubborn(HollowRuntime):
@@ -228,6 +232,41 @@ def test_the_status_is_true_seconds_after_the_runtime_returns() -> None:
         await bench.until(lambda p: phase(p) == "Failed", within_s=2)
 
     play(scenario, runtime=Mortal)
+
+
+def test_an_exit_during_the_start_is_passed_on_when_the_cri_shows_it() -> None:
+    cri = AsyncMock()
+    cri.ContainerStatus.side_effect = [
+        pb.ContainerStatusResponse(status={"state": state})
+        for state in (pb.CONTAINER_CREATED, pb.CONTAINER_RUNNING, pb.CONTAINER_EXITED)
+    ]
+    assert asyncio.run(exit_shown(cri, "c"))
+    assert cri.ContainerStatus.await_count == 3
+
+
+def test_a_side_task_that_fails_is_started_again(monkeypatch, caplog) -> None:
+    monkeypatch.setattr("wherry.agent.side_task.RESTART_S", 0)
+    run = AsyncMock(side_effect=[KeyError("spec"), None])
+    asyncio.run(keep_running(run))
+    assert run.await_count == 2
+    assert "KeyError: 'spec'" in caplog.text
+
+
+def test_a_change_of_the_status_costs_no_call_to_the_runtime() -> None:
+    async def scenario(bench: Bench) -> None:
+        await bench.create("p")
+        namespace = (await bench.until(ready))["metadata"]["namespace"]
+        await asyncio.sleep(1)
+        bench.runtime.pod_status = read = AsyncMock(wraps=bench.runtime.pod_status)
+        for patch, subresource, calls in (
+            (b'{"status": {"nominatedNodeName": "x"}}', "status", 0),
+            (b'{"spec": {"activeDeadlineSeconds": 99}}', "", 1),
+        ):
+            await bench.api.patch(POD, "p", patch, namespace, subresource=subresource)
+            await asyncio.sleep(1)
+            assert read.await_count == calls
+
+    play(scenario)
 
 
 def test_sandboxes_get_their_handler_and_ids_of_their_own() -> None:

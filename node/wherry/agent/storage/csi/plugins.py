@@ -141,6 +141,7 @@ class CSIPlugins:
     async def run(self) -> None:
         """Keep Node and CSINode up to date until cancelled."""
         said = ""
+        self._drivers_changed()
         while True:
             await self._outdated.wait()
             self._outdated.clear()
@@ -174,7 +175,7 @@ class CSIPlugins:
             await self._api.create(CSI_NODE, _csi_node(node, wanted))
             return
         # An entry is immutable: one that has changed is removed first.
-        listed = stored["spec"].get("drivers") or []
+        listed = (stored.get("spec") or {}).get("drivers") or []
         kept = [entry for entry in listed if {k: v for k, v in entry.items() if v} in wanted]
         for entries in (wanted,) if kept == listed else (kept, wanted):
             await self._api.patch(CSI_NODE, self._node, _csi_node(node, entries))
