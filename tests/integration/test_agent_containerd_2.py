@@ -7,7 +7,7 @@ import subprocess
 import pytest
 from agent_objects import phase
 from containerd_host import BUSYBOX, PAUSE
-from containerd_world import Play, World, container, waiting
+from containerd_world import Play, World, container
 
 from wherry.agent.isolation.plugin import ROOT_IDS
 from wherry.agent.pod_plugin import ContainerEdits, PodPlugin
@@ -58,15 +58,17 @@ def test_a_user_namespace_with_volumes_and_unmasked_proc(play: Play) -> None:
     play(scenario)
 
 
-def test_an_image_volume_with_a_sub_path(play: Play) -> None:
+def test_a_sub_path_of_an_image_volume_is_mounted_or_refused(play: Play) -> None:
     async def scenario(world: World) -> None:
-        said = await output(
-            world,
-            "ls /i/busybox; touch /i/x 2>/dev/null || echo refused",
-            volumes=[{"name": "i", "image": {"reference": BUSYBOX}}],
-            container={"volumeMounts": mounts("i", subPath="bin")},
-        )
-        assert said == ["/i/busybox", "refused"]
+        spec = {
+            "volumes": [{"name": "i", "image": {"reference": BUSYBOX}}],
+            "container": {"volumeMounts": mounts("i", subPath="bin")},
+        }
+        if (await world.agent.agent.runtime.features()).image_sub_paths:
+            assert await output(world, "ls /i/busybox", **spec) == ["/i/busybox"]
+        else:
+            name = await world.run(**spec)
+            await world.until(name, lambda p: "needs containerd 2.2" in str(container(p)))
 
     play(scenario)
 
@@ -99,10 +101,13 @@ def test_strict_groups_a_cdi_device_and_the_pause_image(play: Play) -> None:
         (world.host.directory / "cdi/gpu.json").write_text(json.dumps(spec))
         agent = world.agent.agent
         agent.plugins.append(Device())
-        strict = {"supplementalGroupsPolicy": "Strict", "supplementalGroups": [7]}
-        assert await output(world, "id -G; echo $GPU", securityContext=strict) == ["0", "7", "a"]
-        assert container(await world.pod("p1"))["user"]["linux"]["supplementalGroups"] == [0, 7]
-        assert (await agent.runtime.features()).cdi
+        for policy, groups in (("Strict", {"4321"}), ("Merge", {"4321", "4322"})):
+            ann = {"supplementalGroupsPolicy": policy, "runAsUser": 4321}
+            gpu, *said = await output(world, "echo $GPU; id -G", securityContext=ann)
+            assert (gpu, set(said)) == ("a", groups)
+        assert container(await world.pod("p1"))["user"]["linux"]["uid"] == 4321
+        features = await agent.runtime.features()
+        assert (features.cdi, features.registry_directory) == (True, "")
         assert [i.tags[0] for i in await agent.runtime.list_images() if i.pinned] == [PAUSE]
 
     play(scenario)

@@ -14,6 +14,7 @@ from containerd_host import BUSYBOX
 from containerd_world import FOREVER, Play, World, container, settled, waiting
 from virtual_loop import until
 
+from wherry.agent.registries.node import RegistryFlags
 from wherry.api.kinds import POD, SECRET
 from wherry.cli.why.server import Access, Server
 from wherry.http import HttpServer, Request, Response
@@ -163,6 +164,10 @@ def test_images_come_from_a_private_mirror_and_from_an_archive(play: Play, tmp_p
         return await world.run(container={"image": image, "command": []}, hostNetwork=True, **spec)
 
     async def scenario(world: World) -> None:
+        if not (await world.agent.agent.runtime.version()).version.lstrip("v").startswith("1."):
+            await world.kill()
+            path = world.host.directory / "certs.d"
+            await world.start(registries=RegistryFlags(registry_config_path=path))
         tls = server_context(world._pki.files("registry", server=True), require_client=False)
         servers = [
             HttpServer(registry, host="127.0.0.1", port=0, clock=world.clock, tls=t)
@@ -202,6 +207,8 @@ def test_images_come_from_a_private_mirror_and_from_an_archive(play: Play, tmp_p
         assert (await world.ask("/images?bytes=1"))[0] == 405
         assert await asyncio.to_thread(upload, world, archive) == {}
         await world.until(await run(world, "registry.test/loaded:1"), ready)
+        # Garbage collection tells images from archives by this.
+        assert (await world.agent.agent.runtime.image(BUSYBOX)).digests == ()
         archive.write_bytes(b"no archive" * 100_000)
         assert "invalid tar header" in (await asyncio.to_thread(upload, world, archive))["error"]
 

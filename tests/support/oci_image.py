@@ -132,8 +132,11 @@ def write_busybox(path: Path, name: str) -> None:
     """An image with the machine's static busybox and its usual applets."""
     files = {
         "bin/busybox": (Path("/bin/busybox").read_bytes(), 0o755),
-        "etc/passwd": (b"root:x:0:0:root:/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n", 0o644),
-        "etc/group": (b"root:x:0:\nnogroup:x:65534:\n", 0o644),
+        "etc/passwd": (
+            b"root:x:0:0:root:/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\nann:x:4321:4321::/:/bin/sh\n",
+            0o644,
+        ),
+        "etc/group": (b"root:x:0:\nnogroup:x:65534:\nextra:x:4322:ann\n", 0o644),
     }
     links = {f"bin/{applet}": "busybox" for applet in APPLETS}
     raw = layer(files, links, ["bin", "etc", "tmp", "proc", "sys", "dev", "run"])

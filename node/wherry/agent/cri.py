@@ -19,10 +19,10 @@ from wherry.agent.cri_calls import (
     QUICK_TIMEOUT_S,
     exit_shown,
     gone_is_fine,
-    pass_not_found,
     reply_of,
     uninterrupted,
 )
+from wherry.agent.cri_pods import PodReader
 from wherry.agent.cri_requests import (
     auth_message,
     container_message,
@@ -31,7 +31,6 @@ from wherry.agent.cri_requests import (
 )
 from wherry.agent.program import running
 from wherry.agent.runtime import (
-    ContainerRecord,
     ContainerStats,
     ExecResult,
     Image,
@@ -44,7 +43,6 @@ from wherry.agent.runtime import (
     RuntimeRefusedError,
     RuntimeVersion,
     Sandbox,
-    runtime_pod,
 )
 from wherry.agent.runtime_config import (
     CgroupDriver,
@@ -78,11 +76,9 @@ class CriRuntime:
         self._given_driver = self._driver = cgroup_driver
         self._shown: values.Configuration | None = None
         self._features: RuntimeFeatures | None = None
-        # The status of what runs does not change until a list shows another state.
-        self._networks: dict[str, pb.PodSandboxNetworkStatus] = {}
-        self._running: dict[str, ContainerRecord] = {}
         self._channel: grpc.aio.Channel | None = None
         self._runtime: rpc.RuntimeServiceAsyncStub
+        self._pods: PodReader
         self._images: rpc.ImageServiceAsyncStub
         self._events: events_pb2_grpc.EventsAsyncStub
 
@@ -96,6 +92,7 @@ class CriRuntime:
         ]
         self._channel = grpc.aio.insecure_channel(self._endpoint, options=options)
         self._runtime = rpc.RuntimeServiceStub(self._channel)
+        self._pods = PodReader(self._runtime)
         self._images = rpc.ImageServiceStub(self._channel)
         self._events = events_pb2_grpc.EventsStub(self._channel)
         return self
@@ -126,7 +123,7 @@ class CriRuntime:
                 self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S)
             )
             self._features = values.features(
-                reply, await self._configuration(), await self.version()
+                reply, await self._configuration(), await self.version(), self._endpoint
             )
         return self._features
 
@@ -157,78 +154,12 @@ class CriRuntime:
 
     async def list_pods(self) -> list[RuntimePod]:
         """Return all pods with the full status of each container."""
-        return await self._pods({})
+        return await self._pods.read({})
 
     async def pod_status(self, pod: PodRef) -> RuntimePod:
         """Return the sandboxes and containers of one pod."""
-        found = await self._pods({POD_UID: pod.uid})
+        found = await self._pods.read({POD_UID: pod.uid})
         return next((p for p in found if p.pod.uid == pod.uid), RuntimePod(pod))
-
-    async def _pods(self, labels: dict[str, str]) -> list[RuntimePod]:
-        sandboxes = await reply_of(
-            self._runtime.ListPodSandbox(
-                pb.ListPodSandboxRequest(filter=pb.PodSandboxFilter(label_selector=labels)),
-                timeout=QUICK_TIMEOUT_S,
-            )
-        )
-        containers = await reply_of(
-            self._runtime.ListContainers(
-                pb.ListContainersRequest(filter=pb.ContainerFilter(label_selector=labels)),
-                timeout=QUICK_TIMEOUT_S,
-            )
-        )
-        if not labels:
-            ids = {s.id for s in sandboxes.items} | {c.id for c in containers.containers}
-            self._networks = {i: known for i, known in self._networks.items() if i in ids}
-            self._running = {i: known for i, known in self._running.items() if i in ids}
-        homes: dict[str, PodRef] = {}
-        found: dict[str, tuple[PodRef, list[Sandbox], list[ContainerRecord]]] = {}
-        for item in sandboxes.items:
-            sandbox = await self._sandbox(item)
-            entry = found.setdefault(sandbox.pod.uid, (sandbox.pod, [], []))
-            entry[1].append(sandbox)
-            homes[sandbox.id] = sandbox.pod
-        for listed in containers.containers:
-            pod = homes.get(listed.pod_sandbox_id) or values.pod_of_labels(listed.labels)
-            record = await self._record(listed)
-            if record is not None:
-                found.setdefault(pod.uid, (pod, [], []))[2].append(record)
-        return [runtime_pod(*entry) for entry in found.values()]
-
-    async def _sandbox(self, item: pb.PodSandbox) -> Sandbox:
-        if item.state == pb.SANDBOX_READY and item.id in self._networks:
-            return values.sandbox(item, self._networks[item.id])
-        network = pb.PodSandboxNetworkStatus()
-        if item.state == pb.SANDBOX_READY:
-            try:
-                reply = await reply_of(
-                    self._runtime.PodSandboxStatus(
-                        pb.PodSandboxStatusRequest(pod_sandbox_id=item.id), timeout=QUICK_TIMEOUT_S
-                    )
-                )
-                network = reply.status.network
-                if network.ip:
-                    self._networks[item.id] = network
-            except RuntimeRefusedError as error:
-                pass_not_found(error)  # removed since it was listed
-        return values.sandbox(item, network)
-
-    async def _record(self, listed: pb.Container) -> ContainerRecord | None:
-        if listed.state == pb.CONTAINER_RUNNING and listed.id in self._running:
-            return self._running[listed.id]
-        try:
-            reply = await reply_of(
-                self._runtime.ContainerStatus(
-                    pb.ContainerStatusRequest(container_id=listed.id), timeout=QUICK_TIMEOUT_S
-                )
-            )
-        except RuntimeRefusedError as error:
-            pass_not_found(error)
-            return None
-        record = values.record(reply.status, listed.pod_sandbox_id)
-        if reply.status.state == pb.CONTAINER_RUNNING:
-            self._running[listed.id] = record
-        return record
 
     async def run_sandbox(self, config: SandboxConfig) -> str:
         """Make and start a sandbox."""

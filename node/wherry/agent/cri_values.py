@@ -142,13 +142,17 @@ def configuration(text: str) -> Configuration:
 
 
 def features(
-    status: pb.StatusResponse, config: Configuration, version: RuntimeVersion
+    status: pb.StatusResponse, config: Configuration, version: RuntimeVersion, endpoint: str = ""
 ) -> RuntimeFeatures:
     """Read what the runtime can do; what the CRI does not report is assumed of all but containerd."""
     other = version.name != "containerd"
     release = tuple(int(number) for number in re.findall(r"\d+", version.version)[:2])
-    # containerd 2 does not show the settings of its image service; this is their default.
-    usual = "/etc/containerd/certs.d" if not other and release >= (2,) else ""
+    # containerd 2 does not show the settings of its image service; this is their default. A
+    # containerd with a socket of its own must not get its mirrors written for the machine's.
+    packaged = endpoint.endswith(
+        ("///run/containerd/containerd.sock", "///var/run/containerd/containerd.sock")
+    )
+    usual = "/etc/containerd/certs.d" if packaged and release >= (2,) else ""
     return RuntimeFeatures(
         handlers={
             h.name: HandlerFeatures(
@@ -158,6 +162,7 @@ def features(
         },
         supplemental_groups_policy=status.features.supplemental_groups_policy,
         image_volumes=other or release >= (2, 1),
+        image_sub_paths=other or release >= (2, 2),
         cdi=other or config.cdi,
         selinux=other or config.selinux,
         registry_directory=config.registry_directory or usual,

@@ -45,6 +45,7 @@ ALL_FEATURES: Final = RuntimeFeatures(
     {"": HandlerFeatures(recursive_readonly_mounts=True, user_namespaces=True)},
     supplemental_groups_policy=True,
     image_volumes=True,
+    image_sub_paths=True,
     cdi=True,
     selinux=True,
 )

@@ -41,11 +41,14 @@ class ContainerEdits:
     devices: tuple[Device, ...] = ()
     cdi_devices: tuple[str, ...] = ()
     annotations: Mapping[str, str] = field(default_factory=dict)
+    groups: tuple[int, ...] = ()
 
     def apply(self, config: ContainerConfig) -> ContainerConfig:
         """Return `config` with the additions; its own variables and annotations win."""
+        groups = tuple(dict.fromkeys((*config.security.supplemental_groups, *self.groups)))
         return replace(
             config,
+            security=replace(config.security, supplemental_groups=groups),
             env=tuple({**self.env, **dict(config.env)}.items()),
             mounts=(*self.mounts, *config.mounts),
             devices=(*config.devices, *self.devices),

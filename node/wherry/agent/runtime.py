@@ -203,6 +203,7 @@ class RuntimeFeatures:
     """By name, "" for the default one. containerd lists them since 2.0."""
     supplemental_groups_policy: bool = False
     image_volumes: bool = False
+    image_sub_paths: bool = False
     cdi: bool = False
     selinux: bool = False
     registry_directory: str = ""

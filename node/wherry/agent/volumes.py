@@ -45,6 +45,7 @@ _PLUGINS: Final = {
     "csi": "kubernetes.io~csi",
 }
 """Directories, by the field of a volume or PersistentVolume that holds its source."""
+_GID: Final = "pv.beta.kubernetes.io/gid"
 _SUB_PATHS: Final = "volume-subpaths"
 
 
@@ -145,6 +146,23 @@ class Volumes:
             Device(device.device_path, str(ready.mounted.path), "r" if ready.read_only else "mrw")
             for device, ready in found
         )
+
+    def groups(self, pod: Pod) -> tuple[int, ...]:
+        """Return the supplemental groups that the pod's PersistentVolumes name.
+
+        Raises:
+            ContainerConfigError: an annotation is no group id.
+        """
+        groups = []
+        for ready in self._ready.get(pod.metadata.uid, {}).values():
+            volume = ready.request.persistent
+            if volume is not None and (text := volume.metadata.annotations.get(_GID)):
+                if not re.fullmatch("[0-9]{1,10}", text) or int(text) >= 2**31:
+                    raise ContainerConfigError(
+                        f"{_GID} of PV {volume.metadata.name} is no group id"
+                    )
+                groups.append(int(text))
+        return tuple(groups)
 
     def mounts(
         self, pod: Pod, container: Container, attempt: int, env: Mapping[str, str]

@@ -16,7 +16,7 @@ from node_storage import FakeMounter, node_storage
 from wherry.agent.environment import ContainerConfigError
 from wherry.agent.projection import MountError, VolumeFile
 from wherry.agent.runtime import HandlerFeatures, Image, RuntimeFeatures
-from wherry.agent.runtime_config import Mount
+from wherry.agent.runtime_config import ContainerConfig, Mount, Security
 from wherry.agent.storage import tree
 from wherry.agent.storage.local_path import LocalPathDirectories
 from wherry.agent.storage.runtime_mounts import for_runtime, mount_annotations, mount_statuses
@@ -213,7 +213,7 @@ def test_no_tree_is_too_deep(tmp_path: Path) -> None:
     assert not top.exists()
 
 
-def bound(path: Path, phase: str = "Bound", **spec: Any) -> FakeApi:
+def bound(path: Path, phase: str = "Bound", gid: str = "", **spec: Any) -> FakeApi:
     """An API with the claim p-v and its local volume."""
 
     async def main() -> FakeApi:
@@ -224,15 +224,31 @@ def bound(path: Path, phase: str = "Bound", **spec: Any) -> FakeApi:
             "status": {"phase": phase},
         }
         raw = await api.create(kinds.PERSISTENT_VOLUME_CLAIM, orjson.dumps(claim), "ns")
+        meta = {"name": "pv", "annotations": {"pv.beta.kubernetes.io/gid": gid}}
         source = {"local": {"path": str(path)}, "claimRef": orjson.loads(raw)["metadata"]}
         await api.create(
             kinds.PERSISTENT_VOLUME,
-            orjson.dumps({"metadata": {"name": "pv"}, "spec": source | spec}),
+            orjson.dumps({"metadata": meta, "spec": source | spec}),
         )
         await api.create(kinds.NODE, orjson.dumps({"metadata": {"name": "n1"}}))
         return api
 
     return asyncio.run(main())
+
+
+def test_a_volume_gives_its_group_to_containers(tmp_path: Path) -> None:
+    def groups(gid: str) -> tuple[int, ...]:
+        storage, made = node_storage(tmp_path / gid, api=bound(tmp_path, gid=gid)), using(CLAIMED)
+        mounted(storage.volumes, made)
+        edits = asyncio.run(storage.edits(made, made.spec.containers[0]))
+        own = ContainerConfig(
+            name="c", attempt=0, image="i", security=Security(supplemental_groups=(7,))
+        )
+        return edits.apply(own).security.supplemental_groups
+
+    assert (groups("1234"), groups("7")) == ((7, 1234), (7,))
+    with pytest.raises(ContainerConfigError, match="gid of PV pv is no group id"):
+        groups("staff")
 
 
 ELSEWHERE = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "a", "operator": "Exists"}]}]}
@@ -305,7 +321,11 @@ def test_mounts_that_depend_on_the_runtime(tmp_path: Path) -> None:
         return asyncio.run(for_runtime(made, made.spec.containers[0], mounts, features, "", pull))
 
     old = RuntimeFeatures()
-    new = RuntimeFeatures({"": HandlerFeatures(recursive_readonly_mounts=True)}, image_volumes=True)
+    new = RuntimeFeatures(
+        {"": HandlerFeatures(recursive_readonly_mounts=True)},
+        image_volumes=True,
+        image_sub_paths=True,
+    )
     image = using({"image": {"reference": "model:1"}}, {"subPath": "a"})
     assert given(image, new) == (Mount("/m", "", True, image="id-of-model:1", image_sub_path="a"),)
     for made in (image, using(EMPTY, {"readOnly": True, "recursiveReadOnly": "Enabled"})):

@@ -43,6 +43,9 @@ class RegistryFlags:
     private_registry: Annotated[
         Path | None, "This node's mirrors and logins; default: ROOT-DIR/registries.yaml."
     ] = None
+    registry_config_path: Annotated[
+        Path | None, "containerd's registry.config_path; default: ask containerd."
+    ] = None
     image_credential_provider_config: Annotated[Path | None, "A CredentialProviderConfig."] = None
     image_credential_provider_bin_dir: Annotated[
         Path | None, "Where its plugins are; default: ROOT-DIR/credential-providers."
@@ -65,6 +68,7 @@ class NodeRegistries:
         self._file = flags.private_registry or root / FILE
         if flags.private_registry is not None and not self._file.is_file():
             raise ConfigError(f"--private-registry: {self._file} is no file")
+        self._directory = flags.registry_config_path
         self._docker_config = root / "config.json"
         config = flags.image_credential_provider_config
         directory = flags.image_credential_provider_bin_dir or root / "credential-providers"
@@ -108,7 +112,7 @@ class NodeRegistries:
                         await self._changed.wait()
 
     async def _refresh(self) -> None:
-        directory = (await self._runtime.features()).registry_directory
+        directory = str(self._directory or (await self._runtime.features()).registry_directory)
         problem = ""
         try:
             self._apply(directory)
@@ -131,7 +135,9 @@ class NodeRegistries:
             registries, lambda name: data.get(name) or (self._file.parent / name).read_bytes()
         )
         if files and not directory:
-            raise ConfigError("containerd's configuration has no registry.config_path")
+            raise ConfigError(
+                "containerd's configuration shows no registry.config_path; see --registry-config-path"
+            )
         # Until an API server has answered, the files that came from the Secret stay.
         complete = self._secrets.synced.is_set()
         if directory and (directory, files, complete) != self._written:

@@ -14,6 +14,7 @@ from wherry.agent.plugin_watcher import PluginHandler, PluginWatcher
 from wherry.agent.pod_plugin import ContainerEdits, PodPlugin
 from wherry.agent.projection import MountError
 from wherry.agent.runtime_config import PodRef
+from wherry.agent.side_task import keep_running
 from wherry.agent.storage.csi.driver import CSIVolumes
 from wherry.agent.storage.driver import VolumeDriver
 from wherry.agent.storage.empty_dir import EmptyDirDriver
@@ -97,9 +98,9 @@ class NodeStorage(PodPlugin):
         PodEvents(pod_ref(pod), self._event).pod(type_, reason, message)
 
     async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
-        """Give the container its raw block volumes."""
-        devices = self.volumes.devices(pod, container)
-        return ContainerEdits(devices=devices) if devices else None
+        """Give the container its raw block volumes, and the groups of the pod's PersistentVolumes."""
+        devices, groups = self.volumes.devices(pod, container), self.volumes.groups(pod)
+        return ContainerEdits(devices=devices, groups=groups) if devices or groups else None
 
     async def release(self, pod: PodRef) -> None:
         """Tear the volumes down: once the pod has ended, its claims may be deleted or used elsewhere."""
@@ -114,4 +115,4 @@ class NodeStorage(PodPlugin):
         watcher = PluginWatcher(self.kubelet_dir, self.plugin_handlers)
         async with asyncio.TaskGroup() as tasks:
             for part in (self._reclaimer, self._csi, self._csi.plugins, watcher):
-                tasks.create_task(part.run(), name=type(part).__name__)
+                tasks.create_task(keep_running(part.run), name=type(part).__name__)

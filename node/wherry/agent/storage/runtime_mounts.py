@@ -40,6 +40,11 @@ async def for_runtime(
                     f'volume "{asked.name}" is an image volume, but those are not supported by '
                     "the runtime: they need containerd 2.1"
                 )
+            if mount.image_sub_path and not features.image_sub_paths:  # it would mount all of it
+                raise ContainerConfigError(
+                    f'volume "{asked.name}" is an image volume with a subPath, which is not '
+                    "supported by the runtime: it needs containerd 2.2"
+                )
             policy = image.pull_policy
             like = msgspec.structs.replace(
                 container, image=image.reference, image_pull_policy=policy
