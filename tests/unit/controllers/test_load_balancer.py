@@ -119,6 +119,22 @@ async def test_the_ports_of_the_hosts_are_not_given_away(c: Cluster) -> None:
 
 
 @story
+async def test_a_further_port_that_conflicts_costs_no_address(c: Cluster) -> None:
+    async def refused() -> list[int]:
+        return [p.port for p in (await c.get("a")).status.load_balancer.ingress[0].ports if p.error]
+
+    assert await c.add("a") == await c.add("b", 81) == BOTH
+    container = {"name": "c", "image": "i", "ports": [{"containerPort": 1, "hostPort": 82}]}
+    await c.create(POD, "p", spec={"nodeName": "n1", "containers": [container]})
+    ports = [{"name": f"p{port}", "port": port} for port in (80, 81, 82, 83, 6443)]
+    await c.patch(SERVICE, "a", spec={"ports": ports})
+    assert await c.shown("a") == await c.shown("b") == BOTH
+    assert await refused() == [81, 82, 6443]
+    await c.patch(SERVICE, "b", spec={"type": "ClusterIP"})
+    assert await refused() == [82, 6443]
+
+
+@story
 async def test_policy_local_lists_the_nodes_with_endpoints(c: Cluster) -> None:
     assert "has a ready endpoint" in await c.add("a", externalTrafficPolicy="Local")
     endpoints = [{"addresses": ["10.244.2.2"], "nodeName": "n2"}]

@@ -4,8 +4,8 @@ The statuses are the only record. What one of them holds is taken until the stat
 so no two Services have the same address and port at any moment, whichever write fails.
 """
 
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Final
 
 from wherry.api.families import IPV4, family_of
@@ -27,6 +27,9 @@ HOST_PORTS: Final = {
 }
 """ssh, store, API server, the other processes; DHCP and the overlay."""
 _NODE_PORTS: Final = range(30000, 32768)
+Port = tuple[str, int]
+"""Protocol and number."""
+HostPorts = Mapping[Port, Collection[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +39,8 @@ class Decision:
     reason: str
     addresses: Sequence[str] = ()
     obstacle: str = ""
+    refused: Mapping[Port, str] = field(default_factory=dict)
+    """Ports that the addresses do not have, and why."""
 
 
 class Allocator:
@@ -53,10 +58,15 @@ class Allocator:
         self._hosts = {*masters, *(a.address for node in nodes for a in node.status.addresses)}
         self._pool = [address for address in settings.pool if address not in self._hosts]
         self._requested = {service.spec.load_balancer_ip for service in services}
-        self._holders: dict[str | tuple[str, int], str] = {}  # by address, or protocol and port
+        self._holders: dict[str | Port, str] = {}  # by address, or protocol and port
         for service in services:
             for each in service.status.load_balancer.ingress:
-                ports = (each.ports or service.spec.ports) if each.ip in self._hosts else ()
+                granted = [port for port in each.ports if not port.error]
+                ports = (
+                    (granted if each.ports else service.spec.ports)
+                    if each.ip in self._hosts
+                    else ()
+                )
                 self._holders.setdefault(each.ip, service.metadata.key)
                 for port in ports:
                     self._holders.setdefault((port.protocol, port.port), service.metadata.key)
@@ -77,17 +87,21 @@ class Allocator:
         return Decision("NoPoolAddress", obstacle=obstacle)
 
     def from_nodes(
-        self, service: Service, *, occupied: Collection[str], serving: Collection[str]
+        self, service: Service, *, host_ports: HostPorts, serving: Collection[str]
     ) -> Decision:
         """Return the addresses of the nodes that can take the Service's traffic.
 
         Args:
             service: The Service.
-            occupied: Nodes on which one of its ports is a hostPort.
+            host_ports: For each of its ports, the nodes on which that is a hostPort.
             serving: Nodes that have a ready endpoint of it.
         """
-        if obstacle := self._port_conflict(service):
-            return Decision("PortConflict", obstacle=obstacle)
+        refused = dict(self._port_conflicts(service, host_ports))
+        granted = host_ports.keys() - refused.keys()
+        # One more port must not take a working Service off the network.
+        if refused and not (granted and origin_of(service) == NODE_ADDRESSES):
+            return Decision("PortConflict", obstacle=next(iter(refused.values())))
+        occupied = {node for port in granted for node in host_ports[port]}
         offers = [
             (node, addresses)
             for node in self._nodes
@@ -104,22 +118,30 @@ class Allocator:
             needs = ["is Ready", "is not excluded by label", "has no such hostPort"]
             needs += ["has a ready endpoint"] * local + [f"has address {wanted!r}"] * bool(wanted)
             return Decision("NoNode", obstacle=f"there is no node that {' and '.join(needs)}")
-        for port in service.spec.ports:
-            self._holders[port.protocol, port.port] = service.metadata.key
+        for port in granted:
+            self._holders[port] = service.metadata.key
         unique = dict.fromkeys(address for each in chosen[:MOST_NODES] for address in each)
-        return Decision(NODE_ADDRESSES, list(unique))
+        return Decision(NODE_ADDRESSES, list(unique), refused=refused)
 
-    def _port_conflict(self, service: Service) -> str:
+    def _port_conflicts(
+        self, service: Service, host_ports: HostPorts
+    ) -> Iterator[tuple[Port, str]]:
         key = service.metadata.key
         for each in service.spec.ports:
-            port, name = each.port, f"port {each.port}/{each.protocol}"
-            if port in HOST_PORTS.get(each.protocol, ()) or port in self._settings.reserved_ports:
-                return f"{name} is reserved for the nodes themselves"
-            if port in _NODE_PORTS and port != each.node_port:
-                return f"{name} is in the range of node ports"
-            if (holder := self._holders.get((each.protocol, port), key)) != key:
-                return f"{name} of the nodes is taken by Service {holder}"
-        return ""
+            number, name = each.port, f"port {each.port}/{each.protocol}"
+            port = each.protocol, number
+            holder = self._holders.get(port)
+            if (
+                number in HOST_PORTS.get(each.protocol, ())
+                or number in self._settings.reserved_ports
+            ):
+                yield port, f"{name} is reserved for the nodes themselves"
+            elif number in _NODE_PORTS and number != each.node_port:
+                yield port, f"{name} is in the range of node ports"
+            elif holder not in (None, key):
+                yield port, f"{name} of the nodes is taken by Service {holder}"
+            elif holder is None and host_ports[port] and origin_of(service) == NODE_ADDRESSES:
+                yield port, f"{name} is the hostPort of a pod"
 
 
 def families_of(service: Service) -> Sequence[str]:

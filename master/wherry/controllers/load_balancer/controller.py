@@ -8,6 +8,8 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Final
 
+import msgspec
+
 from wherry.api.families import IPV4
 from wherry.api.kinds import CONFIG_MAP, ENDPOINT_SLICE, NODE, POD, SERVICE
 from wherry.api.load_balancer import (
@@ -19,6 +21,8 @@ from wherry.api.load_balancer import (
     origin_of,
 )
 from wherry.api.objects import Condition, Node, Pod, Service
+from wherry.api.objects.service import PortStatus
+from wherry.api.objects.view import null_free
 from wherry.controllers import conditions
 from wherry.controllers.endpoints import SERVICE_NAME
 from wherry.controllers.framework import (
@@ -159,15 +163,17 @@ def _endpoints(caches: Caches, service: str) -> list[SliceEndpoint]:
 
 
 def _from_nodes(allocator: Allocator, service: Service, caches: Caches) -> Decision:
-    occupied = {
-        pod.spec.node_name
+    host_ports = {
+        (port.protocol, port.port): {
+            pod.spec.node_name
+            for pod in caches[POD].by_index(_HOST_PORT, f"{port.port}/{port.protocol}")
+            if not _selects(service, pod)
+        }
         for port in service.spec.ports
-        for pod in caches[POD].by_index(_HOST_PORT, f"{port.port}/{port.protocol}")
-        if not _selects(service, pod)
     }
     endpoints = _endpoints(caches, service.metadata.key)
     serving = {e.node_name for e in endpoints if e.node_name and e.conditions.ready is not False}
-    return allocator.from_nodes(service, occupied=occupied, serving=serving)
+    return allocator.from_nodes(service, host_ports=host_ports, serving=serving)
 
 
 def _selects(service: Service, pod: Pod) -> bool:
@@ -183,25 +189,27 @@ def _publish(service: Service, decision: Decision, now: float) -> Iterator[Actio
     Proxies program only the ports that it lists. Otherwise a Service that has the nodes' addresses
     could change its port to 22, and would get ssh's connections until the next pass.
     """
-    ports = [{"port": each.port, "protocol": each.protocol} for each in service.spec.ports]
+    errors = dict.fromkeys(decision.refused, "wherry.io/PortConflict")
+    ports = [
+        PortStatus(port=p.port, protocol=p.protocol, error=errors.get((p.protocol, p.port)))
+        for p in service.spec.ports
+    ]
     status = "False" if decision.obstacle else "True"
     message = decision.obstacle or message_for(decision.addresses)
     old = condition_of(service) or Condition()
-    listed = [
-        [{"port": p.port, "protocol": p.protocol} for p in each.ports]
-        for each in service.status.load_balancer.ingress
-    ]
+    listed = [each.ports for each in service.status.load_balancer.ingress]
     same = (old.reason, old.message) == (decision.reason, message)
     if same and listed == [ports] * len(decision.addresses):
         return
     new = conditions.to_json(conditions.condition(CONDITION, status, decision.reason, message, now))
     if old.status == status and old.last_transition_time:
         new["lastTransitionTime"] = old.last_transition_time
-    ingress = [{"ip": each, "ipMode": "VIP", "ports": ports} for each in decision.addresses]
+    written = null_free(msgspec.to_builtins(ports))
+    ingress = [{"ip": each, "ipMode": "VIP", "ports": written} for each in decision.addresses]
     yield _patch(service, [new], {"loadBalancer": {"ingress": ingress or None}})
     ref = reference(SERVICE, service.metadata)
-    if decision.obstacle:
-        text = f"Error syncing load balancer: {message}"
+    if problem := decision.obstacle or "; ".join(decision.refused.values()):
+        text = f"Error syncing load balancer: {problem}"
         yield Emit(ref, "Warning", "SyncLoadBalancerFailed", text)
     else:
         yield Emit(ref, "Normal", "EnsuredLoadBalancer", "Ensured load balancer")
