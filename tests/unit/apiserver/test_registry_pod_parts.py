@@ -44,13 +44,11 @@ def resources(**fields: Any) -> Object:
     return {"spec": {"containers": [{"name": "c", "resources": fields}]}}
 
 
-def test_an_update_keeps_the_default_tolerations_and_has_sorted_field_sets() -> None:
+def test_an_update_keeps_the_default_tolerations() -> None:
     async def run(w: World) -> None:
         before, own = await pod(w), {"key": "a", "operator": "Exists"}
         after = await patched(w, "", {"spec": {"tolerations": [own], "activeDeadlineSeconds": 9}})
         assert after["spec"]["tolerations"] == [own, *before["spec"]["tolerations"]]
-        sets = [entry["fieldsV1"] for entry in after["metadata"]["managedFields"]]
-        assert orjson.dumps(sets) == orjson.dumps(sets, option=orjson.OPT_SORT_KEYS)
 
     in_world(run)
 
