@@ -247,8 +247,12 @@ def _make_directory(path: Path) -> None:
 
 
 def _remove(path: Path, parents: int) -> None:
-    """Remove a path that the driver has unmounted, and so many directories above it if empty."""
-    remove_tree(path)
+    """Remove a path that the driver has unmounted, and so many directories above it if empty.
+
+    Files in it are an error: if the driver's mount never reached the node, they are the pod's data.
+    """
+    with contextlib.suppress(FileNotFoundError):
+        (path.rmdir if path.is_dir() and not path.is_symlink() else path.unlink)()
     for parent in path.parents[:parents]:
         with contextlib.suppress(OSError):
             parent.rmdir()
