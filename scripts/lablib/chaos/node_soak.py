@@ -19,6 +19,7 @@ from lablib.waiting import CLOCK
 
 VICTIMS: Final = ("agent", "containerd", "shim", "pause")
 PROGRAM: Final = "sleep"
+REST_S: Final = 90.0
 SETTLE_S: Final = 180.0
 TRUE_S: Final = 30.0
 """How soon the status must be true; it includes the start of a killed agent and of new pods."""
@@ -38,6 +39,8 @@ async def soak(experiment: Experiment, seconds: float, seed: int) -> None:
         while not delays_s or CLOCK.monotonic() < end_s:
             for victim in rng.sample(VICTIMS, len(VICTIMS)):
                 delays_s += [await _step(experiment, victim, rng)]
+            # The agent's periodic work gets to run before the next round.
+            await asyncio.sleep(min(rng.uniform(0, REST_S), end_s - CLOCK.monotonic()))
         watching.cancel()
     median_s, worst_s = statistics.median(delays_s), max(delays_s)
     experiment.verdict.say(
