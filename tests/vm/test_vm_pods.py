@@ -19,9 +19,11 @@ until systemd-inhibit --list | grep -q wherry; do sleep 1; done
 
 
 def run(cluster: Cluster, name: str, script: str, **spec: object) -> None:
-    overrides = json.dumps({"spec": {"nodeName": cluster.names[0], **spec}})
-    flags = ("--image=nginx", "--restart=Never", f"--overrides={overrides}", "--command")
-    cluster.kubectl("run", name, *flags, "--", "sh", "-c", f"{script}; sleep 9999 & wait")
+    command = ["sh", "-c", f"{script}; sleep 9999 & wait"]
+    containers = [{"name": "main", "image": "nginx", "command": command}]
+    spec |= {"nodeName": cluster.names[0], "restartPolicy": "Never", "containers": containers}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
+    cluster.kubectl("create", "-f", "-", stdin=json.dumps(pod))  # `run` of 1.20 drops new fields
     wait(cluster, name, "Ready")
 
 
@@ -36,8 +38,6 @@ def wait(cluster: Cluster, name: str, condition: str) -> None:
 
 
 def test_an_apparmor_profile_is_enforced(cluster: Cluster) -> None:
-    if cluster.machines[0].attempt("which", "apparmor_parser").returncode:
-        pytest.skip("the machine lacks the package apparmor")
     cluster.machines[0].run("apparmor_parser", "--replace", stdin=PROFILE)
     profile = {"type": "Localhost", "localhostProfile": "no-tmp"}
     run(cluster, "confined", "true", securityContext={"appArmorProfile": profile})
