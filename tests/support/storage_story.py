@@ -72,7 +72,9 @@ def _home(kind: Kind) -> str:
 
 
 @contextlib.asynccontextmanager
-async def masters(csi_drivers: dict[str, str] | None = None, now: float = 0.0) -> AsyncIterator[Masters]:
+async def masters(
+    csi_drivers: dict[str, str] | None = None, now: float = 0.0
+) -> AsyncIterator[Masters]:
     """Run the registry, the scheduler and the controllers of volumes; `now` sets their clock."""
     tokens = RegistryConfig(tokens=TokenConfig(create_signing_key()))
     async with registry_world.world(config=tokens) as w, asyncio.TaskGroup() as tasks:
