@@ -3,13 +3,17 @@
 import asyncio
 import errno
 import socket
-from contextlib import suppress
+from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import dataclass
+from functools import partial
+from importlib.resources import files
 from itertools import product
 from pathlib import Path
 
 import pytest
-from netns_lab import Place, lab
+import yaml
+from ingress_rig import Connection, echo, ingress_rig
+from netns_lab import Lab, Place, lab
 from service_hosts import World, cluster
 
 from wherry.proxy.modes import PROGRAMS, remove_other_modes
@@ -35,7 +39,15 @@ NUMBERS = {each: n for n, each in enumerate(product(SERVICES, TARGET_PORTS), 20)
 """Service N has the cluster IP 10.96.0.N, port N and node port 30000 + N."""
 UNDERLAY = ("192.168.77.", "fd00:77::")
 """Node N has address N in both, and gets the packets to address 10N."""
-ERRORS = {errno.ENETUNREACH: "no route", errno.ECONNREFUSED: "refused", errno.EPERM: "forbidden"}
+BALANCERS = [net + host for net in UNDERLAY for host in ("1", "2", "101", "102")]
+HTTP = 80
+SILENT = ("dropped", "not served")
+ERRORS = {
+    errno.ENETUNREACH: "no route",
+    errno.ECONNREFUSED: "refused",
+    errno.EPERM: "forbidden",
+    errno.EHOSTUNREACH: "no host",
+}
 
 
 @dataclass(frozen=True)
@@ -56,7 +68,8 @@ def destinations(w: World, name: str, number: int, protocol: str) -> list[tuple[
     kind, _, node = name.partition(" on node-")
     if kind == "node port":
         return [(net + node, 30000 + number) for net in UNDERLAY]
-    return [(net + host, number) for net in UNDERLAY for host in (node, f"10{node}")]
+    port = HTTP if kind == "Ingress" else number
+    return [(net + host, port) for net in UNDERLAY for host in (node, f"10{node}")]
 
 
 def cells(w: World) -> list[Cell]:
@@ -64,25 +77,67 @@ def cells(w: World) -> list[Cell]:
         Cell(f"{name}, {service}", source, protocol, address, port, expected)
         for (name, service, *row), protocol in product(ROWS, TARGET_PORTS)
         for address, port in destinations(w, name, NUMBERS[service, protocol], protocol)
-        for source, expected in zip(HEAD[2:], row, strict=True)
+        for source, text in zip(HEAD[2:], row, strict=True)
+        for expected in ["not served" if (protocol, port) == ("UDP", HTTP) else text]
     ]
 
 
 async def set_up(w: World, outside: Place) -> None:
-    ingress = [net + host for net in UNDERLAY for host in ("1", "2", "101", "102")]
     for (service, protocol), n in NUMBERS.items():
         port = {"port": n, "nodePort": 30000 + n, "protocol": protocol}
         spec = {"type": "LoadBalancer", "port": port, **SERVICES[service]}
-        await w.service(f"s{n}", f"10.96.0.{n}", ingress, **spec)
+        await w.service(f"s{n}", f"10.96.0.{n}", BALANCERS, **spec)
         if service != "no endpoints":
             await w.endpoints(f"s{n}", w.a, port=TARGET_PORTS[protocol], protocol=protocol)
     for net, node in product(UNDERLAY, "12"):
         await outside.sh("ip", "route", "add", f"{net}10{node}", "via", net + node)
+    for family in (
+        "ipv4",
+        "ipv6",
+    ):  # a packet to a port without a Service must not undo these routes
+        await outside.sh(
+            "sysctl", *(f"net.{family}.conf.{on}.accept_redirects=0" for on in ("all", "eth0"))
+        )
     for host in w.hosts:  # many refusals at once
         await host.sh("sysctl", "net.ipv4.icmp_ratelimit=0", "net.ipv6.icmp.ratelimit=0")
     # Without the proxy's rule, the kernel would refuse a closed port as well.
     await w.hosts[0].tcp_server(w.stack, 30000 + NUMBERS["no endpoints", "TCP"], "host")
     await w.hosts[0].udp_server(w.stack, 30000 + NUMBERS["no endpoints", "UDP"], "host")
+
+
+async def start_controller(stack: AsyncExitStack, pod: Place, backend: Place) -> None:
+    rig = await stack.enter_async_context(ingress_rig(pod.address, pod.address6))
+    ports, endpoints = [{"name": "web", "port": HTTP}], [{"addresses": [backend.address]}]
+    await rig.put("EndpointSlice", "a", ports=ports, endpoints=endpoints)
+    to = {"service": {"name": "a", "port": {"name": "web"}}}
+    await rig.put("Ingress", "a", spec={"defaultBackend": to})
+    await stack.enter_async_context(rig.running())
+
+
+async def set_up_ingress(w: World, made: Lab) -> dict[str, str]:
+    """Put a controller on each node, behind the Service of its manifest; name them by address."""
+    listening = await w.a.call(socket.create_server, (w.a.address, HTTP))
+    w.stack.callback((await asyncio.start_server(partial(echo, "a"), sock=listening)).close)
+    pods = [await made.add_pod(host, w.conflists[n], f"i{n}") for n, host in enumerate(w.hosts)]
+    for pod in pods:
+        # HAProxy inherits the namespace of the thread, and serves while that thread's loop rests.
+        runner, stack = asyncio.Runner(), AsyncExitStack()
+        w.stack.push_async_callback(pod.call, runner.close)
+        w.stack.push_async_callback(pod.call, runner.run, stack.aclose())
+        await pod.call(runner.run, start_controller(stack, pod, w.a))
+        await pod.udp_server(w.stack, HTTP, "controller")  # would tell if a datagram got here
+    manifest = (files("wherry.ingress") / "manifests/controller.yaml").read_text()
+    (spec,) = (each["spec"] for each in yaml.safe_load_all(manifest) if each["kind"] == "Service")
+    spec["ports"] = [each | {"name": ""} for each in spec["ports"] if each["port"] == HTTP]
+    await w.service("ingress", "10.96.0.80", BALANCERS, **spec)
+    await w.endpoints("ingress", *pods, port=HTTP)
+    return {pod.address: f"ingress-{n}" for n, pod in enumerate(pods, 1)}
+
+
+async def ask_ingress(client: socket.socket) -> str:
+    with closing(Connection(*await asyncio.open_connection(sock=client.dup()))) as connection:
+        seen = await connection.ask("shop", headers={"x-forwarded-for": "192.0.2.1"})
+    return f"{seen['>x-forwarded-for']} via {seen['peer']}" if "peer" in seen else seen["status"]
 
 
 async def ask(place: Place, cell: Cell) -> str:
@@ -92,8 +147,10 @@ async def ask(place: Place, cell: Cell) -> str:
     kind = socket.SOCK_STREAM if cell.protocol == "TCP" else socket.SOCK_DGRAM
     with await place.call(socket.socket, family, kind | socket.SOCK_NONBLOCK) as client:
         try:
-            async with asyncio.timeout(0.5 if cell.expected == "dropped" else 60):
+            async with asyncio.timeout(0.5 if cell.expected in SILENT else 60):
                 await loop.sock_connect(client, (cell.address, cell.port))
+                if (cell.protocol, cell.port) == ("TCP", HTTP):
+                    return await ask_ingress(client)
                 while True:
                     if cell.protocol == "UDP":
                         client.send(b"?")
@@ -112,10 +169,13 @@ async def holds(
     """Return True, or what happened instead."""
     async with seats:
         seen = await ask(place, cell)
+    if cell.expected == "not served":
+        return seen in ("refused", "dropped", "no host") or seen
     if seen == "forbidden" and cell.protocol == "UDP" and cell.source.startswith("node"):
         return cell.expected in ("dropped", "refused") or seen
     names = {place.address: "client", place.address6: "client", **nodes}
-    return names.get(seen, seen) == cell.expected or seen
+    named = " via ".join(names.get(each, each) for each in seen.split(" via "))
+    return named in (cell.expected.replace("either", f"ingress-{n}") for n in "12") or seen
 
 
 @pytest.mark.parametrize("backend", ["vxlan", "host-gw"])
@@ -124,7 +184,7 @@ def test_every_cell_in_both_modes(tmp_path: Path, backend: str) -> None:
         async with lab(tmp_path, 3) as made, cluster(made, 2, backend=backend, dual=True) as w:
             places = dict(zip(HEAD[2:], (w.client, w.b, *made.hosts), strict=True))
             await set_up(w, places["outside"])
-            nodes = {
+            nodes = await set_up_ingress(w, made) | {
                 address: node
                 for node, family in product(("node-1", "node-2"), w.families)
                 for address in await NetlinkNodeHost(places[node].thread).local_addresses(family)
@@ -136,7 +196,7 @@ def test_every_cell_in_both_modes(tmp_path: Path, backend: str) -> None:
                     for host in w.hosts:
                         await remove_other_modes(host.thread, mode)
                     for silent in (False, True):  # silence counts once the paths are known to work
-                        part = [c for c in cells(w) if (c.expected == "dropped") == silent]
+                        part = [c for c in cells(w) if (c.expected in SILENT) == silent]
                         seen = await asyncio.gather(
                             *(holds(places[c.source], c, nodes, seats) for c in part)
                         )

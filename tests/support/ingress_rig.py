@@ -6,7 +6,7 @@ import json
 import ssl
 import tempfile
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -31,7 +31,7 @@ _CUSTOM: Final = (views.GATEWAY_CLASS, views.GATEWAY, views.HTTP_ROUTE, views.RE
 KINDS: Final = {kind.kind: kind for kind in (*kinds.KINDS, *_CUSTOM)}
 Seen = dict[str, str]
 """Of one request: `status`, the answer's headers, the `certificate`; and the backend it went `to`,
-with the `path` and the headers (`>name`) that arrived there."""
+with the `peer`, the `path` and the headers (`>name`) that arrived there."""
 
 
 async def _read_head(reader: asyncio.StreamReader) -> tuple[list[str], Seen]:
@@ -42,7 +42,7 @@ async def _read_head(reader: asyncio.StreamReader) -> tuple[list[str], Seen]:
     return first.split(" "), headers
 
 
-async def _echo(name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def echo(name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with closing(writer), suppress(OSError, asyncio.IncompleteReadError):
         while True:
             (_, path, _), headers = await _read_head(reader)
@@ -53,7 +53,7 @@ async def _echo(name: str, reader: asyncio.StreamReader, writer: asyncio.StreamW
                     writer.write(data)
             elif not path.endswith("/silent"):
                 seen = {"to": name, "path": path} | {f">{k}": v for k, v in headers.items()}
-                body = json.dumps(seen).encode()
+                body = json.dumps(seen | {"peer": writer.get_extra_info("peername")[0]}).encode()
                 writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body))
 
 
@@ -82,15 +82,19 @@ class Connection:
 
 
 class Rig:
-    """`ports` says which free port stands for each port of the table."""
+    """`ports` says which free port stands for each port of the table.
 
-    def __init__(self, directory: Path, stack: AsyncExitStack) -> None:
+    In a pod's network namespace, HAProxy takes the table's own ports on the pod's `addresses`.
+    """
+
+    def __init__(self, directory: Path, stack: AsyncExitStack, addresses: Sequence[str]) -> None:
         self.api = FakeApi(CLOCK)
-        self.ports = dict(zip((80, 443, 6443, 8080, 8443, 10254), claim(6), strict=True))
+        ports = (80, 443, 6443, 8080, 8443, 10254)
+        self.ports = dict(zip(ports, ports if addresses else claim(6), strict=True))
         self._stack = stack
         self._config = HaproxyConfig(
             directory=directory,
-            addresses=["127.0.0.1"],
+            addresses=addresses or ["127.0.0.1"],
             status_port=self.ports[10254],
             default_pem=default_certificate(CLOCK.now()),
             moved=self.ports,
@@ -137,7 +141,7 @@ class Rig:
             context, pem = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), self._config.directory / "pem"
             pem.write_text(self._config.default_pem)
             context.load_cert_chain(pem)
-        server = await asyncio.start_server(partial(_echo, key), "127.0.0.1", 0, ssl=context)
+        server = await asyncio.start_server(partial(echo, key), "127.0.0.1", 0, ssl=context)
         self._stack.callback(server.close)
         await self.put("Service", service or key, spec={"ports": [{"name": "web", "port": 80}]})
         await self.put(
@@ -192,10 +196,10 @@ async def until(condition: Callable[[], object]) -> None:
 
 
 @asynccontextmanager
-async def ingress_rig() -> AsyncIterator[Rig]:
+async def ingress_rig(*addresses: str) -> AsyncIterator[Rig]:
     """A rig with both classes `wherry`, and the backends a, b and c."""
     async with AsyncExitStack() as stack:
-        rig = Rig(Path(stack.enter_context(tempfile.TemporaryDirectory())), stack)
+        rig = Rig(Path(stack.enter_context(tempfile.TemporaryDirectory())), stack, addresses)
         default = {"annotations": {"ingressclass.kubernetes.io/is-default-class": "true"}}
         await rig.put(
             "IngressClass", "wherry", metadata=default, spec={"controller": views.CONTROLLER}

@@ -56,6 +56,7 @@ class World:
     b: Place
     client: Place
     stack: AsyncExitStack
+    conflists: list[bytes]
     _running: list[tuple[Proxy, list[Observed]]] = field(default_factory=list)
     _markers: int = 0
 
@@ -85,7 +86,7 @@ class World:
                 "ports": [{"name": "", "port": port, "protocol": protocol}],
                 "endpoints": [
                     {"addresses": [pod.address if family == "IPv4" else pod.address6],
-                     "nodeName": "node-2" if pod is self.b else "node-1"}
+                     "nodeName": f"node-{pod.address.split('.')[2]}"}
                     for pod in pods
                 ],
             }  # fmt: skip
@@ -153,7 +154,8 @@ async def cluster(
             await pod.tcp_server(stack, 8080, name)
             await pod.udp_server(stack, 5353, name)
         families = ("IPv4", "IPv6") if dual else ("IPv4",)
-        yield World(FakeApi(SystemClock()), made.hosts[:nodes], families, a, b, client, stack)
+        api = FakeApi(SystemClock())
+        yield World(api, made.hosts[:nodes], families, a, b, client, stack, confs)
 
 
 @asynccontextmanager
