@@ -1,15 +1,21 @@
 """IP addresses as they are spelled in names, flags and the ConfigMap. Pure."""
 
+import re
 from ipaddress import ip_address
+from typing import Final
 
 from wherry.api.families import IpAddress
 
 Server = tuple[str, int]
 """Address and port of a name server."""
+_INTERFACE: Final = re.compile(r"[\w-]{1,15}(\.\w{1,13})*", re.ASCII)
+"""What may follow `%`. `ip_address` accepts any text there, and sockets do not."""
 
 
 def parse_address(text: str) -> IpAddress | None:
     """Return the address, None if the text is none."""
+    if "%" in text and not _INTERFACE.fullmatch(text.partition("%")[2]):
+        return None
     try:
         return ip_address(text)
     except ValueError:

@@ -30,6 +30,8 @@ PATIENCE_S: Final = 1.0
 STALE_S: Final = 3600.0
 STALE_TTL_S: Final = 5
 _LARGEST_BYTES: Final = 4096
+_MOST_WAITING: Final = 500
+"""Half of the listener's queries in flight: silent servers must not hold up names of the cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +74,7 @@ class Cache:
         self._entries: OrderedDict[Question, _Entry] = OrderedDict()
         self._lookups: dict[Question, _Lookup] = {}
         self._queue: asyncio.Queue[_Lookup] = asyncio.Queue()
+        self._waiting = asyncio.Semaphore(_MOST_WAITING)
 
     async def run(self) -> None:
         """Ask the upstream servers until cancelled; a lookup outlasts clients that stop waiting."""
@@ -95,17 +98,22 @@ class Cache:
             lookup = self._lookups[question] = _Lookup(question, tcp)
             self._queue.put_nowait(lookup)
         if entry is None or -left_s > STALE_S:
-            await lookup.done.wait()
+            await self._wait_if_room(lookup)
             return lookup.reply
         if not entry.failing:
             with suppress(TimeoutError):
                 async with asyncio.timeout(PATIENCE_S):
-                    await lookup.done.wait()
+                    await self._wait_if_room(lookup)
         if lookup.reply.conclusive:
             return lookup.reply
         entry.failing = True
         metrics.SERVED_STALE.inc()
         return parse_reply(entry.reply, most_ttl_s=STALE_TTL_S)
+
+    async def _wait_if_room(self, lookup: _Lookup) -> None:
+        if not self._waiting.locked():
+            async with self._waiting:
+                await lookup.done.wait()
 
     async def _look_up(self, lookup: _Lookup) -> None:
         question = lookup.question

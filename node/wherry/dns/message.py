@@ -39,6 +39,8 @@ UDP_BYTES: Final = 512
 EDNS_BYTES: Final = 1232
 TCP_BYTES: Final = 65535
 _QUERY_OPCODE: Final = 0
+_QUERY_RECORDS: Final = 4
+"""Enough for EDNS and a signature. Thousands fit a datagram, and take seconds to decode."""
 _RESPONSE: Final = 0x8000
 _KEPT_FLAGS: Final = 0x7900
 """Opcode and RD: what a reply repeats of its query."""
@@ -122,11 +124,11 @@ def parse_query(message: bytes, *, tcp: bool) -> Query | Refusal:
         parsed = DNSRecord.parse(message)
         (question,) = parsed.questions
         name = _name(question.qname)
+        option = next((rr for rr in parsed.ar if rr.rtype == QTYPE.OPT), None)
+        if option is not None and option.edns_ver != 0:
+            return Refusal(_bad_version(identifier, parsed))
     except _MALFORMED:
         return Refusal(_bare(identifier, flags, Rcode.FORMERR))
-    option = next((rr for rr in parsed.ar if rr.rtype == QTYPE.OPT), None)
-    if option is not None and option.edns_ver != 0:
-        return Refusal(_bad_version(identifier, parsed))
     dnssec = bool(parsed.header.cd or (option is not None and option.edns_do))
     query = Query(
         id=identifier,
@@ -146,11 +148,13 @@ def parse_query(message: bytes, *, tcp: bool) -> Query | Refusal:
 def _refused_by_header(message: bytes) -> Refusal | None:
     if len(message) < HEADER_BYTES:
         return Refusal(None)
-    identifier, flags = struct.unpack_from("!HH", message)
+    identifier, flags, questions, *records = struct.unpack_from("!6H", message)
     if flags & _RESPONSE:  # two servers that answer responses would never stop
         return Refusal(None)
     if (flags >> 11) & 0xF != _QUERY_OPCODE:
         return Refusal(_bare(identifier, flags, Rcode.NOTIMP))
+    if questions != 1 or sum(records) > _QUERY_RECORDS:
+        return Refusal(_bare(identifier, flags, Rcode.FORMERR))
     return None
 
 

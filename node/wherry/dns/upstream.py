@@ -9,6 +9,7 @@ question that were sent.
 import asyncio
 import socket
 import struct
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import Final, Protocol
@@ -21,6 +22,8 @@ from wherry.host.resolver import name_servers
 from wherry.host.thread import HostThread
 
 _SILENT_S: Final = 10.0
+_MOST_OPEN: Final = 400
+"""Queries to the same servers; each holds a socket. This also ends a forwarding loop."""
 
 
 class Upstream(Protocol):
@@ -70,6 +73,7 @@ class SocketUpstream:
         self._rng = rng
         self._timeout_s = timeout_s
         self._silent_until_s: dict[Server, float] = {}
+        self._open = Counter[tuple[Server, ...]]()
 
     @property
     def available(self) -> bool:
@@ -78,11 +82,21 @@ class SocketUpstream:
 
     async def exchange(self, message: bytes, *, tcp: bool, servers: Sequence[Server] = ()) -> bytes:
         """Ask one server after the other until one replies, whatever the reply says."""
+        chosen = tuple(servers or self._servers())
+        if self._open[chosen] >= _MOST_OPEN:
+            raise UnavailableError("too many queries wait for these servers")
+        self._open[chosen] += 1
+        try:
+            return await self._ask_in_turn(chosen, message, tcp=tcp)
+        finally:
+            self._open[chosen] -= 1
+
+    async def _ask_in_turn(self, servers: Sequence[Server], message: bytes, *, tcp: bool) -> bytes:
         sent = struct.pack("!H", self._rng.getrandbits(16)) + message[2:]
         problem: Exception | None = None
         loop = asyncio.get_running_loop()
         silent = {each for each, until_s in self._silent_until_s.items() if loop.time() < until_s}
-        for server in 2 * sorted(servers or self._servers(), key=silent.__contains__):
+        for server in 2 * sorted(servers, key=silent.__contains__):
             began_s = loop.time()
             try:
                 async with asyncio.timeout(self._timeout_s):

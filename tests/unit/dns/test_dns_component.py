@@ -399,6 +399,7 @@ def test_the_config_map_chooses_servers_and_rewrites_names_also_without_masters(
         ),
         ("upstreamNameservers", '["ns.example"]', "'ns.example' is not ADDRESS[:PORT]"),
         ("upstreamNameservers", '["10.96.0.10"]', "10.96.0.10:53 is the cluster's DNS itself"),
+        ("upstreamNameservers", '["fe80::1%a..b"]', "'fe80::1%a..b' is not ADDRESS[:PORT]"),
         ("rewrites", '{"a": "*.b"}', "'*.b' is not a domain name"),
         ("Corefile", ".:53 {}", "the keys are"),
     ],
@@ -415,5 +416,19 @@ def test_an_invalid_config_map_gets_an_event_and_changes_nothing(key, value, sai
         (event,) = api.objects(kinds.EVENT, "kube-system")
         assert event["message"].startswith(f"{key}: {said}")
         assert not rights.lacking
+
+    run(main())
+
+
+def test_clients_that_wait_for_one_silent_name_leave_room_for_the_cluster() -> None:
+    async def main() -> None:
+        upstream = OneAddress()
+        upstream.takes_s = 4.0
+        async with running(dns := component(FakeApi(VirtualClock()), MemoryFile(), upstream)):
+            asked = [asyncio.create_task(ask(dns, "example.org")) for _ in range(510)]
+            refused, waiting = await asyncio.wait(asked, timeout=1)
+            assert [each.result().header.rcode for each in refused] == [2] * 10
+            assert all(each.rr for each in await asyncio.gather(*waiting))
+            assert await addresses(dns, "example.net") == {"192.0.2.80"}
 
     run(main())

@@ -1,13 +1,17 @@
 """Messages on the wire: limits, malformed input, and that nothing breaks the server."""
 
+import asyncio
 import struct
 from ipaddress import IPv4Address
+from random import Random
 
 import pytest
 from dnslib import EDNS0, DNSHeader, DNSQuestion, DNSRecord
 from hypothesis import given
 from hypothesis import strategies as st
+from virtual_loop import run
 
+from wherry.api.errors import UnavailableError
 from wherry.dns.answer import Answer, Rcode, Record, Type
 from wherry.dns.message import (
     Query,
@@ -18,7 +22,7 @@ from wherry.dns.message import (
     parse_reply,
     same_question,
 )
-from wherry.dns.upstream import Servers, without_loops
+from wherry.dns.upstream import Servers, SocketUpstream, without_loops
 
 NAME = ("web", "ns", "svc", "cluster", "local")
 
@@ -98,9 +102,11 @@ def header(flags: int, questions: int = 1) -> bytes:
         (header(0) + b"\xc0\x0c\x00\x01\x00\x01", 1),
         (header(0) + b"\x03abc", 1),
         (header(0) + b"\x00\x00\x01\x00\x03", 5),
+        (packed("a", version=1).replace(b"\x01a", b"\x01a" * 200), 1),
+        (header(0)[:-1] + b"\x09" + packed()[12:] + packed(udp_len=512)[-11:] * 9, 1),
     ],
     ids=["nothing", "short", "a response", "UPDATE", "no question", "none asked", "two",
-         "a pointer to itself", "cut off", "class CHAOS"],
+         "a pointer to itself", "cut off", "class CHAOS", "a long name with EDNS 1", "many records"],
 )  # fmt: skip
 def test_what_is_no_query_of_ours(message: bytes, rcode: int | None) -> None:
     found = parse_query(message, tcp=False)
@@ -181,3 +187,23 @@ def test_we_do_not_ask_ourselves() -> None:
     servers = [("10.96.0.10", 53), ("192.0.2.1", 53)]
     assert without_loops(servers, [("10.96.0.10", 53)], said.append) == [("192.0.2.1", 53)]
     assert said == ["upstream 10.96.0.10:53 is this server itself; not used"]
+
+
+def test_silent_servers_hold_few_queries_and_leave_room_for_other_servers() -> None:
+    class Silent(SocketUpstream):
+        async def _ask_udp(self, server, message):
+            await asyncio.sleep(0 if server == ("192.0.2.2", 53) else 60)
+            return message
+
+    async def main() -> None:
+        upstream = Silent(None, lambda: [("192.0.2.1", 53)], Random(1))
+        message = packed()
+        for _ in range(2):
+            asked = [asyncio.create_task(upstream.exchange(message, tcp=False)) for _ in range(600)]
+            _, waiting = await asyncio.wait(asked, timeout=1)
+            errors = asyncio.gather(*asked, return_exceptions=True)
+            assert len(waiting) == 400
+            assert await upstream.exchange(message, tcp=False, servers=[("192.0.2.2", 53)])
+            assert {type(each) for each in await errors} == {UnavailableError}
+
+    run(main())
