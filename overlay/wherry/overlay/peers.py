@@ -127,6 +127,8 @@ class _Peers:
             return f"PublicIP {peer.public_ip} is our own"
         if subnet.network_address not in self._cidr or subnet.prefixlen <= self._cidr.prefixlen:
             return f"{subnet} is not a part of the pod network {self._cidr}"
+        if subnet.num_addresses < 4:
+            return f"{subnet} has no room for a gateway and a pod"
         unusual = subnet.prefixlen != self._own.prefixlen
         if subnet in self._subnets or (unusual and any(overlap(subnet, s) for s in self._subnets)):
             return f"{subnet} overlaps the subnet of another node"

@@ -127,6 +127,7 @@ def test_which_way_packets_take(backend: Backend, peer: SubnetLease, direct: boo
         ("host-gw", lease(2, backend="host-gw", ip="192.0.2.127"), "not the address of a host"),
         ("vxlan", lease(4, mac=3), "belongs to the host 192.0.2.3"),
         ("vxlan", named("192.0.2.0-24"), "not a part of the pod network"),
+        ("vxlan", named("10.244.4.0-32"), "no room for a gateway"),
         ("vxlan", named("10.244.3.128-25"), "overlaps"),
         ("vxlan", named("10.244.0.0-25"), "overlaps"),
         ("vxlan", named("10.244.3.0-24&fd00::-64"), "overlaps"),
