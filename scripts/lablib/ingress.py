@@ -58,4 +58,4 @@ def ingress_image(file: Path) -> None:
     with on_demand.built(image.RECIPE, image.content()) as (directory, (tag,)):
         target = f"oci-archive:{file}:{default_image()}"
         run(["skopeo", "copy", "--quiet", "--insecure-policy", f"oci:{directory}:{tag}", target])
-    click.echo(f"on each node: ctr --namespace k8s.io images import {file.name}")
+    click.echo(f"give it to the nodes: wherry image load {file}")
