@@ -86,7 +86,7 @@ class World:
                 "ports": [{"name": "", "port": port, "protocol": protocol}],
                 "endpoints": [
                     {"addresses": [pod.address if family == "IPv4" else pod.address6],
-                     "nodeName": f"node-{pod.address.split('.')[2]}"}
+                     "nodeName": "node-2" if pod.address.startswith("10.244.2.") else "node-1"}
                     for pod in pods
                 ],
             }  # fmt: skip
