@@ -59,7 +59,7 @@ def test_root_in_a_user_namespace_is_not_the_nodes(cluster: Cluster) -> None:
 
 def test_a_reboot_waits_for_pods(cluster: Cluster) -> None:
     machine = cluster.machines[0]
-    run(cluster, "slow", "trap 'sleep 10; exit 7' TERM")
+    run(cluster, "slow", "trap 'sleep 10; exit 7' QUIT")  # the image's stop signal
     machine.run("sh", "-ec", SHUTDOWN, timeout_s=PODS_S)
     machine.run("sed", "-i", "/shutdown-grace-period/d", "/var/lib/wherry/machine.yaml")
     machine.reboot()
