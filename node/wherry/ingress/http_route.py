@@ -33,6 +33,8 @@ from wherry.ingress.views import (
 _PATH_TYPES: Final[dict[str, PathType]] = {"Exact": "exact", "RegularExpression": "regex"}
 _OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist")
 _FAILURE: Final = Action(status=500)
+MOST_RULES: Final = 2000
+"""Of one route. The limits of its schema allow millions, which would stall all other routes."""
 
 
 @dataclass(slots=True)
@@ -84,6 +86,11 @@ def _attach(
     hosts = [(each, host) for each in allowing for host in _hosts(state.route, each, gateway)]
     if not hosts:
         return Problem("NoMatchingListenerHostname", "no listener is for one of these hostnames")
+    rules = state.route.spec.rules
+    each_host = sum(max(len(r.matches), 1) * max(len(r.backend_refs), 1) for r in rules)
+    if len(state.rules) + len(hosts) * each_host > MOST_RULES:
+        what = "combinations of listener, hostname, match and backend"
+        return Problem("UnsupportedValue", f"the route has more than {MOST_RULES} {what}")
     for listener, host in hosts:
         listener.routes.add(meta.key)
         if listener.serves:

@@ -108,6 +108,13 @@ routes:
     hostnames: []
     rules: [*c]
     ask: {"https://x:8443/": {to: c, certificate: one}, "https://two:8443/": {to: c, certificate: two}}
+  too-large:
+    hostnames: [h0, h1, h2, h3, h4, h5, h6, h7]
+    rules:
+      - matches: [&m {path: {value: /}}, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m, *m]
+        backendRefs: [&r {name: a, port: 80}, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r, *r]
+    ask: {h0/: 404}
+    reasons: [UnsupportedValue]
   no-section: {parentRefs: [{name: web, sectionName: nope}], rules: [*a], ask: {/: 404}, reasons: [NoMatchingParent]}
   no-host: {parentRefs: [{name: hosts, sectionName: www}], rules: [*a], reasons: [NoMatchingListenerHostname]}
   no-label: {parentRefs: [{name: hosts, sectionName: team}], rules: [*a], reasons: [NotAllowedByListeners]}
