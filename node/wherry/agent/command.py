@@ -18,6 +18,7 @@ from wherry.agent.node_object import NodeIdentity
 from wherry.agent.registries.node import RegistryFlags
 from wherry.agent.resource_flags import ResourceFlags
 from wherry.agent.runtime_config import CgroupDriver
+from wherry.agent.shims import ForgottenShims
 from wherry.agent.shutdown.graceful import ShutdownFlags
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.api.errors import ConfigError
@@ -160,7 +161,10 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         async with CriRuntime(flags.runtime_endpoint, driver) as cri:
             agent = NodeAgent(config, client.connect(runtime.rng), cri, runtime.clock, runtime.rng)
             runtime.health.add_check("pods", agent.unready)
-            await _reloading(agent.run, context, files)
+            async with asyncio.TaskGroup() as tasks:
+                shims = tasks.create_task(ForgottenShims(flags.runtime_endpoint).run(cri))
+                await _reloading(agent.run, context, files)
+                shims.cancel()
 
     run(real if flags.runtime == "cri" else hollow, process)
 
