@@ -5,6 +5,7 @@ import ipaddress
 import ssl
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -20,6 +21,7 @@ from wherry.agent.resource_flags import ResourceFlags
 from wherry.agent.runtime_config import CgroupDriver
 from wherry.agent.shims import ForgottenShims
 from wherry.agent.shutdown.graceful import ShutdownFlags
+from wherry.agent.side_task import keep_running
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, server_context
@@ -162,7 +164,8 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             agent = NodeAgent(config, client.connect(runtime.rng), cri, runtime.clock, runtime.rng)
             runtime.health.add_check("pods", agent.unready)
             async with asyncio.TaskGroup() as tasks:
-                shims = tasks.create_task(ForgottenShims(flags.runtime_endpoint).run(cri))
+                sweep = partial(ForgottenShims(flags.runtime_endpoint).run, cri)
+                shims = tasks.create_task(keep_running(sweep))
                 await _reloading(agent.run, context, files)
                 shims.cancel()
 
