@@ -49,10 +49,13 @@ async def soak(experiment: Experiment, seconds: float, seed: int) -> None:
     experiment.verdict.demand(worst_s < TRUE_S, f"a status was wrong for {worst_s:.0f} s")
     await _scale(experiment, 0)
     await _settled(experiment, 0)
-    await experiment.wait(
-        partial(_is_clean, experiment, before), "the clean-up", timeout_s=SETTLE_S, interval_s=1
-    )
-    experiment.verdict.say("no container ran twice; no process, mount, address or cgroup is left")
+    experiment.verdict.say("no container ran twice")
+    try:
+        clean = partial(_is_clean, experiment, before)
+        await experiment.wait(clean, "the clean-up", timeout_s=SETTLE_S, interval_s=1)
+        experiment.verdict.say("no process, mount, address or cgroup is left")
+    except LabError as left:  # the verdict still tells of status and traffic
+        experiment.verdict.demand(holds=False, otherwise=left.what)
     judge_traffic(experiment.verdict, await traffic(experiment))
 
 
