@@ -1,4 +1,4 @@
-"""Who may use the agent's server: the kubelet's webhook authentication and authorization.
+"""The agent's server authenticates and authorizes its clients as the kubelet's webhook mode does.
 
 A client shows a certificate of the cluster, or a bearer token that a TokenReview checks. A
 SubjectAccessReview then asks for a subresource of this Node, which depends on the path. The API server
