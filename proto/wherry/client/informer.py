@@ -6,7 +6,8 @@
 
 Listeners are called in the order of the revisions, after `items` has changed, and must not
 block: they put a key into a queue. While every API server is dead the items stay as they
-were last known.
+were last known, and so does an object that does not fit its view: one bad object must not
+keep a component from all the others.
 """
 
 import asyncio
@@ -37,6 +38,15 @@ class HasMetadata(Protocol):
 
 T = TypeVar("T", bound=HasMetadata)
 Listener = Callable[[T | None, T | None], None]
+
+
+class _Name(msgspec.Struct):
+    name: str = ""
+    namespace: str = ""
+
+
+class _Named(msgspec.Struct):
+    metadata: _Name
 
 
 class Informer(Generic[T]):
@@ -136,8 +146,8 @@ class Informer(Generic[T]):
                 continue_token=token,
             )
             for raw in page.items:
-                obj = self._decode(raw)
-                fresh[obj.metadata.key] = obj
+                if (obj := self._view(raw)) is not None:
+                    fresh[obj.metadata.key] = obj
             token = page.continue_token
             if not token:
                 break
@@ -175,10 +185,19 @@ class Informer(Generic[T]):
             log.info("%s: following again", self.kind.qualified)
 
     def _apply(self, event: WatchEvent) -> None:
-        if event.type is not EventType.BOOKMARK:
-            obj = self._decode(event.object)
+        if event.type is not EventType.BOOKMARK and (obj := self._view(event.object)) is not None:
             self._set(obj.metadata.key, None if event.type is EventType.DELETED else obj)
         self.revision = max(self.revision, event.revision)
+
+    def _view(self, raw: bytes) -> T | None:
+        """Decode an object; if that fails, return its last version that could be decoded."""
+        try:
+            return self._decode(raw)
+        except msgspec.ValidationError as error:
+            named = msgspec.json.decode(raw, type=_Named).metadata
+            key = ObjectMeta(name=named.name, namespace=named.namespace).key
+            log.warning("%s: ignoring this version of %r: %s", self.kind.qualified, key, error)
+            return self.items.get(key)
 
     def _set(self, key: str, new: T | None) -> None:
         old = self.items.get(key)

@@ -150,3 +150,24 @@ def test_it_follows_in_real_time() -> None:
         task.cancel()
 
     asyncio.run(main())
+
+
+def test_an_object_that_does_not_fit_the_view_stays_as_last_known(caplog) -> None:
+    async def main() -> None:
+        api = Flaky()
+        await api.create(POD, pod("a", "n1"), "d")
+        await api.create(POD, pod("never", 5), "d")
+        informer, task = await started(api)
+        await api.patch(POD, "a", pod("a", 5), "d")
+        await api.create(POD, pod("b"), "d")
+        await until(lambda: informer.get("d/b"))
+        api.watch_errors.append(ExpiredError("compacted"))
+        api.cut.set()
+        await until(lambda: api.lists == 2 and informer.revision)
+        assert {k: p.spec.node_name for k, p in informer.items.items()} == {"d/a": "n1", "d/b": ""}
+        await api.delete(POD, "a", "d", grace_s=0)
+        await until(lambda: list(informer.items) == ["d/b"])
+        task.cancel()
+
+    virtual_loop.run(main())
+    assert "'d/never': Expected `str`, got `int` - at `$.spec.nodeName`" in caplog.text
