@@ -34,6 +34,7 @@ from wherry.overlay.lease import parse_name
 from wherry.overlay.network import WIREGUARD
 from wherry.overlay.plan import CNI_FILE, OWNED_CHAINS, Plan, plan, preferred_cni_file
 from wherry.overlay.probe import Finding, Packets, Prober
+from wherry.overlay.rtnetlink import RefusedEntryError
 from wherry.overlay.wireguard_key import key_pair
 
 log = logging.getLogger(__name__)
@@ -62,8 +63,10 @@ async def program(wanted: Plan, kernel: Kernel, iptables: Mapping[int, Iptables]
     """Give the host the plan's devices, tables and rules; `iptables` is keyed by IP version.
 
     Raises:
-        HostError: the host refused a step.
+        RefusedEntryError: everything is done but the entries for some peers.
+        HostError: the host refused another step.
     """
+    refused = None
     await kernel.ensure_tunnels([f.tunnel for f in wanted.families if f.tunnel is not None])
     await kernel.ensure_bridge(wanted.bridge)
     for family in wanted.families:
@@ -71,7 +74,12 @@ async def program(wanted: Plan, kernel: Kernel, iptables: Mapping[int, Iptables]
         await ensure(iptables[family.subnet.version], family.rules, owned=OWNED_CHAINS)
         if ops := diff(family.tables, await kernel.read(family.underlay, family.tunnel)):
             log.info("kernel entries: %d changes", len(ops))
-            await kernel.apply(ops, family.underlay, family.tunnel)
+            try:
+                await kernel.apply(ops, family.underlay, family.tunnel)
+            except RefusedEntryError as error:
+                refused = error
+    if refused:
+        raise refused
 
 
 class Overlay:
@@ -164,12 +172,19 @@ class Overlay:
             network, parse_name(own), leases, underlays, self._config.options, private_key
         )
         self._complain(wanted)
-        await program(wanted, self._kernel, self._iptables)
+        try:
+            await program(wanted, self._kernel, self._iptables)
+        except RefusedEntryError:
+            self._admit_pods(wanted)  # one peer's bad lease must not keep every new node NotReady
+            raise
+        self._admit_pods(wanted)
+        return True
+
+    def _admit_pods(self, wanted: Plan) -> None:
         _replace(self._files.subnet_env, wanted.subnet_env)
         _replace(self._files.cni, wanted.cni)
         self._programmed = True
         self._prober.follow(wanted)
-        return True
 
     def _complain(self, wanted: Plan) -> None:
         """Report each problem once. A refused lease is only logged: every node sees it."""

@@ -43,6 +43,10 @@ _GONE: Final = (errno.ENOENT, errno.ESRCH, errno.EADDRNOTAVAIL)
 """The three tables' errors for deleting a missing entry."""
 
 
+class RefusedEntryError(HostError):
+    """The kernel has refused an entry, and has taken the others."""
+
+
 def read_tables(version: int, underlay: int, tunnel: int) -> Tables:
     """Return the overlay's entries of one IP version; devices are given by index, 0 for none."""
     tables = Tables({}, {}, {route.dst: route for route in _routes(version, underlay, tunnel)})
@@ -80,7 +84,7 @@ def apply_ops(ops: Sequence[Op], underlay: int, tunnel: int) -> None:
     """Perform the operations in their order; one that fails does not keep the others back.
 
     Raises:
-        HostError: names the first that failed.
+        RefusedEntryError: names the first that failed.
     """
     failed: list[str] = []
     with _connect() as link:
@@ -93,7 +97,7 @@ def apply_ops(ops: Sequence[Op], underlay: int, tunnel: int) -> None:
                 if number < _BATCH and (isinstance(batch[number], Put) or code not in _GONE)
             ]
     if failed:
-        raise HostError(f"netlink: {failed[0]}")
+        raise RefusedEntryError(f"netlink: {failed[0]}")
 
 
 def _errors(link: socket.socket) -> Iterator[tuple[int, int]]:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from virtual_loop import VirtualClock, run, until
@@ -27,6 +28,7 @@ from wherry.overlay.kernel_fake import FakeKernel
 from wherry.overlay.known import OverlayConfig
 from wherry.overlay.overlay import Overlay, OverlayFiles
 from wherry.overlay.plan import HostOptions
+from wherry.overlay.rtnetlink import RefusedEntryError
 
 CONFIG = {"metadata": {"name": "config"}, "Network": "10.244.0.0/16", "SubnetLen": 24,
           "Backend": {"Type": "vxlan", "VNI": 1, "Port": 8472}}  # fmt: skip
@@ -133,6 +135,21 @@ def test_nodes_that_start_at_once_get_different_subnets_and_routes_to_each_other
             await until(lambda: all(len(host.routes) == 4 for host in hosts))
             names = [o["metadata"]["name"] for o in api.objects(kinds.SUBNET_LEASE)]
             assert sorted(names) == [f"10.244.{n}.0-24" for n in range(1, 6)]
+
+    run(main())
+
+
+def test_a_refused_route_is_reported_and_retried_while_pods_start() -> None:
+    async def main() -> None:
+        api, clock = await configured()
+        old, new = Host(1), Host(2)
+        async with running(old.overlay(api, clock)):
+            await until(old.files.cni.load)
+        async with running(new.overlay(api, clock)):
+            with patch.object(new.kernel, "apply", side_effect=RefusedEntryError("bad gateway")):
+                await until(lambda: "bad gateway" in str(api.objects(kinds.EVENT)))
+                assert new.files.cni.load()
+            await until(lambda: new.routes == {"10.244.1.0/24"})
 
     run(main())
 
