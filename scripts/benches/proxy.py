@@ -1,6 +1,7 @@
 """The proxy with 5,000 Services of 4 endpoints, in both modes, in network namespaces. Needs root.
 
-A sync is everything from decoded objects to the kernel. CPU times include `nft` and `iptables-restore`.
+A sync is everything from decoded objects to the checkpoint and the kernel. CPU times include `nft` and
+`iptables-restore`.
 """
 
 import argparse
@@ -19,9 +20,11 @@ from pathlib import Path
 import _policy
 import msgspec
 from _report import Report
-from netns_lab import Place, lab
+from netns_lab import Lab, Place, lab
 
 from wherry.api.objects import EndpointSlice, Service
+from wherry.host.file import DiskFile
+from wherry.proxy.checkpoint import Checkpoint
 from wherry.proxy.config import Facts
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.family import FamilyRules
@@ -56,7 +59,8 @@ def cpu_s() -> float:
 class Node:
     """A host with a proxy's rules."""
 
-    def __init__(self, host: Place, mode: str) -> None:
+    def __init__(self, host: Place, mode: str, directory: Path) -> None:
+        self._checkpoint = Checkpoint(DiskFile(directory / f"{host.name}.json"))
         proxier = proxiers(host.thread, mode)["IPv4"]
         self._rules = FamilyRules(
             "IPv4", proxier, NetlinkConntrack(host.thread), NetlinkNodeHost(host.thread)
@@ -66,6 +70,7 @@ class Node:
         """Return the seconds that a pass takes, and its seconds of CPU."""
         began, used = time.perf_counter(), cpu_s()
         found = {s.metadata.key: portals(s, [one], node="node-1") for s, one in changed}
+        await self._checkpoint.update({"IPv4": found}, [])
         await self._rules.apply(found, FACTS, resync=resync)
         return time.perf_counter() - began, cpu_s() - used
 
@@ -84,8 +89,9 @@ def connect_s(address: str) -> float:
     return statistics.median(times)
 
 
-async def measure(report: Report, mode: str, count: int, large: Place, small: Place) -> None:
-    node, services = Node(large, mode), [objects(number) for number in range(count)]
+async def measure(report: Report, mode: str, count: int, made: Lab) -> None:
+    large, small = made.hosts
+    node, services = Node(large, mode, made.directory), [objects(number) for number in range(count)]
     wall_s, used_s = await node.sync(services)
     report.add(f"{mode}: full sync of {count} Services", wall_s, "s", f"< {FULL_SYNC_S[mode]}")
     report.add(f"{mode}: the same, CPU", used_s, "s")
@@ -97,7 +103,7 @@ async def measure(report: Report, mode: str, count: int, large: Place, small: Pl
         costs = [(await node.sync([change]))[1] for change in changes]
         report.add(f"{mode}: {what}, CPU", 1000 * statistics.median(costs), "ms", "< 30")
 
-    await Node(small, mode).sync(services[-1:])
+    await Node(small, mode, made.directory).sync(services[-1:])
     for host in (large, small):  # the host itself answers for every endpoint
         await host.sh("ip", "route", "add", "local", FACTS.cluster_cidr, "dev", "lo")
         await NetlinkNodeHost(host.thread).prepare(FACTS.service_cidr)
@@ -113,7 +119,7 @@ async def measure_all(report: Report, *, small: bool) -> None:
     for mode in FULL_SYNC_S:
         with tempfile.TemporaryDirectory() as directory:
             async with lab(Path(directory), 2) as made:
-                await measure(report, mode, 200 if small else 5000, *made.hosts)
+                await measure(report, mode, 200 if small else 5000, made)
     await _policy.measure(report, small=small)
 
 

@@ -30,14 +30,16 @@ class Recorded(HostThread):
         self.written: list[str] = []
 
     async def run(self, command: Sequence[str], *, stdin: str = "", timeout_s: float = 60) -> str:
-        self.written += stdin.splitlines()
+        if "\n-S " not in stdin:  # that input only lists chains
+            self.written += stdin.splitlines()
         return await super().run(command, stdin=stdin, timeout_s=timeout_s)
 
 
 @pytest.mark.parametrize("family", FACTS)
-@pytest.mark.parametrize("mode", PROGRAMS)
-def test_updates_leave_nothing_to_repair(tmp_path: Path, mode: str, family: str) -> None:
+@pytest.mark.parametrize(("mode", "many"), [("nftables", 500), ("iptables", 500), ("iptables", 0)])
+def test_updates_leave_nothing_to_repair(tmp_path, monkeypatch, mode, many, family) -> None:
     """This also shows that every rule is rendered as the kernel's tools print it."""
+    monkeypatch.setattr("wherry.proxy.iptables.proxier.MANY", many)
 
     async def main() -> None:
         async with lab(tmp_path, 1) as made:

@@ -144,7 +144,7 @@ def _depths(chains: Saved) -> dict[Chain, int]:
     def visit(chain: Chain) -> int:
         if chain not in depth:
             depth[chain] = 0  # also ends the walk in a loop, which iptables refuses anyway
-            below = (Chain(chain.table, target(rule)) for rule in chains[chain])
+            below = (Chain(chain.table, name) for name in set(map(target, chains[chain])))
             depth[chain] = max((visit(b) + 1 for b in below if b in chains), default=0)
         return depth[chain]
 

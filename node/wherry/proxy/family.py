@@ -25,7 +25,7 @@ class FamilyRules:
         self._conntrack = conntrack
         self._host = host
         self._by_service: dict[str, Sequence[Portal]] = {}
-        self._applied: dict[tuple[str, str], Portal] = {}
+        self._applied: set[Portal] = set()
         self._facts: Facts | None = None  # None while the state of the host is unknown
 
     async def apply(
@@ -42,9 +42,9 @@ class FamilyRules:
             else:
                 self._by_service.pop(service, None)
         portals = without_conflicts(list(chain.from_iterable(self._by_service.values())))
-        desired = {portal.key: portal for portal in portals}
-        old = [portal for key, portal in self._applied.items() if desired.get(key) != portal]
-        new = [portal for key, portal in desired.items() if self._applied.get(key) != portal]
+        desired = set(portals)
+        old = sorted(self._applied - desired, key=lambda portal: portal.key)
+        new = sorted(desired - self._applied, key=lambda portal: portal.key)
         known, self._facts = self._facts == facts, None
         if resync or not known:
             await self._proxier.sync(portals, facts)

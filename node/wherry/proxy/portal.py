@@ -39,7 +39,7 @@ class Backend(NamedTuple):
         return f"{host}:{self.port}"
 
 
-class Portal(msgspec.Struct, frozen=True, omit_defaults=True):
+class Portal(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=True):
     """A Service port in one IP family: what both proxy modes render.
 
     Attributes:

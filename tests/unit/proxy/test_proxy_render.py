@@ -10,7 +10,7 @@ from packet_tracer import Outcome, Packet, Tracer
 from wherry.host.iptables import FakeIptables
 from wherry.host.ruleset import RuleSet, diff
 from wherry.proxy.config import Facts
-from wherry.proxy.iptables.render import chain_name, probability, render
+from wherry.proxy.iptables.render import PortalRules, chain_name, combine, probability, render
 from wherry.proxy.nftables.render import chain_suffix
 from wherry.proxy.portal import Backend, Portal
 
@@ -185,6 +185,7 @@ def portal_lists(draw: st.DrawFn) -> list[Portal]:
                 external_local=draw(st.booleans()),
                 cluster=cluster,
                 local=local,
+                hairpins=tuple(b.address for b in local),
             )
         )
     return found
@@ -229,6 +230,15 @@ def _masqueraded(one: Portal, source: str, outcome: Outcome, *, external: bool) 
     if not one.external_local:
         return True
     return source in LOCAL
+
+
+@given(found=portal_lists(), source=st.sampled_from([POD, NODE, OUTSIDE, "10.244.1.4"]))
+def test_compact_rules_treat_packets_alike(found: list[Portal], source: str) -> None:
+    one = found[0]
+    compact = Tracer(combine([PortalRules(one, FACTS, compact=True)], FACTS), LOCAL)
+    for address, port in ((one.cluster_ip, one.port), (NODE, one.node_port)):
+        packet = Packet(source, address, port, one.protocol)
+        assert compact.trace(packet) == trace(one, packet)
 
 
 @given(found=portal_lists(), source=sources)

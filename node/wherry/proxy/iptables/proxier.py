@@ -2,7 +2,8 @@
 
 The time of `iptables-save` grows with the square of the number of chains, and changes wait for it.
 With many portals a resync therefore reads the chains that all of them use, which shows a flush, and
-those of a few portals in turn.
+those of a few portals in turn. Their rules are also compact, because the kernel validates
+every chain of the table at each change.
 """
 
 import logging
@@ -43,6 +44,7 @@ class IptablesProxier:
             await self.update(list(applied - wanted), list(wanted - applied), facts)
             return
         self._facts = None
+        self._parts.clear()
         self._parts = await self._render(portals, facts)
         desired = combine(self._in_order(), facts)
         await self._restore(_repairs(desired, await self._iptables.save(), facts))
@@ -96,7 +98,8 @@ class IptablesProxier:
             except HostError as error:
                 log.warning("no rules for %s: SCTP needs xt_sctp: %s", ", ".join(names), error)
                 portals = [portal for portal in portals if portal.protocol != "sctp"]
-        return {portal.key: PortalRules(portal, facts) for portal in portals}
+        compact = len(self._parts) + len(portals) > MANY
+        return {portal.key: PortalRules(portal, facts, compact=compact) for portal in portals}
 
     def _in_order(self) -> list[PortalRules]:
         return [self._parts[key] for key in sorted(self._parts)]

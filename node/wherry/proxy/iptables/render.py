@@ -50,13 +50,18 @@ def combine(parts: Sequence["PortalRules"], facts: Facts) -> RuleSet:
 
 
 class PortalRules:
-    """The rules of one portal: `chains` of its own, and its `entries` in the shared chains."""
+    """The rules of one portal: `chains` of its own, and its `entries` in the shared chains.
 
-    def __init__(self, portal: Portal, facts: Facts) -> None:
+    With `compact`, only endpoints that need a KUBE-SEP chain have one: for affinity, or for hairpin
+    traffic on this node. The DNAT of the others is in the KUBE-SVC chain.
+    """
+
+    def __init__(self, portal: Portal, facts: Facts, *, compact: bool = False) -> None:
         self.chains: dict[Chain, tuple[Rule, ...]] = {}
         self.entries: dict[Chain, list[Rule]] = {}
         self.portal = portal
         self._facts = facts
+        self._compact = compact and not portal.affinity_s
         self._bits = 32 if facts.ipv4 else 128
         self._svc = chain_name("KUBE-SVC", *portal.key)
         self._svl, self._ext, self._fw = (
@@ -137,25 +142,27 @@ class PortalRules:
         portal, rules = self.portal, []
         if pods := self._facts.cluster_cidr:
             rules.append(f"! -s {pods} {self._to(portal.cluster_ip, 'cluster IP')} -j {MARK_MASQ}")
-        ends = [(comment(f"{portal.name} -> {b}"), self._endpoint(b)) for b in backends]
+        ends = [self._endpoint(backend) for backend in backends]
         if portal.affinity_s:
             known = f"--rcheck --seconds {portal.affinity_s} --reap"
             rules += [f"{note}{self._recent(known, sep)} -j {sep}" for note, sep in ends]
-        for left, (note, sep) in zip(range(len(ends), 0, -1), ends, strict=True):
+        for left, (match, target) in zip(range(len(ends), 0, -1), ends, strict=True):
             chance = f" -m statistic --mode random --probability {probability(left)}"
-            rules.append(f"{note}{chance if left > 1 else ''} -j {sep}")
+            rules.append(f"{match}{chance if left > 1 else ''} -j {target}")
         self.chains[Chain("nat", name)] = tuple(rules)
 
-    def _endpoint(self, backend: Backend) -> str:
-        """Add an endpoint's chain, and return its name."""
-        portal, proto, note = self.portal, self.portal.protocol, comment(self.portal.name)
-        name = chain_name("KUBE-SEP", *portal.key, str(backend))
+    def _endpoint(self, backend: Backend) -> tuple[str, str]:
+        """Return match and target of the rule that leads to an endpoint; add its chain."""
+        portal, proto = self.portal, self.portal.protocol
+        if self._compact and backend.address not in portal.hairpins:
+            return f"-p {proto}", f"DNAT --to-destination {backend}"
+        name, note = chain_name("KUBE-SEP", *portal.key, str(backend)), comment(portal.name)
         remember = self._recent("--set", name) if portal.affinity_s else ""
         self.chains[Chain("nat", name)] = (
             f"-s {backend.address}/{self._bits} {note} -j {MARK_MASQ}",
             f"-p {proto} {note}{remember} -m {proto} -j DNAT --to-destination {backend}",
         )
-        return name
+        return comment(f"{portal.name} -> {backend}"), name
 
     def _refusal(self) -> tuple[str, str]:
         """Return reason and target: reject without endpoints, drop if another node has some.
