@@ -79,13 +79,14 @@ class PodInfo:
 
 
 def _host_ports(pod: Pod) -> tuple[HostPort, ...]:
+    sidecars = [each for each in pod.spec.init_containers if each.restart_policy == "Always"]
     return tuple(
         HostPort(
             "" if port.host_ip in _ANY_ADDRESS else port.host_ip,
             port.protocol,
             port.host_port or port.container_port,
         )
-        for container in pod.spec.containers
+        for container in (*pod.spec.containers, *sidecars)
         for port in container.ports
         if port.host_port or pod.spec.host_network
     )

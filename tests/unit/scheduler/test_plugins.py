@@ -12,6 +12,7 @@ from schedule_objects import cluster, node, pod, service
 from wherry.scheduler.framework import MAX_NODE_SCORE, FilterPlugin, ScorePlugin
 from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.plugins.image_locality import ImageLocality
+from wherry.scheduler.plugins.inter_pod_affinity import InterPodAffinity
 from wherry.scheduler.plugins.node_affinity import NodeAffinity
 from wherry.scheduler.plugins.node_name import NodeName, NodeUnschedulable
 from wherry.scheduler.plugins.node_ports import NodePorts
@@ -249,6 +250,23 @@ def ported(name: str, address: str) -> PodInfo:
 )
 def test_a_host_port_is_taken_at_its_address(one: str, other: str, conflict: bool) -> None:
     assert bool(reasons(PORTS, ported("p", one), [ported("q", other)])) is conflict
+
+
+@pytest.mark.parametrize(("policy", "conflict"), [({"restartPolicy": "Always"}, True), ({}, False)])
+def test_a_sidecar_takes_its_host_port(policy: dict[str, str], conflict: bool) -> None:
+    first = {"name": "first", "ports": [{"containerPort": 80, "hostPort": 80}], **policy}
+    there = [pod("q", initContainers=[first])]
+    assert bool(reasons(PORTS, pod("p", host_port=80), there)) is conflict
+
+
+def test_affinity_scores_span_the_whole_range() -> None:
+    web = {"app": "web"}
+    term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": web}}
+    wish = [{"weight": 1, "podAffinityTerm": term}]
+    near = {"podAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": wish}}
+    one, *two = (pod(f"q{n}", labels=web) for n in range(3))
+    got = scores(InterPodAffinity(), pod("p", affinity=near), {"a": {}, "b": {}}, a=[one], b=two)
+    assert got == {"a": 0, "b": 100}
 
 
 def scores(

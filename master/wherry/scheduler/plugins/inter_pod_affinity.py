@@ -102,7 +102,7 @@ class InterPodAffinity:
                 total + values.get(domains.get(info.name, ""), 0)
                 for total, info in zip(raw, infos, strict=True)
             ]
-        least, most = min(0, *raw), max(0, *raw)
+        least, most = min(raw, default=0), max(raw, default=0)
         if least == most:
             return None
         return [MAX_NODE_SCORE * (value - least) // (most - least) for value in raw]
