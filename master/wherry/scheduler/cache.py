@@ -23,7 +23,7 @@ from wherry.scheduler.node_set import NodeSet, Partition, move, partition, set_o
 from wherry.scheduler.views import ContainerImage, Node
 
 K = TypeVar("K")
-Counts = dict[K, Counter[str]]
+Counts = dict[K, dict[str, int]]
 """How many pods with something in common are on each node, by node name."""
 
 
@@ -331,7 +331,7 @@ class Cache:
             self._counts.pop(group, None)
             self._by_count.pop(group, None)
         elif group in self._by_count and node in self.positions:
-            count = self._groups[group.namespace][group][node]
+            count = self._groups[group.namespace][group].get(node, 0)
             move(self._by_count[group], self.positions[node], count - sign, count)
         for key, counts in self._counts.get(group, {}).items():
             domain = self.domains(key).get(node)
@@ -381,9 +381,10 @@ class Cache:
 
 def _tally(counts: Counts[K], key: K, node: str, sign: int) -> None:
     """Count, and forget what is counted down to nothing."""
-    nodes = counts.get(key) or counts.setdefault(key, Counter())
-    nodes[node] += sign
-    if not nodes[node]:
+    nodes = counts.setdefault(key, {})
+    if count := nodes.get(node, 0) + sign:
+        nodes[node] = count
+    else:
         del nodes[node]
-    if not nodes:
-        del counts[key]
+        if not nodes:
+            del counts[key]

@@ -174,6 +174,15 @@ class NodeResourcesBalancedAllocation:
         asked = tuple(map(pod.requests.of, names := self.resources))
         if not any(asked):
             return None
+        if names == (CPU, MEMORY):
+            return [
+                _balance(
+                    asked,
+                    (n.cpu_millicores, n.memory_bytes),
+                    (n.allocatable.cpu_millicores, n.allocatable.memory_bytes),
+                )
+                for n in nodes
+            ]
         return [
             _balance(asked, tuple(map(n.requested, names)), tuple(map(n.allocatable.of, names)))
             for n in nodes

@@ -18,6 +18,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
+import msgspec
+
 from wherry.scheduler.framework import (
     MAX_NODE_SCORE,
     Cluster,
@@ -45,8 +47,7 @@ _FEW_GROUPS: Final = 4
 _SPREADING_OWNERS: Final = frozenset(("ReplicaSet", "ReplicationController", "StatefulSet"))
 
 
-@dataclass(slots=True)
-class Constraint:
+class Constraint(msgspec.Struct):
     """A constraint with what it means for one pod.
 
     Attributes:
