@@ -94,8 +94,7 @@ class Action(msgspec.Struct, frozen=True):
 ANONYMOUS = User("system:anonymous", ("system:unauthenticated",))
 
 
-@dataclass(slots=True)
-class Context:
+class Context(msgspec.Struct):
     """What belongs to one request whatever its verb; `warnings` collects Warning headers.
 
     `field_manager` is who the write is ascribed to, "" leaves `managedFields` as they are;
@@ -112,12 +111,12 @@ class Context:
     may_create: Callable[[], object] | None = None
     requested: Resource | None = None
     """The version that the client used, where the registry gets the request in another one."""
-    warnings: list[str] = field(default_factory=list)
-    advice: list[str] = field(default_factory=list)
+    warnings: list[str] = msgspec.field(default_factory=list)
+    advice: list[str] = msgspec.field(default_factory=list)
     """Warnings that are no errors in the body, so strict validation does not refuse them."""
-    if_valid: list[str] = field(default_factory=list)
+    if_valid: list[str] = msgspec.field(default_factory=list)
     """The kind's own warnings. As upstream, they do not come with a refusal of an invalid object."""
-    annotations: dict[str, str] = field(default_factory=dict)
+    annotations: dict[str, str] = msgspec.field(default_factory=dict)
     """For the request's event in the audit log."""
 
 
@@ -173,8 +172,7 @@ class Page:
     remaining: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Written:
+class Written(msgspec.Struct, frozen=True):
     """The object as it is now; `created` asks for 201; `deleted` says that it is gone for good."""
 
     object: bytes

@@ -50,6 +50,7 @@ log = logging.getLogger(__name__)
 _GZIP_SLICE_BYTES = 128 * 1024
 OUT_OF_TIME: Final = "Timeout: request did not complete within the allotted timeout"
 _INBOX_BYTES = 256 * 1024
+_SMALL_BYTES = 16 * 1024
 _LINGER_S = 1.0
 
 
@@ -129,6 +130,9 @@ class Output:
 
     async def send(self, head: bytes, body: bytes | Pieces) -> None:
         """Send an answer; as `write`."""
+        if isinstance(body, bytes) and len(body) < _SMALL_BYTES:
+            await self.write(head + body)
+            return
         self._unsent = len(head) + len(body)
         try:
             for piece in encode.slices(head, body):
@@ -480,7 +484,8 @@ class Connection(asyncio.Protocol):
                 self._feed(self._unfed)
                 self._throttle()
                 continue
-            self._throttle()
+            if not self._reading:
+                self._throttle()
             self._continue()
             await self._wakeup.wait()
 

@@ -9,9 +9,10 @@ Source: kubernetes `plugin/pkg/auth/authorizer/rbac`.
 """
 
 from collections.abc import Iterator
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from wherry.apiserver.access.gate import Decision
+from wherry.apiserver.access.memo import Memo
 from wherry.apiserver.access.rule import Rule, rules_of
 from wherry.apiserver.verbs import Attributes, User
 
@@ -20,8 +21,6 @@ _Key = tuple[str, str]
 """Namespace and name; a ClusterRole and a ClusterRoleBinding have the namespace ""."""
 _Subject = tuple[str, str, str]
 """The binding's namespace, User or Group, and a name."""
-_MOST_ANSWERS: Final = 4096
-_LONGEST_QUESTION: Final = 4096
 
 
 class _Grant(NamedTuple):
@@ -41,7 +40,7 @@ class Rbac:
         self._roles: dict[_Key, tuple[Rule, ...]] = {}
         self._grants: dict[_Subject, dict[str, _Grant]] = {}
         """By subject, then by the name of the binding."""
-        self._answers: dict[tuple[Any, ...], _Answer] = {}
+        self._answers = Memo(self._answer)
 
     def add(self, obj: Object) -> None:
         """Index a role or binding; its former version must have been removed."""
@@ -65,23 +64,7 @@ class Rbac:
 
     def decide(self, user: User, asked: Attributes) -> Decision:
         """Tell whether `user` may; the reason names the binding, or roles that are missing."""
-        question = (
-            user.name,
-            user.groups,
-            asked.namespace,
-            asked.verb,
-            asked.group,
-            asked.resource,
-            asked.subresource,
-            asked.path,
-        )
-        answer = self._answers.get(question)
-        if answer is None:
-            answer = self._answer(user, asked)
-            if len(self._answers) >= _MOST_ANSWERS:
-                self._answers.clear()
-            if len(repr(question)) <= _LONGEST_QUESTION:  # an access review may hold megabytes
-                self._answers[question] = answer
+        answer = self._answers.get(user, asked)
         return answer.by_name.get(asked.name, answer.otherwise)
 
     def rules(self, user: User, namespace: str) -> list[Rule]:

@@ -9,10 +9,11 @@ began to terminate a moment ago.
 """
 
 from collections.abc import Callable, Hashable, Sequence
-from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import lru_cache
 from typing import Any, ClassVar, Final, Protocol, TypeVar
+
+import msgspec
 
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import Kind
@@ -39,8 +40,7 @@ class Operation(StrEnum):
     CONNECT = "CONNECT"
 
 
-@dataclass(slots=True)
-class Request:
+class Request(msgspec.Struct):
     """One attempt of a request.
 
     Attributes:
@@ -62,16 +62,16 @@ class Request:
     operation: Operation
     ctx: Context
     action: Action
-    object: Object = field(default_factory=dict)
+    object: Object = msgspec.field(default_factory=dict)
     old: Object | None = None
     fresh: bool = False
     settle: Callable[[Object], Object] | None = None
     deletion: DeleteOptions | None = None
-    memory: dict[Hashable, Any] = field(default_factory=dict)
-    guards: list[Guard] = field(default_factory=list)
+    memory: dict[Hashable, Any] = msgspec.field(default_factory=dict)
+    guards: list[Guard] = msgspec.field(default_factory=list)
     mutated: bool = False
     round: int = 0
-    _outputs: dict[Hashable, Object] = field(default_factory=dict)
+    _outputs: dict[Hashable, Object] = msgspec.field(default_factory=dict)
 
     @property
     def user(self) -> User:

@@ -1,9 +1,9 @@
 """Entries of `metadata.managedFields`: reading, writing, limits, and names in conflicts."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
+import msgspec
 import orjson
 
 from wherry.api.errors import Cause, ConflictError
@@ -24,8 +24,7 @@ ANCIENT: Final = "ancient-changes"
 Entry = dict[str, Any]
 
 
-@dataclass(frozen=True, slots=True)
-class Manager:
+class Manager(msgspec.Struct, frozen=True):
     """A field manager; one that applies is the same in every API version."""
 
     name: str
@@ -40,8 +39,7 @@ class Manager:
         return (self.name, self.operation, version, self.subresource)
 
 
-@dataclass(frozen=True, slots=True)
-class Owned:
+class Owned(msgspec.Struct, frozen=True):
     """The fields of a manager, and their time (RFC 3339, "" if unknown)."""
 
     manager: Manager

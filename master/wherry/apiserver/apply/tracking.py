@@ -10,8 +10,11 @@ older than tracking, or a client asked for that with `managedFields: [{}]`) has 
 apply, which ascribes the existing fields to `before-first-apply`.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
+
+import msgspec
+from msgspec.structs import replace
 
 from wherry.apiserver.apply import entries, upgrade
 from wherry.apiserver.apply.entries import APPLY, UPDATE, Managed, Manager, Owned
@@ -34,8 +37,7 @@ class Applied:
     managed: list[entries.Entry]
 
 
-@dataclass(frozen=True, slots=True)
-class Tracker:
+class Tracker(msgspec.Struct, frozen=True):
     """Follows the writes of one request. `now` is a metav1.Time."""
 
     gvk: GVK

@@ -7,9 +7,9 @@ added, which shows as "." in it.
 Tracking runs on every write, so the walk leaves what is equal to Python's own comparison.
 """
 
-from dataclasses import dataclass
 from typing import Any
 
+import msgspec
 import orjson
 
 from wherry.apiserver.apply.fieldset import LEAF, SELF, FieldSet, Node
@@ -32,8 +32,7 @@ _UNOWNED = frozenset({"apiVersion", "kind"})
 _CONTAINERS = (dict, list)
 
 
-@dataclass(frozen=True, slots=True)
-class Changes:
+class Changes(msgspec.Struct, frozen=True):
     """What a write did: paths that have a new value, and paths that are gone."""
 
     changed: FieldSet
@@ -47,7 +46,7 @@ def key_of(item: Any, typ: Type) -> dict[str, Any] | None:
     found = {}
     for key in typ.keys:
         value = item.get(key, typ.key_defaults.get(key))
-        if value is None or isinstance(value, dict | list):
+        if value is None or isinstance(value, _CONTAINERS):
             return None
         found[key] = value
     return found

@@ -52,14 +52,13 @@ def _told_apart(data: bytes, value: Any) -> bool:
 
 def _fields(value: Any) -> int:
     """Return how many fields all objects in a value have together."""
-    found, below = 0, [value]
-    while below:
-        one = below.pop()
-        if isinstance(one, dict):
+    found, values = 0, [value]
+    for one in values:  # the list grows by what is below
+        if type(one) is dict:
             found += len(one)
-            below += [item for item in one.values() if isinstance(item, dict | list)]
-        elif isinstance(one, list):
-            below += [item for item in one if isinstance(item, dict | list)]
+            values += one.values()
+        elif type(one) is list:
+            values += one
     return found
 
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Any, cast
 
 import orjson
+from msgspec import structs
 
 from wherry.api import kinds
 from wherry.apiserver import refusal
@@ -131,7 +132,7 @@ class ConvertingWriter(Writer):
             defined = self._defined(action, version)
             plan = await make(attempt)
             value = plan.value and await self._converter.stored(version, plan.value)
-            return replace(plan, value=value, guards=[*plan.guards, defined])
+            return structs.replace(plan, value=value, guards=[*plan.guards, defined])
 
         done = await super().create(action, converting, dry_run=dry_run)
         return Outcome(await self._shown(version, done), done.revision)
@@ -143,12 +144,14 @@ class ConvertingWriter(Writer):
             return await super().change(action, transform, dry_run=dry_run)
 
         async def converting(current: Current) -> Plan:
-            plan = await transform(replace(current, value=await self._shown(version, current)))
+            plan = await transform(
+                structs.replace(current, value=await self._shown(version, current))
+            )
             if plan.value is None:
                 return plan
             value = await self._converter.stored(version, plan.value)
             unchanged = same(decode(value), decode(current.value))  # a webhook may reorder fields
-            return replace(plan, value=current.value if unchanged else value)
+            return structs.replace(plan, value=current.value if unchanged else value)
 
         done = await super().change(action, converting, dry_run=dry_run)
         return Outcome(await self._shown(version, done), done.revision, done.deleted)

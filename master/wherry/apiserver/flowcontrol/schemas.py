@@ -8,6 +8,7 @@ from functools import lru_cache
 
 import msgspec
 
+from wherry.apiserver.access.memo import Memo
 from wherry.apiserver.flowcontrol.defaults import CATCH_ALL, Object
 from wherry.apiserver.verbs import Attributes, User
 
@@ -40,9 +41,10 @@ class Schemas:
             for rule in spec.get("rules", ())
         ]
         self._rules_of = lru_cache(_USERS)(self._select)
+        self.classify = Memo(self._classify).get
+        """Returns the flow of a request."""
 
-    def classify(self, user: User, asked: Attributes) -> Flow:
-        """Return the flow of a request."""
+    def _classify(self, user: User, asked: Attributes) -> Flow:
         matches = _matches_path if asked.path else _matches_resource
         for rule, level, schema, method in self._rules_of(user.name, user.groups):
             if matches(rule, asked):

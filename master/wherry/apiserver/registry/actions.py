@@ -1,10 +1,10 @@
 """The subresources `binding`, `eviction` and `token`, which perform an action."""
 
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 
 import orjson
+from msgspec.structs import replace
 
 from wherry.api import kinds
 from wherry.apiserver.admission.chain import Operation, Request

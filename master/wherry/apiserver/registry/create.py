@@ -1,6 +1,5 @@
 """Creates objects: generated names, admission, addresses, and one transaction."""
 
-import dataclasses
 from collections.abc import Sequence
 from functools import partial
 from typing import Any
@@ -84,7 +83,7 @@ async def create_checked(
     if not is_counted(action, parts):
         return written(await parts.writer.create(named, make, dry_run=ctx.dry_run), created=True)
     if parts.known(_WEBHOOKS):  # their answers are remembered, so a slow one holds up no other turn
-        await parts.admission.validate(dataclasses.replace(request, guards=[]), parts)
+        await parts.admission.validate(replace(request, guards=[]), parts)
     async with parts.turns.turn(action.namespace, parts):
         return written(await parts.writer.create(named, make, dry_run=ctx.dry_run), created=True)
 

@@ -6,8 +6,9 @@ which have no User-Agent) leave the managers as they are.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any
+
+import msgspec
 
 from wherry.api.errors import (
     BadRequestError,
@@ -30,8 +31,7 @@ Object = dict[str, Any]
 _IDENTITY = ("name", "namespace", "uid", "resourceVersion")
 
 
-@dataclass(frozen=True, slots=True)
-class Edited:
+class Edited(msgspec.Struct, frozen=True):
     """What a write makes of an object.
 
     `managers` are decided already where it was applied; `sent` is what a client said they are.

@@ -9,7 +9,6 @@ A transform may run several times; nothing it does may matter unless its plan is
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import msgspec
@@ -23,8 +22,7 @@ class Stale(KeyValue, frozen=True, gc=False):
     """Stored with another encryption key than a write would use: an update writes it even unchanged."""
 
 
-@dataclass(frozen=True, slots=True)
-class Current:
+class Current(msgspec.Struct, frozen=True):
     """An object as the store has it (`fresh`), or as the cache believes."""
 
     key: bytes
@@ -54,8 +52,7 @@ class Guard(msgspec.Struct, frozen=True):
     put: Put | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Plan:
+class Plan(msgspec.Struct, frozen=True):
     """`value` is written, None deletes; `also` is done in the same transaction."""
 
     value: bytes | None

@@ -213,7 +213,7 @@ def _refuse(action: Action, conversion: Conversion, new: Object, old: Object | N
 
 
 def _shown(written: Written, conversion: Conversion) -> Written:
-    return replace(written, object=conversion.shown(written.object))
+    return Written(conversion.shown(written.object), written.created, written.deleted)
 
 
 async def _shown_events(

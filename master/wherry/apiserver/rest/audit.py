@@ -16,8 +16,10 @@ def describe(record: Record, request: Request) -> None:
     headers = request.headers
     record.audit_id, record.uri = request.audit_id, request.target
     record.user_agent = headers.get("user-agent", "")
-    forwarded = headers.get("x-forwarded-for", "").replace(",", " ").split()
-    record.source_ips = [*filter(_is_address, forwarded[-_MOST_PROXIES:]), request.peer.address]
+    record.source_ips = [request.peer.address]
+    if "x-forwarded-for" in headers:
+        forwarded = headers["x-forwarded-for"].replace(",", " ").split()[-_MOST_PROXIES:]
+        record.source_ips[:0] = filter(_is_address, forwarded)
     record.body, record.content_type = request.body, headers.get("content-type", "")
 
 

@@ -141,7 +141,7 @@ class RestDoor:
             query = Query(raw_query)
             action = self._action(request, path, parts, query)
             asked = action.attributes if action else request_info(request.method, parts, query)
-            record.asked = selected(asked, query.text("fieldSelector"))
+            record.asked = selected(asked, query.text("fieldSelector")) if raw_query else asked
             user = await self._user(request) or self._anonymous(parts, record.asked)
             ctx, seat = await self._filters.enter(record, user, request.header_lines)
             if not (request.method in READS and parts[0] in PUBLIC):

@@ -20,7 +20,6 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 import orjson
-import yaml
 
 from wherry.api import kinds
 from wherry.api.errors import (
@@ -31,6 +30,7 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import Kind
 from wherry.apiserver.registry.allocator import first_address
+from wherry.apiserver.rest.render import to_yaml
 from wherry.apiserver.verbs import Action, Context, DeleteOptions, ListOptions, User, Verbs
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
@@ -154,7 +154,9 @@ def cluster_info(config: BootstrapConfig) -> Object:
     }
     return {
         "metadata": {"name": CLUSTER_INFO, "annotations": {GRPC_PORT: str(config.grpc_port)}},
-        "data": {"kubeconfig": yaml.safe_dump(kubeconfig)},
+        "data": {
+            "kubeconfig": to_yaml(orjson.dumps(kubeconfig, option=orjson.OPT_SORT_KEYS)).decode()
+        },
     }
 
 

@@ -1,0 +1,40 @@
+"""Remembers what rules say about a user's verb on a resource, for all objects alike. Pure."""
+
+from collections.abc import Callable
+from typing import Final, Generic, TypeVar
+
+from wherry.apiserver.verbs import Attributes, User
+
+T = TypeVar("T")
+_MOST_ANSWERS: Final = 4096
+_LONGEST_QUESTION: Final = 4096
+
+
+class Memo(Generic[T]):
+    """A bounded cache of `compute`, which must not read the object's name, version or selector."""
+
+    def __init__(self, compute: Callable[[User, Attributes], T]) -> None:
+        self._compute = compute
+        self._answers: dict[tuple[object, ...], T] = {}
+        self.clear = self._answers.clear
+
+    def get(self, user: User, asked: Attributes) -> T:
+        """Return the answer."""
+        question = (
+            user.name,
+            user.groups,
+            asked.namespace,
+            asked.verb,
+            asked.group,
+            asked.resource,
+            asked.subresource,
+            asked.path,
+        )
+        answer = self._answers.get(question)
+        if answer is None:
+            answer = self._compute(user, asked)
+            if len(self._answers) >= _MOST_ANSWERS:
+                self._answers.clear()
+            if len(repr(question)) <= _LONGEST_QUESTION:  # an access review may hold megabytes
+                self._answers[question] = answer
+        return answer
