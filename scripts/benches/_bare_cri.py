@@ -7,11 +7,25 @@ from pathlib import Path
 
 import grpc
 
+from wherry.agent.cri_requests import MASKED_PATHS, READONLY_PATHS
 from wherry.wire.cri import runtime_pb2 as cri
 from wherry.wire.cri.runtime_pb2_grpc import ImageServiceStub, RuntimeServiceStub
 
 IMAGE = "docker.io/library/busybox:1"
 COMMAND = ("sleep", "3600")
+
+
+def _mounts(directory: Path) -> list[cri.Mount]:
+    """Return the mounts that every container of a pod has; all share their empty sources."""
+    token, file = directory / "token", directory / "empty"
+    token.mkdir()
+    file.touch()
+    account = "/var/run/secrets/kubernetes.io/serviceaccount"
+    return [
+        cri.Mount(container_path=account, host_path=str(token), readonly=True),
+        cri.Mount(container_path="/etc/hosts", host_path=str(file)),
+        cri.Mount(container_path="/dev/termination-log", host_path=str(file)),
+    ]
 
 
 class BareCri:
@@ -21,6 +35,7 @@ class BareCri:
         self._runtime = RuntimeServiceStub(channel)
         self._cgroup = cgroup
         self._logs = logs
+        self._mounts = _mounts(logs)
         ImageServiceStub(channel).PullImage(cri.PullImageRequest(image=cri.ImageSpec(image=IMAGE)))
 
     def start_s(self, pods: int) -> float:
@@ -44,7 +59,11 @@ class BareCri:
             image=cri.ImageSpec(image=IMAGE),
             command=COMMAND,
             log_path=f"{name}.log",
+            mounts=self._mounts,
         )
+        container.linux.resources.cpu_shares = 2
+        container.linux.security_context.masked_paths.extend(MASKED_PATHS)
+        container.linux.security_context.readonly_paths.extend(READONLY_PATHS)
         for security in (pod.linux.security_context, container.linux.security_context):
             security.namespace_options.pid = cri.CONTAINER
             security.seccomp.profile_type = cri.SecurityProfile.RuntimeDefault  # as the agent's
