@@ -13,7 +13,15 @@ The names are those of kubeadm where it has one. `identities` is pure.
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from wherry.pki.node import HELPERS, LOCAL_NAMES, SERVICE_NAMES, node_subject, unique
+from wherry.pki.node import (
+    HELPERS,
+    HOLLOW_NODES,
+    LOCAL_NAMES,
+    NODES,
+    SERVICE_NAMES,
+    node_subject,
+    unique,
+)
 from wherry.pki.subject import Subject
 
 
@@ -41,7 +49,7 @@ def identities(
         nodes: Each gets `agent-NAME`; the agent serves 10250 with it too.
         service_ip: First address of the service range: the `kubernetes` Service.
         hollow: Also `hollow`, by which one process is any number of hollow nodes. It may
-            do everything, so no other cluster has it.
+            act as every node, so no other cluster has it.
         sans: Further names and addresses of the API servers.
     """
     reach = [part for m in masters for part in (m.name, m.address)]
@@ -67,8 +75,8 @@ def identities(
         )
     if hollow:
         found["hollow"] = Subject(
-            "system:hollow-nodes",
-            ("system:masters",),
+            HOLLOW_NODES,
+            (NODES,),
             hosts=unique((*LOCAL_NAMES, *(part for n in nodes for part in (n.name, n.address)))),
             server=True,
         )

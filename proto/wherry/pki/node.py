@@ -17,6 +17,8 @@ API_CLIENT: Final = "kubernetes.io/kube-apiserver-client"
 """Kubernetes' signer of certificates for users; an administrator approves each request."""
 NODE_PREFIX: Final = "system:node:"
 NODES: Final = "system:nodes"
+HOLLOW_NODES: Final = "system:hollow-nodes"
+"""The user of a process that runs many hollow nodes."""
 BOOTSTRAPPERS: Final = "system:bootstrappers"
 MASTERS: Final = "system:masters"
 LOCAL_NAMES: Final = ("localhost", "127.0.0.1")

@@ -52,7 +52,7 @@ def test_hollow_nodes_have_a_certificate_to_serve_and_to_ask_with(tmp_path: Path
     path = tmp_path / "pki" / "hollow.crt"
     assert not path.exists()
     initialise(replace(cluster(tmp_path, ONE), hollow=True), now_s=NOW_S)
-    assert identity(path.read_bytes()) == ("system:hollow-nodes", ("system:masters",))
+    assert identity(path.read_bytes()) == ("system:hollow-nodes", ("system:nodes",))
     loaded = x509.load_pem_x509_certificate(path.read_bytes())
     uses = loaded.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     assert {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH} == set(uses)

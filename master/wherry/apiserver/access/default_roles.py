@@ -13,7 +13,7 @@ from typing import Any, Final
 import orjson
 
 from wherry.apiserver.access.rule import Rule
-from wherry.pki.node import BOOTSTRAPPERS, HELPERS, MASTERS, NODES, SIGNER
+from wherry.pki.node import BOOTSTRAPPERS, HELPERS, HOLLOW_NODES, MASTERS, NODES, SIGNER
 
 Object = dict[str, Any]
 GROUP: Final = "rbac.authorization.k8s.io"
@@ -75,6 +75,7 @@ _OTHER_BINDINGS: Final = (
         [_MANAGER, _SCHEDULER],
     ),
     ("wherry:node-bootstrapper", "system:node-bootstrapper", [_group(BOOTSTRAPPERS)]),
+    ("wherry:hollow-nodes", "system:node", [_user(HOLLOW_NODES)]),
     # The directory `manifests` is the administrator's, and may hold any object.
     ("wherry:deploy-controller", "cluster-admin", [_account("deploy-controller")]),
 )

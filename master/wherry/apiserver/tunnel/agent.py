@@ -18,9 +18,8 @@ from wherry.api.dialing import dial_failure
 from wherry.api.errors import BadGatewayError, UnavailableError, error_from_status
 from wherry.http.client import HEAD_BYTES, Answer, Connection, exchange
 from wherry.pki.certificates import identity
+from wherry.pki.node import HOLLOW_NODES
 
-HOLLOW_NODES = "system:hollow-nodes"
-"""Whom the certificate of a process names that is many hollow nodes."""
 _CONNECT_S = 10.0
 _HEAD_S = 30.0
 _ERROR_BYTES = 64 * 1024
