@@ -126,7 +126,7 @@ class Result:
 
     def paced(self, objects: int) -> "Result":
         """Add the pause after a pass that read so many objects: 10 ms for each full hundred."""
-        return Result(self.actions, self.again_s, objects // 100 * 0.01)
+        return Result(self.actions, self.again_s, max(self.pause_s, objects // 100 * 0.01))
 
 
 NOTHING = Result()

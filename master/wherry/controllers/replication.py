@@ -124,7 +124,16 @@ def reconcile(
         actions.append(_set_status(owner, status))
     if current and not owner.meta.deleting and len(active) != owner.replicas:
         actions += _scale(owner, active, now, related or {})
-    return Result(actions, again_s)
+    return Result(actions, again_s, _pause_s(owner.status, status))
+
+
+def _pause_s(old: ReplicaSetStatus, new: ReplicaSetStatus) -> float:
+    """Let pods that become ready one by one share a write of this status, and of the Deployment's.
+
+    The pause is shorter than a node needs for the pods that are still starting.
+    """
+    one_by_one = 0 < new.ready_replicas - old.ready_replicas <= 4
+    return min(0.04 * (new.replicas - new.ready_replicas), 0.5) if one_by_one else 0.0
 
 
 def count_available(pods: Iterable[Pod], min_ready_s: int, now: float) -> tuple[int, float | None]:

@@ -52,8 +52,11 @@ from wherry.client.informer import Informer
 log = logging.getLogger(__name__)
 FIRST_LIST_S: Final = 3.0
 """How long a new agent waits for an API server before it acts on its checkpoint."""
-START_SLOTS: Final = 8
-"""How many sandboxes and containers are made at the same time; more would make each slower."""
+START_SLOTS: Final = 6
+"""How many sandboxes are made at the same time, and how many containers; more would make each slower.
+
+The queues are separate, so that a pod's container does not wait for the sandboxes of later pods.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,7 +229,8 @@ class Agent:
             event=self._parts.event,
             isolation=self._isolation,
             plugins=self.plugins,
-            slots=asyncio.Semaphore(START_SLOTS),
+            sandbox_slots=asyncio.Semaphore(START_SLOTS),
+            container_slots=asyncio.Semaphore(START_SLOTS),
             clock=self._clock,
             rng=self._rng,
             others=self._promised_but,

@@ -51,7 +51,8 @@ class NodeServices:
     event: Event
     isolation: Isolation
     plugins: Sequence[PodPlugin]
-    slots: asyncio.Semaphore
+    sandbox_slots: asyncio.Semaphore
+    container_slots: asyncio.Semaphore
     clock: Clock
     rng: Random
     others: Callable[[str], NodeSize]
@@ -126,7 +127,7 @@ class ContainerActions:
         node = self._node
         config = await node.isolation.apply(pod, await node.sandbox_config(pod, attempt), before)
         try:
-            async with node.slots:
+            async with node.sandbox_slots:
                 await node.runtime.run_sandbox(config)
         except RuntimeRefusedError as error:
             raise SandboxError(str(error)) from error
@@ -164,7 +165,7 @@ class ContainerActions:
         for plugin in node.plugins:
             if edits := await plugin.edits(pod, container):
                 config = edits.apply(config)
-        async with node.slots:
+        async with node.container_slots:
             container_id = await self._create_and_start(pod, sandbox, container, config)
         hook = container.lifecycle.post_start
         if hook is not None:

@@ -89,6 +89,10 @@ class CriRuntime:
             ("grpc.min_reconnect_backoff_ms", 100),
             ("grpc.max_reconnect_backoff_ms", 1000),
             ("grpc.use_local_subchannel_pool", 1),
+            # Each costs CPU in every call, and none helps on a Unix socket.
+            ("grpc.enable_retries", 0),
+            ("grpc.enable_channelz", 0),
+            ("grpc.http2.bdp_probe", 0),
         ]
         self._channel = grpc.aio.insecure_channel(self._endpoint, options=options)
         self._runtime = rpc.RuntimeServiceStub(self._channel)

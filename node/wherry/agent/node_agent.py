@@ -52,7 +52,7 @@ from wherry.client.events import EventRecorder
 from wherry.client.informer import Informer
 from wherry.host.resolver import ResolvConf
 
-GATHER_S: Final = 0.005
+GATHER_S: Final = 0.001
 ALONE_S: Final = 15.0
 """After this time without a master, pods start without ServiceAccount tokens."""
 ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - the API server connects from other hosts, by mTLS

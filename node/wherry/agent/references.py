@@ -135,8 +135,10 @@ class ReferenceCache:
         if new is not None:
             self._unsaved.put_nowait(new)
         held = table.get(key)
-        for uid in held.holders if held is not None else ():
-            self._changed(uid)
+        # The holders get the first list as the answer that they wait for.
+        if held is not None and (held.waited or held.informer.synced.is_set()):
+            for uid in held.holders:
+                self._changed(uid)
 
     @staticmethod
     async def _value(held: _Held[T], key: str) -> T | None:

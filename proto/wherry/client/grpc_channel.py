@@ -46,6 +46,7 @@ _OPTIONS: Final = (
     ("grpc.absolute_max_metadata_size", 128 * 1024),
     ("grpc.enable_http_proxy", 0),
     ("grpc.enable_retries", 0),
+    ("grpc.enable_channelz", 0),
     ("grpc.use_local_subchannel_pool", 1),
 )
 

@@ -268,3 +268,13 @@ def perform(
             case _:
                 raise AssertionError(action)
     return rs, world
+
+
+@pytest.mark.parametrize(
+    ("before", "ready", "pause_s"),
+    [(0, 0, 0), (0, 1, 0.5), (24, 25, 0.2), (29, 30, 0), (0, 20, 0), (20, 19, 0)],
+)
+def test_only_pods_that_become_ready_one_by_one_share_a_status(before, ready, pause_s) -> None:
+    pods = [pod(f"p{n}", ready=n < ready) for n in range(30)]
+    result = reconcile(from_replica_set(replica_set(30, **steady(before))), pods, now=NOW)
+    assert result.paced(len(pods)).pause_s == pytest.approx(pause_s)

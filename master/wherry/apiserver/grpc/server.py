@@ -24,6 +24,7 @@ _SWEEP_S: Final = 1.0
 _OPTIONS = (
     ("grpc.max_receive_message_length", _BODY_BYTES),
     ("grpc.max_send_message_length", -1),
+    ("grpc.enable_channelz", 0),
     ("grpc.max_metadata_size", 64 * 1024),
     ("grpc.absolute_max_metadata_size", 128 * 1024),
     ("grpc.max_concurrent_streams", 10_000),  # calls of one connection; thousands of hollow nodes
