@@ -50,6 +50,6 @@ def _read(path: Path) -> bytes:
 
 
 def _write(path: Path, data: bytes) -> None:
-    if _read(path) != data:
+    if not path.exists() or _read(path) != data:
         path.parent.mkdir(parents=True, exist_ok=True)
         atomic_write(path, data)
