@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 import yaml
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from widgets import CRD, definition, version
 
@@ -142,6 +142,9 @@ def schema_and_value(draw: st.DrawFn, depth: int = 3) -> tuple[Any, Any]:
 
 
 @given(schema_and_value())
+@example(
+    ({EMBEDDED: True, "additionalProperties": {"items": {"default": 1}}}, {"metadata": [None]})
+)
 def test_pruning_and_defaulting_are_idempotent(drawn: tuple[Any, Any]) -> None:
     schema, value = copy.deepcopy(drawn)
     structural, report = Structural(schema), Report()

@@ -103,7 +103,8 @@ class Structural:
                 if name not in value:
                     value[name] = self.properties[name].new_default()
             for name, item in value.items():
-                if (below := self.properties.get(name, self.values)) is not None:
+                others = None if self.is_resource and name in HEAD else self.values
+                if (below := self.properties.get(name, others)) is not None:
                     value[name] = below.default(item)
         elif type(value) is list:
             value[:] = map(self.items.default, value)
