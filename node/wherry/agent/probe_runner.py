@@ -9,6 +9,7 @@ import grpc.aio
 import msgspec
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from wherry.agent.environment import expand
 from wherry.agent.hollow_life import READY_AFTER, seconds
 from wherry.agent.lifecycle_views import HttpGetAction, Probe
 from wherry.agent.probe_http import host_port, http_get
@@ -79,7 +80,10 @@ class LinuxProbeRunner:
         """Run the probe's action within its timeout."""
         timeout_s = float(probe.timeout_seconds)
         if probe.exec is not None:
-            return await self._exec(record, probe.exec.command, timeout_s)
+            # As under the kubelet, values count as written: one from `valueFrom` is empty.
+            written = {variable.name: variable.value for variable in container.env}
+            command = [expand(word, written) for word in probe.exec.command]
+            return await self._exec(record, command, timeout_s)
         if not pod_ip:  # an empty host would be the node itself
             return ProbeResult(None, "the pod has no address")
         if probe.grpc is not None:

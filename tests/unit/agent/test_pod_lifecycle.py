@@ -12,6 +12,7 @@ from virtual_loop import until
 
 from wherry.agent.cri_calls import exit_shown
 from wherry.agent.hollow import HollowRuntime
+from wherry.agent.probe_runner import LinuxProbeRunner
 from wherry.agent.probes import ProbeResult
 from wherry.agent.runtime import ExecResult
 from wherry.agent.shutdown.graceful import GracefulShutdown, ShutdownFlags
@@ -135,6 +136,18 @@ def test_a_sidecars_readiness_counts_also_while_the_pod_terminates() -> None:
         answer_probes(bench, success=False)
         pod = await bench.until(lambda p: not ready(p), within_s=5)
         assert condition(pod, "Ready")["message"] == "containers with unready status: [s]"
+
+    play(scenario, runtime=Stubborn)
+
+
+def test_an_exec_probe_expands_the_variables_of_the_spec() -> None:
+    async def scenario(bench: Bench) -> None:
+        bench.agent._parts.probes.run = LinuxProbeRunner(bench.runtime).run
+        probe = {"exec": {"command": ["$(PORT) $$(PORT) $(date)"]}}
+        env = [{"name": "PORT", "value": "80"}]
+        await bench.create("p", containers=[one("c", env=env, readinessProbe=probe)])
+        await bench.until(ready)
+        assert bench.runtime.story() == [(0, "c", "80 $(PORT) $(date)")]
 
     play(scenario, runtime=Stubborn)
 
