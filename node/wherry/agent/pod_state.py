@@ -37,7 +37,7 @@ def ending(snapshot: Snapshot) -> Rejection | None:
     limit = deadline(pod)
     if limit is not None and snapshot.now >= limit:
         return Rejection("DeadlineExceeded", DEADLINE_MESSAGE)
-    over = snapshot.ending_since is not None or finished(pod, snapshot.runtime)
+    over = snapshot.ending_since is not None or finished(pod, snapshot)
     return Rejection("", "") if over else None
 
 
@@ -55,22 +55,27 @@ def changed(container: Container, record: ContainerRecord) -> bool:
     return record.replaced or made_from not in (None, container.image)
 
 
-def ended_for_good(pod: Pod, runtime: RuntimePod, container: Container) -> bool:
+def ended_for_good(pod: Pod, snapshot: Snapshot, container: Container) -> bool:
     """Tell whether a container has ended, and is neither restarted nor replaced."""
+    runtime = snapshot.runtime
     record = newest(runtime, container.name)
     if record is None or not ended(record) or superseded(pod, runtime, record):
         return False
+    policy = container.restart_policy or pod.spec.restart_policy
+    if record.id in snapshot.unhealthy and policy != "Never":
+        return False  # it has failed a probe, even if it answered SIGTERM with exit code 0
     replaced = changed(container, record) and container in pod.spec.containers
     return not replaced and not will_restart(pod, record)
 
 
-def finished(pod: Pod, runtime: RuntimePod) -> bool:
+def finished(pod: Pod, snapshot: Snapshot) -> bool:
     """Tell whether every app container has ended for good, or an init container has failed so."""
+    runtime = snapshot.runtime
     for init in pod.spec.init_containers:
-        if ended_for_good(pod, runtime, init) and runtime.attempts(init.name)[0].exit_code != 0:
+        if ended_for_good(pod, snapshot, init) and runtime.attempts(init.name)[0].exit_code != 0:
             return True
     apps = pod.spec.containers
-    return bool(apps) and all(ended_for_good(pod, runtime, c) for c in apps)
+    return bool(apps) and all(ended_for_good(pod, snapshot, c) for c in apps)
 
 
 def newest(runtime: RuntimePod, name: str) -> ContainerRecord | None:

@@ -84,7 +84,7 @@ class Prober:
             record = newest(runtime, container.name)
             if record is not None and record.state is ContainerState.RUNNING:
                 running[record.id] = (container, record)
-        self._forget(set(running))
+        self._forget(set(running), runtime)
         for container_id, (container, _) in running.items():
             if container_id not in self._seen:
                 self._seen.add(container_id)
@@ -97,12 +97,14 @@ class Prober:
                 loop = self._loop(pod, container, record, key[1], probe)
                 self._tasks[key] = tasks.create_task(loop)
 
-    def _forget(self, running: set[str]) -> None:
+    def _forget(self, running: set[str], runtime: RuntimePod) -> None:
         for gone in self._seen - running:
             self._started.discard(gone)
             self._ready.pop(gone, None)
-            self.unhealthy.pop(gone, None)
         self._seen &= running
+        if self.unhealthy:  # a verdict decides on the restart, so it lasts until the next attempt
+            last = {c.id for c in runtime.containers if c is newest(runtime, c.name)}
+            self.unhealthy = {i: why for i, why in self.unhealthy.items() if i in last}
 
     def _adopt(self, pod: Pod, container: Container, container_id: str) -> None:
         statuses = (*pod.status.container_statuses, *pod.status.init_container_statuses)

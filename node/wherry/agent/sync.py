@@ -123,7 +123,7 @@ def _run(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
     steps = [_init_step(snapshot, pod, sandbox)]
     steps += [_ephemeral_step(snapshot, pod, sandbox, c) for c in pod.spec.ephemeral_containers]
     if initialized(pod, snapshot.runtime, snapshot.started):
-        apps = [c for c in pod.spec.containers if not ended_for_good(pod, snapshot.runtime, c)]
+        apps = [c for c in pod.spec.containers if not ended_for_good(pod, snapshot, c)]
         steps += [_container_step(snapshot, pod, sandbox, c, init=False) for c in apps]
     steps.append(resize_step(snapshot, pod))
     wakes = [s.wake_at for s in steps if s.wake_at is not None]

@@ -152,6 +152,25 @@ def test_an_exec_probe_expands_the_variables_of_the_spec() -> None:
     play(scenario, runtime=Stubborn)
 
 
+@pytest.mark.parametrize(
+    ("policy", "then"), [("OnFailure", ("Running", 1)), ("Never", ("Succeeded", 0))]
+)
+def test_a_failed_probe_counts_whatever_the_exit_code(policy, then) -> None:
+    async def scenario(bench: Bench) -> None:
+        async def stop_cleanly(container_id: str, _grace_s: float) -> None:
+            answer_probes(bench, success=True)
+            bench.runtime.crash(container_id, 0)
+
+        bench.runtime.stop_container = stop_cleanly
+        answer_probes(bench, success=False)
+        await bench.create("p", restartPolicy=policy, containers=[one("c", livenessProbe=PROBE)])
+        await asyncio.sleep(10)
+        pod = await bench.pod("p")
+        assert (phase(pod), container(pod)["restartCount"]) == then
+
+    play(scenario)
+
+
 def test_a_probe_that_cannot_be_run_changes_nothing() -> None:
     async def scenario(bench: Bench) -> None:
         answer_probes(bench, None)
