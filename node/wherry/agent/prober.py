@@ -145,14 +145,20 @@ class Prober:
             first_s = max(first_s, self._rng.random() * min(period_s, 3))
         await asyncio.sleep(max(first_s, 0.0))
         counter = counter_of(probe)
+        # The kubelet's first probe comes up to a period after the start. This one comes at once,
+        # when few programs listen yet, so its failure must not count towards a kill.
+        early = (
+            kind is not ProbeKind.READINESS and not probe.initial_delay_seconds and age_s < period_s
+        )
         while True:
             began = self._clock.monotonic()
             result = await self._runner.run(pod, container, record, probe, self._pod_ip)
             took_s = self._clock.monotonic() - began
             self.counts.count(container.name, str(kind), _RESULTS[result.success], took_s)
-            if event := result.event(kind):
+            excused, early = early and result.success is False, False
+            if not excused and (event := result.event(kind)):
                 self._report(container, "Warning", *event)
-            if result.success is not None:
+            if not excused and result.success is not None:
                 counter, verdict = counter.step(result.success)
                 if verdict is not None and self._apply(container, record.id, kind, verdict):
                     self._changed()

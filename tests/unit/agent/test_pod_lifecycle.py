@@ -171,6 +171,18 @@ def test_a_failed_probe_counts_whatever_the_exit_code(policy, then) -> None:
     play(scenario)
 
 
+@pytest.mark.parametrize("kind", ["livenessProbe", "startupProbe"])
+def test_a_new_container_has_as_many_periods_as_failures(kind: str) -> None:
+    async def scenario(bench: Bench) -> None:
+        answer_probes(bench, success=False)
+        await bench.create("p", containers=[one("c") | {kind: PROBE | {"periodSeconds": 10}}])
+        await asyncio.sleep(29)
+        assert not bench.runtime.told
+        await until(lambda: bench.runtime.told, within_s=4)
+
+    play(scenario, runtime=Stubborn)
+
+
 def test_a_probe_that_cannot_be_run_changes_nothing() -> None:
     async def scenario(bench: Bench) -> None:
         answer_probes(bench, None)
