@@ -131,8 +131,10 @@ def sandbox_config(
         ),
         sysctls={dotted(s.name): s.value for s in spec.security_context.sysctls},
         selinux=selinux_label(spec.security_context.se_linux_options),
+        # The runtime checks each new container against this, also one of `kubectl debug`.
         privileged=any(
-            c.security_context.privileged for c in (*spec.containers, *spec.init_containers)
+            c.security_context.privileged
+            for c in (*spec.containers, *spec.init_containers, *spec.ephemeral_containers)
         ),
     )
 

@@ -392,6 +392,9 @@ def test_sandboxes() -> None:
     assert [(p.container_port, p.host_port) for p in config.ports] == [(80, 8080)]
     assert config.labels["io.kubernetes.pod.uid"] == "u"
     assert config.labels["app"] == "x"
+    debugged = pod({"ephemeralContainers": [{"securityContext": {"privileged": True}}]})
+    assert sandbox_config(debugged, 0, SETTINGS, CGROUPFS).privileged
+    assert not config.privileged
     on_host = sandbox_config(pod({"hostNetwork": True}), 0, SETTINGS, CGROUPFS)
     assert on_host.hostname == ""  # the runtime refuses one without a UTS namespace of its own
     assert on_host.namespaces.host_network
