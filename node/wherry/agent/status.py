@@ -173,6 +173,9 @@ def _state(of: _Subject) -> Json:
         return {"running": {"startedAt": format_time(record.started_at)}}
     if record is not None and record.state is ContainerState.EXITED:
         return _ended_state(of, record)
+    removed = record is None and of.init and not of.container.sidecar
+    if removed and initialized(of.pod, of.snapshot.runtime, of.snapshot.started):
+        return _completed(of.before)
     if of.observed.settled and _had_its_turn(of):
         return _lost(of.before)
     return {"waiting": _waiting(of)}
@@ -206,6 +209,15 @@ def _waiting(of: _Subject) -> Json:
         named = {"reason": failure.reason, "message": failure.message}
         return {key: text for key, text in named.items() if text}
     return {"reason": "PodInitializing" if of.pod.spec.init_containers else "ContainerCreating"}
+
+
+def _completed(before: ContainerStatus | None) -> Json:
+    """Return the state of an init container that was removed after the app containers began."""
+    if before is not None and before.state.get("terminated", {}).get("exitCode") == 0:
+        return before.state
+    return {
+        "terminated": {"reason": "Completed", "exitCode": 0, "startedAt": None, "finishedAt": None}
+    }
 
 
 def _lost(before: ContainerStatus | None) -> Json:

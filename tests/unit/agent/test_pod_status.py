@@ -47,6 +47,13 @@ CASES = [
         id="initializing",
     ),
     pytest.param(
+        {"initContainers": INIT},
+        [sandbox(), running()],
+        "Running",
+        ("running", ""),
+        id="the init container was pruned",
+    ),
+    pytest.param(
         {},
         [sandbox(), exited(at=RECENT, backoff_s=20)],
         "Running",
