@@ -93,6 +93,8 @@ def _initialized(pod: Pod, snapshot: Snapshot, phase: str, inits: list[Json]) ->
         return True, "PodCompleted", ""
     if initialized(pod, snapshot.runtime, snapshot.started):
         return True, "", ""
+    if any(c.type == "Initialized" and c.status == "True" for c in pod.status.conditions):
+        return True, "", ""  # also while init containers run again
     names = [s["name"] for s in inits if not s["ready"]]
     return False, "ContainersNotInitialized", f"containers with incomplete status: {_go(names)}"
 

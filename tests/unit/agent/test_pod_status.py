@@ -155,6 +155,12 @@ def test_unready_containers_are_named() -> None:
     assert ready["message"] == "containers with unready status: [b]"
 
 
+def test_a_pod_stays_initialized_in_a_new_sandbox() -> None:
+    said = {"conditions": [{"type": "Initialized", "status": "True"}]}
+    rendered = status(pod({"initContainers": INIT}, status=said), has(sandbox(1)))
+    assert conditions(rendered)["Initialized"] == "True"
+
+
 def test_incomplete_init_containers_are_named() -> None:
     rendered = status(pod({"initContainers": INIT}), has(sandbox(), running("i")))
     (first, *_) = [c for c in rendered["conditions"] if c["type"] == "Initialized"]
