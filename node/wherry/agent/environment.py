@@ -252,10 +252,11 @@ def service_variables(
 
 def _links(prefix: str, service: Service) -> dict[str, str]:
     ip = service.spec.cluster_ip
+    host = f"[{ip}]" if ":" in ip else ip
     values = {f"{prefix}_SERVICE_HOST": ip}
     for number, port in enumerate(service.spec.ports):
         protocol = port.protocol.lower()
-        address = f"{protocol}://{ip}:{port.port}"
+        address = f"{protocol}://{host}:{port.port}"
         if number == 0:
             values[f"{prefix}_SERVICE_PORT"] = str(port.port)
             values[f"{prefix}_PORT"] = address

@@ -169,6 +169,7 @@ def test_service_variables() -> None:
     services = [
         service("default", "kubernetes", "10.96.0.1"),
         service("ns", "my-db", "10.96.0.2"),
+        service("ns", "six", "fd00::2"),
         service("ns", "headless", "None"),
         service("other", "x", "10.96.0.3"),
     ]
@@ -177,6 +178,7 @@ def test_service_variables() -> None:
     assert with_links["MY_DB_SERVICE_PORT_HTTPS"] == "443"
     assert with_links["MY_DB_PORT_443_TCP_ADDR"] == "10.96.0.2"
     assert with_links["MY_DB_PORT"] == "tcp://10.96.0.2:443"
+    assert with_links["SIX_PORT"] == "tcp://[fd00::2]:443"
     assert not any(name.startswith(("HEADLESS", "X_")) for name in with_links)
     without = service_variables(services, "ns", links=False)
     assert {n.split("_")[0] for n in without} == {"KUBERNETES"}
