@@ -203,6 +203,7 @@ def _progress(job: Job, status: JobStatus, now: float, told: list[Action]) -> Jo
     if job.spec.suspend:
         if job.true("Suspended") is None:
             told.append(_event(job, "Normal", "Suspended", "Job suspended"))
+        status = replace(status, start_time=None)
         return _with(status, "Suspended", "True", "JobSuspended", "Job suspended", now)
     if job.true("Suspended") is not None:
         told.append(_event(job, "Normal", "Resumed", "Job resumed"))
@@ -212,7 +213,8 @@ def _progress(job: Job, status: JobStatus, now: float, told: list[Action]) -> Jo
 
 
 def _started(job: Job, status: JobStatus, now: float) -> JobStatus:
-    if status.start_time is not None or job.spec.suspend:
+    """Give the Job a start; also one that ends while suspended needs it, unless it had no work."""
+    if status.start_time is not None or (job.spec.suspend and job.spec.completions == 0):
         return status
     return replace(status, start_time=format_time(now))
 

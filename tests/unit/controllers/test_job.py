@@ -439,3 +439,24 @@ def test_every_pod_counts_once(spec: Json, seed: int) -> None:
     assert story.status.get("failed", 0) == ends.count("Failed")
     assert story.status.get("succeeded", 0) == ends.count("Succeeded")
     assert not any(story.status["uncountedTerminatedPods"].values())
+
+
+def written(given_job: Job, now: float = NOW) -> Json:
+    """Return the status that a pass without pods writes."""
+    patch = reconcile(given_job, [], now=now).actions[0]
+    assert isinstance(patch, Patch)
+    status: Json = patch.body["status"]
+    return status
+
+
+def test_the_deadline_does_not_run_while_a_job_is_suspended() -> None:
+    resting = written(job(suspend=True, activeDeadlineSeconds=200))
+    kept = {name: resting[name] for name in ("startTime", "conditions")}
+    resumed = written(job(kept, activeDeadlineSeconds=200), NOW + 1000)
+    assert [c["reason"] for c in resumed["conditions"]] == ["JobResumed"]
+    assert resumed["startTime"] == format_time(NOW + 1000)
+
+
+def test_a_job_that_ends_while_suspended_has_a_start() -> None:
+    status = written(job({"startTime": None, "succeeded": 1}, suspend=True))
+    assert status["startTime"] == status["completionTime"] == format_time(NOW)
