@@ -36,12 +36,18 @@ def evict_at(
 ) -> float | None:
     """Return the date at which the pod must go, None for never.
 
+    For each taint the first toleration that matches it decides.
+
     Args:
         pod: The pod.
         taints: The NoExecute taints of its node.
         first_seen: When a taint without `timeAdded` was first seen, by (key, value).
     """
-    return tolerated_until(pod.spec.tolerations, taints, first_seen)
+    dates = []
+    for taint in taints:
+        matching = [t for t in pod.spec.tolerations if t.tolerates(taint)]
+        dates.append(tolerated_until(matching[:1], [taint], first_seen))
+    return min((date for date in dates if date is not None), default=None)
 
 
 def tolerated_until(

@@ -350,8 +350,13 @@ def tolerating(*tolerations: Json) -> Pod:
                 {"key": "k", "operator": "Exists", "tolerationSeconds": 300},
                 {"operator": "Exists", "tolerationSeconds": 150},
             ],
-            50,
-            id="the shortest of several",
+            200,
+            id="the first of several",
+        ),
+        pytest.param(
+            [{"key": "k", "operator": "Exists"}, {"operator": "Exists", "tolerationSeconds": 150}],
+            None,
+            id="this one for ever, others for a while",
         ),
         pytest.param(
             [{"key": "k", "operator": "Exists", "effect": "NoSchedule"}], -100, id="other effect"
