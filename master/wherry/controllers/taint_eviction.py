@@ -2,7 +2,8 @@
 
 A toleration may last for `tolerationSeconds` only, counted from when the taint was added
 (`timeAdded`; a taint without that date counts from when it was first seen here). So a
-restart of this process neither forgets nor extends anybody's time.
+restart of this process neither forgets nor extends anybody's time. A pod that comes to a
+tainted node has its whole time from then on.
 Source: kubernetes `pkg/controller/tainteviction`.
 """
 
@@ -12,6 +13,7 @@ from typing import Final
 from wherry.api.kinds import NODE, POD
 from wherry.api.objects import Node, Pod, Taint, Toleration
 from wherry.api.times import parse_time
+from wherry.controllers.conditions import find
 from wherry.controllers.framework import (
     Action,
     Caches,
@@ -46,14 +48,28 @@ def evict_at(
     dates = []
     for taint in taints:
         matching = [t for t in pod.spec.tolerations if t.tolerates(taint)]
-        dates.append(tolerated_until(matching[:1], [taint], first_seen))
+        dates.append(tolerated_until(matching[:1], [taint], first_seen, since=_bound_at(pod)))
     return min((date for date in dates if date is not None), default=None)
 
 
+def _bound_at(pod: Pod) -> float:
+    scheduled = find(pod.status.conditions, "PodScheduled")
+    date = scheduled.last_transition_time if scheduled is not None else None
+    date = date or pod.metadata.creation_timestamp
+    return parse_time(date) if date else 0.0
+
+
 def tolerated_until(
-    tolerations: Sequence[Toleration], taints: Sequence[Taint], first_seen: Mapping[TaintId, float]
+    tolerations: Sequence[Toleration],
+    taints: Sequence[Taint],
+    first_seen: Mapping[TaintId, float],
+    *,
+    since: float = 0.0,
 ) -> float | None:
-    """Return the date at which the first of the taints is no longer tolerated, None for never."""
+    """Return the date at which the first of the taints is no longer tolerated, None for never.
+
+    No `tolerationSeconds` begin to run before `since`.
+    """
     dates: list[float] = []
     for taint in taints:
         added = parse_time(taint.time_added) if taint.time_added else first_seen[taint_id(taint)]
@@ -62,7 +78,7 @@ def tolerated_until(
             return added
         limits = [t.toleration_seconds for t in matching if t.toleration_seconds is not None]
         if limits:
-            dates.append(added + max(0, min(limits)))
+            dates.append(max(added, since) + max(0, min(limits)))
     return min(dates, default=None)
 
 

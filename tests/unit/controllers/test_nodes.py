@@ -330,7 +330,8 @@ NO_EXECUTE = Taint(key="k", effect="NoExecute", time_added=format_time(NOW - 100
 
 def tolerating(*tolerations: Json) -> Pod:
     base = pod("p")
-    full = {"metadata": meta("p"), "spec": {"nodeName": "n1", "tolerations": list(tolerations)}}
+    metadata = meta("p", creationTimestamp=format_time(NOW - 1000))
+    full = {"metadata": metadata, "spec": {"nodeName": "n1", "tolerations": list(tolerations)}}
     return replace(view(Pod, full), status=base.status)
 
 
@@ -376,6 +377,15 @@ def test_pods_are_evicted_when_their_time_has_come() -> None:
         "Marking for deletion Pod default/q"
     ]
     assert result.again_s == 30
+
+
+def test_a_pod_that_comes_to_a_tainted_node_has_its_whole_time() -> None:
+    spec = {"tolerations": [{"operator": "Exists", "tolerationSeconds": 90}]}
+    bound = {"type": "PodScheduled", "status": "True", "lastTransitionTime": format_time(NOW - 5)}
+    scheduled = pod("p", spec=spec, status={"conditions": [bound]})
+    assert taint_eviction.evict_at(scheduled, [NO_EXECUTE], {}) == NOW + 85
+    made_there = pod("p", spec=spec, creationTimestamp=format_time(NOW))
+    assert taint_eviction.evict_at(made_there, [NO_EXECUTE], {}) == NOW + 90
 
 
 def test_a_taint_without_a_date_counts_from_when_it_was_seen() -> None:
