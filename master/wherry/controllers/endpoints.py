@@ -288,7 +288,7 @@ def _changed(service: Service, item: _Slice, old: EndpointSlice) -> bool:
         return True
     if old.endpoints != msgspec.convert(item.endpoints, list[SliceEndpoint]):
         return True
-    return not _labels(service).items() <= old.metadata.labels.items()
+    return _labels(service) != old.metadata.labels
 
 
 def _labels(service: Service) -> dict[str, str]:
@@ -326,7 +326,7 @@ def _create(service: Service, item: _Slice) -> Create:
 def _patch(service: Service, item: _Slice, old: EndpointSlice) -> Patch:
     """Replace the endpoints, only at the revision that was read: nobody else's may be undone."""
     body = {
-        "metadata": {"labels": _labels(service)},
+        "metadata": {"labels": {**dict.fromkeys(old.metadata.labels), **_labels(service)}},
         "endpoints": item.endpoints,
         "ports": ports_to_json(item.ports),
     }

@@ -95,13 +95,16 @@ def reconcile(
         return [Create(ENDPOINTS, meta.namespace, body)]
     same = (
         have.subsets == msgspec.convert(subsets, list[EndpointSubset])
-        and labels.items() <= have.metadata.labels.items()
+        and labels == have.metadata.labels
         and have.metadata.annotations.get(OVER_CAPACITY) == annotation
     )
     if same:
         return []
     body = {
-        "metadata": {"labels": labels, "annotations": {OVER_CAPACITY: annotation}},
+        "metadata": {
+            "labels": {**dict.fromkeys(have.metadata.labels), **labels},
+            "annotations": {OVER_CAPACITY: annotation},
+        },
         "subsets": subsets,
     }
     revision = have.metadata.resource_version

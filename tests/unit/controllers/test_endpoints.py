@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from workload_objects import NOW, Json, meta, pod, view
 
 from wherry.api.objects import Node, Pod, Service
@@ -267,3 +268,16 @@ def test_the_memo_changes_no_decision() -> None:
         assert endpoints.reconcile(web, pods, nodes, [], memo=of_slices) == fresh
         fresh = endpoints_object.reconcile(web, pods, None)
         assert endpoints_object.reconcile(web, pods, None, of_object) == fresh
+
+
+def test_a_label_that_the_service_loses_is_taken_off() -> None:
+    bare = replace(service(), metadata=replace(service().metadata, labels={}))
+    slices = perform([], endpoints.reconcile(service(), [], {}, []))
+    [made] = endpoints_object.reconcile(service(), [], None)
+    assert isinstance(made, Create)
+    for [patch] in (
+        endpoints.reconcile(bare, [], {}, slices),
+        endpoints_object.reconcile(bare, [], view(Endpoints, made.body)),
+    ):
+        assert isinstance(patch, Patch)
+        assert patch.body["metadata"]["labels"]["l"] is None
