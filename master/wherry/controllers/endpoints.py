@@ -192,7 +192,8 @@ def pod_reference(pod: Pod) -> Json:
 
 def _entries(service: Service, pod: Pod) -> _Entries:
     ports = ports_of(service, pod)
-    if not eligible(pod) or (service.spec.ports and not ports):
+    # Below a headless Service a pod has its DNS records also without any of the named ports.
+    if not eligible(pod) or (service.spec.ports and not ports and not is_headless(service)):
         return []
     return [
         ((family, ports), _endpoint(service, pod, address))

@@ -55,6 +55,12 @@ GOING = {"deletionTimestamp": format_time(NOW)}
             (True, False, False),
             id="published all the same",
         ),
+        pytest.param(
+            backend("a"),
+            {"clusterIP": "None", "ports": [{"port": 80, "targetPort": "absent"}]},
+            (True, True, False),
+            id="headless, without the named port",
+        ),
         pytest.param(backend("a", address=""), {}, None, id="no address yet"),
         pytest.param(backend("a", phase="Failed"), {}, None, id="ended"),
     ],
