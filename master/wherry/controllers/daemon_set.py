@@ -181,7 +181,8 @@ def _look(
     """Return what is there, and when the next pod will have been ready for long enough."""
     by_node: defaultdict[str, list[Pod]] = defaultdict(list)
     for pod in sorted(pods, key=_by_age):
-        by_node[target_node(pod)].append(pod)
+        if not (pod.finished and pod.metadata.deleting):  # a finalizer may keep it for long
+            by_node[target_node(pod)].append(pod)
     by_node.pop("", None)
     counted = {p.metadata.uid: count_available((p,), ds.spec.min_ready_seconds, now) for p in pods}
     fits = fitting(ds.spec.template)

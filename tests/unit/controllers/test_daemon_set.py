@@ -71,6 +71,11 @@ CASES = [
         [],
     ),
     Case(
+        "or has ended",
+        (new("a", "n1", phase="Succeeded", **GOING), new("b", "n2"), new("c", "n3")),
+        [POD_CREATED],
+    ),
+    Case(
         "of two pods on a node the oldest stays",
         (
             new("a", "n1"),
