@@ -327,7 +327,7 @@ def _roll(this: _Pass) -> None:
         and this.pods[n].active
         and this.pods[n].metadata.labels.get(POD_REVISION) != name
     ]
-    broken = [n for n in old if not this.serves(n)]
+    broken = [n for n in old if not this.pods[n].ready]  # within minReadySeconds it has traffic
     working = [n for n in old if this.serves(n)]
     for ordinal in (*broken, *working[: max(0, most - away)]):
         this.delete(ordinal)

@@ -133,6 +133,12 @@ CASES = [
         gone(2, 0),
         spec=PARALLEL,
     ),
+    Case(
+        "but not those that are ready and only not available yet",
+        (old(0), old(1), old(2)),
+        [],
+        spec={**PARALLEL, "minReadySeconds": 60},
+    ),
 ]
 
 
