@@ -263,9 +263,9 @@ def _request(pod: Pod, metric: ResourceMetric) -> int | str:
     resource, name = metric.name, pod.metadata.name
     of_pod = pod.spec.resources.requests if pod.spec.resources is not None else {}
     if of_pod and not metric.container:
-        if resource not in of_pod:
-            return f"missing pod-level request for {resource} in Pod {name}"
         requests = add(pod_total(to_dict(pod.spec), "requests"), to_dict(pod.spec.overhead))
+        if resource not in requests:
+            return f"missing pod-level request for {resource} in Pod {name}"
         return thousandths(requests[resource])
     sidecars = [c for c in pod.spec.init_containers if c.restart_policy == "Always"]
     running = [c for c in (*pod.spec.containers, *sidecars) if metric.container in ("", c.name)]

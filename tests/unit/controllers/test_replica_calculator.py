@@ -143,8 +143,16 @@ CASES = [
         100,
     ),
     Case(
-        "not of this resource",
+        "the containers' where the pod requests another resource",
         pods({"resources": {"requests": {"memory": "1Gi"}}}),
+        [1000],
+        FIFTY,
+        2,
+        100,
+    ),
+    Case(
+        "not of this resource",
+        pods({"cpu": "", "resources": {"requests": {"memory": "1Gi"}}}),
         [500],
         FIFTY,
         "missing pod-level request for cpu in Pod p0",
