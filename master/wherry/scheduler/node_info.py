@@ -8,9 +8,17 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from wherry.api.objects import Taint
 from wherry.scheduler.affinity import PodTerms, terms_of
-from wherry.scheduler.resource import Resources, requests_of, resources_of, scored_requests
+from wherry.scheduler.resource import (
+    Resources,
+    requests_of,
+    resources_of,
+    scored_requests,
+    while_resizing,
+)
 from wherry.scheduler.views import Node, Pod
 
 _ANY_ADDRESS: Final = frozenset(("", "0.0.0.0", "::"))  # noqa: S104  # compared, not bound
@@ -51,11 +59,13 @@ class PodInfo:
     terms: PodTerms
     priority: int
     claims: tuple[str, ...]
+    resizing: bool
 
     @staticmethod
     def of(pod: Pod) -> "PodInfo":
         """Read a pod."""
-        meta, spec = pod.metadata, pod.spec
+        resized = while_resizing(pod) if pod.status.container_statuses else None
+        meta, spec = pod.metadata, resized or pod.spec
         millicores, memory = scored_requests(spec)
         controller = meta.controller
         return PodInfo(
@@ -75,7 +85,18 @@ class PodInfo:
             terms=terms_of(spec.affinity, meta.namespace),
             priority=spec.priority or 0,
             claims=pod.claim_keys,
+            resizing=resized is not None,
         )
+
+
+def counts_else(old: Pod, new: Pod) -> bool:
+    """Tell whether a bound or assumed pod's change concerns what is summed up."""
+    return (
+        old.metadata.deleting != new.metadata.deleting
+        or old.metadata.labels != new.metadata.labels
+        or old.metadata.owner_references != new.metadata.owner_references
+        or replace(old.spec, node_name=new.spec.node_name) != new.spec
+    )
 
 
 def _host_ports(pod: Pod) -> tuple[HostPort, ...]:

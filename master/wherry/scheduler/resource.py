@@ -10,9 +10,11 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final
 
+from msgspec.structs import replace
+
 from wherry.api import quantity
-from wherry.api.objects import ResourceRequirements
-from wherry.scheduler.views import PodSpec
+from wherry.api.objects import Container, ResourceRequirements
+from wherry.scheduler.views import Pod, PodSpec
 
 CPU: Final = "cpu"
 MEMORY: Final = "memory"
@@ -74,6 +76,38 @@ def _resources(amounts: Mapping[str, int]) -> Resources:
         amounts.get(EPHEMERAL, 0),
         amounts.get(PODS, 0),
         {k: v for k, v in amounts.items() if k not in _NATIVE and v},
+    )
+
+
+def while_resizing(pod: Pod) -> PodSpec | None:
+    """Return the spec with the requests that count during a resize, None without a resize.
+
+    A container takes the most of what it asks for, has and is allocated. What it asks for does
+    not count if the node has refused that for good.
+    """
+    spec, status = pod.spec, pod.status
+    statuses = {s.name: s for s in (*status.container_statuses, *status.init_container_statuses)}
+    refused = any(
+        (each.type, each.reason) == ("PodResizePending", "Infeasible") for each in status.conditions
+    )
+    resized: dict[str, Container] = {}
+    sidecars = (each for each in spec.init_containers if each.restart_policy == "Always")
+    for container in (*spec.containers, *sidecars):
+        shown, asked = statuses.get(container.name), container.resources.requests
+        if shown is None or shown.resources is None:
+            continue
+        actual, allocated = shown.resources.requests, shown.allocated_resources or {}
+        if not asked == actual == allocated:
+            pairs = [*actual.items(), *allocated.items(), *(() if refused else asked.items())]
+            pairs.sort(key=lambda pair: amount(pair[0], str(pair[1])))
+            most = ResourceRequirements(requests=dict(pairs))
+            resized[container.name] = replace(container, resources=most)
+    if not resized:
+        return None
+    return replace(
+        spec,
+        containers=[resized.get(each.name, each) for each in spec.containers],
+        init_containers=[resized.get(each.name, each) for each in spec.init_containers],
     )
 
 

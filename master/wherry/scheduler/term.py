@@ -15,7 +15,6 @@ from collections.abc import Callable, Mapping
 from random import Random
 from typing import Any, Final
 
-from msgspec.structs import replace
 from prometheus_client import Counter, Gauge
 
 from wherry.api.clock import Clock
@@ -29,7 +28,7 @@ from wherry.scheduler.core import Bind, Decision, Unschedulable, prepare, schedu
 from wherry.scheduler.equivalence import EquivalenceCache
 from wherry.scheduler.framework import BindPlugin, ClusterEvent, Profile, Rejection
 from wherry.scheduler.hints import claimants, related, takers
-from wherry.scheduler.node_info import PodInfo
+from wherry.scheduler.node_info import PodInfo, counts_else
 from wherry.scheduler.nomination import Nominations
 from wherry.scheduler.pre_binder import PreBinder
 from wherry.scheduler.preemption import Hopeless, Preemption, preempt, victims_still_end
@@ -125,12 +124,13 @@ class Term:
         uid, node = new.metadata.uid, new.spec.node_name
         self.queue.remove(uid)
         self._end_nomination(uid)
-        if old is not None and old.spec.node_name and not _counts_else(old, new):
+        known = self.cache.pod(uid) if self.cache.node_of(uid) == node else None
+        resizing = known is not None and known.resizing  # then its status counts too
+        if old is not None and old.spec.node_name and not (resizing or counts_else(old, new)):
             return
         if old is not None and old.metadata.labels != new.metadata.labels:
             self._happened(ClusterEvent.POD_GONE, PodInfo.of(old))
-        known = self.cache.pod(uid) if self.cache.node_of(uid) == node else None
-        if known is None or _counts_else(known.pod, new):
+        if known is None or resizing or counts_else(known.pod, new):
             self.cache.set_pod(PodInfo.of(new), node)
         if old is not None and old.spec.node_name:  # it may have shrunk, or begun to end
             self._changed_nodes.add(node)
@@ -398,13 +398,3 @@ class Term:
 
 
 Outcome = Bind | Pending | None
-
-
-def _counts_else(old: Pod, new: Pod) -> bool:
-    """Tell whether a bound or assumed pod's change concerns what is summed up."""
-    return (
-        old.metadata.deleting != new.metadata.deleting
-        or old.metadata.labels != new.metadata.labels
-        or old.metadata.owner_references != new.metadata.owner_references
-        or replace(old.spec, node_name=new.spec.node_name) != new.spec
-    )

@@ -71,10 +71,19 @@ class PodSpec(objects.PodSpec, frozen=True, kw_only=True):
     preemption_policy: str | None = None
 
 
+class ContainerStatus(objects.ContainerStatus, frozen=True, kw_only=True):
+    """Entry of `.status.containerStatuses`."""
+
+    resources: objects.ResourceRequirements | None = None
+    allocated_resources: dict[str, str | int | float] | None = None
+
+
 class PodStatus(objects.PodStatus, frozen=True, kw_only=True):
     """`.status` of a Pod."""
 
     nominated_node_name: str = ""
+    container_statuses: list[ContainerStatus] = []  # type: ignore[assignment]  # only read
+    init_container_statuses: list[ContainerStatus] = []  # type: ignore[assignment]  # only read
 
 
 class Pod(objects.Pod, frozen=True, kw_only=True):

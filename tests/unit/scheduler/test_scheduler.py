@@ -531,3 +531,32 @@ def test_the_room_of_a_deleted_nominee_is_offered_to_others() -> None:
         await waits_for(cluster, cluster.api.delete(POD, "high", "default"))
 
     play(story)
+
+
+def running_with(cpu: str, *conditions: Json) -> bytes:
+    has = {"name": "c", "resources": {"requests": {"cpu": cpu}}, "allocatedResources": {"cpu": cpu}}
+    return orjson.dumps({"status": {"containerStatuses": [has], "conditions": conditions}})
+
+
+INFEASIBLE = {"type": "PodResizePending", "status": "True", "reason": "Infeasible"}
+
+
+@pytest.mark.parametrize(
+    ("had", "asked", "answer"),
+    [("4", "1", running_with("1")), ("1", "100", running_with("1", INFEASIBLE))],
+    ids=["shrunk", "refused"],
+)
+def test_a_resize_frees_room_once_the_node_has_answered(
+    had: str, asked: str, answer: bytes
+) -> None:
+    async def story(cluster: Cluster) -> None:
+        patch = cluster.api.patch
+        await cluster.add_nodes("n")
+        await cluster.add_pods("q", cpu=had, nodeName="n")
+        await patch(POD, "q", running_with(had), "default", subresource="status")
+        await asyncio.sleep(5)
+        await patch(POD, "q", orjson.dumps({"spec": pod_object("q", cpu=asked)["spec"]}), "default")
+        await cluster.add_pods("p", cpu="2")
+        await waits_for(cluster, patch(POD, "q", answer, "default", subresource="status"))
+
+    play(story)
