@@ -36,6 +36,10 @@ class Nominations:
         """Return the node that is kept for a pod, "" for none."""
         return self._nodes[uid][1] if uid in self._nodes else ""
 
+    def on(self, node: str) -> Sequence[PodInfo]:
+        """Return the pods that a node is kept for."""
+        return [pod for pod, kept in self._nodes.values() if kept == node]
+
     def victims_of(self, uid: str) -> frozenset[str]:
         """Return the uids of the pods that were evicted for a pod."""
         return self._victims.get(uid, frozenset())

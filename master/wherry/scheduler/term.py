@@ -226,6 +226,9 @@ class Term:
                 pods, awaited = takers(waiting, info, self.cache, self._profile, nominated)
                 self.queue.listen(awaited)
                 self.queue.wake((pod.uid for pod in pods), offered=name)
+                for pod in self._nominations.on(name):
+                    if not victims_still_end(pod, info, self._nominations.victims_of(pod.uid)):
+                        self.queue.wake((pod.uid,))
 
     # -- the loop -----------------------------------------------------------------
 

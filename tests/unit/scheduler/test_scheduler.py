@@ -560,3 +560,16 @@ def test_a_resize_frees_room_once_the_node_has_answered(
         await waits_for(cluster, patch(POD, "q", answer, "default", subresource="status"))
 
     play(story)
+
+
+def test_a_nominee_is_woken_though_another_pod_has_waited_longer() -> None:
+    async def story(cluster: Cluster) -> None:
+        await cluster.add_nodes("n")
+        await cluster.add_pods("victim", cpu="4", nodeName="n")
+        await cluster.add_pods("polite", cpu="4", priority=9, preemptionPolicy="Never")
+        await cluster.add_pods("p", cpu="4", priority=9)
+        await asyncio.sleep(20)
+        await cluster.api.patch(POD, "p", b'{"metadata": {"labels": {"a": "b"}}}', "default")
+        await waits_for(cluster, cluster.api.delete(POD, "victim", "default", grace_s=0))
+
+    play(story)
