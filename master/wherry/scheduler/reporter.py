@@ -51,8 +51,8 @@ class Reporter:
         events = self._events[by or about.pod.spec.scheduler_name]
         events.event(_reference(about), type_, reason, message)
 
-    async def tell(self, info: PodInfo, pending: Pending) -> None:
-        """Write why a pod has no node, and make room for it."""
+    async def tell(self, info: PodInfo, pending: Pending) -> bool:
+        """Write why a pod has no node, and make room for it; False if an eviction failed."""
         message = pending.text
         self.event(info, "Warning", "FailedScheduling", message)
         nominated = self._nominations.node_of(info.uid)
@@ -62,10 +62,9 @@ class Reporter:
             )
         except (StatusError, UnavailableError) as error:
             log.debug("%s: condition not written: %s", info.key, error)
-        if isinstance(pending.room, Preemption):
-            await self._evict(info, pending.room)
+        return not isinstance(pending.room, Preemption) or await self._evict(info, pending.room)
 
-    async def _evict(self, info: PodInfo, room: Preemption) -> None:
+    async def _evict(self, info: PodInfo, room: Preemption) -> bool:
         """Evict the victims; where one could not be, the pod looks again."""
         name = info.pod.spec.scheduler_name
         for victim in room.victims:
@@ -76,10 +75,11 @@ class Reporter:
             except (StatusError, UnavailableError) as error:
                 log.info("%s: %s not evicted: %s", info.key, victim.key, error)
                 self._nominations.remove(info.uid)
-                return
+                return False
             _VICTIMS.inc()
             message = f"Preempted by pod {info.uid} on node {room.node}"
             self.event(victim, "Normal", "Preempted", message, by=name)
+        return True
 
 
 def _reference(info: PodInfo) -> dict[str, str]:

@@ -361,7 +361,9 @@ class Term:
                     await self._bind(entry, node)
                 case Pending() as pending:
                     _ATTEMPTS.labels("unschedulable").inc()
-                    await self._reporter.tell(entry.info, pending)
+                    if not await self._reporter.tell(entry.info, pending):
+                        self.queue.wake((entry.info.uid,))
+                        self._wake.set()
                 case None:
                     _ATTEMPTS.labels("error").inc()
         finally:

@@ -67,10 +67,12 @@ def play(
     story: Callable[[Cluster], Awaitable[None]],
     *,
     binder: Callable[[FakeApi], Any] = DefaultBinder,
+    api: type[FakeApi] = FakeApi,
     **config: Any,
 ) -> None:
     async def main() -> None:
         cluster = Cluster()
+        cluster.api = api(cluster.clock)
         scheduler = Scheduler(
             SchedulerConfig(identity="test", **config),
             cluster.api,
@@ -573,3 +575,22 @@ def test_a_nominee_is_woken_though_another_pod_has_waited_longer() -> None:
         await waits_for(cluster, cluster.api.delete(POD, "victim", "default", grace_s=0))
 
     play(story)
+
+
+def test_an_eviction_that_failed_is_tried_again() -> None:
+    errors = [UnavailableError("connection lost")]
+
+    class Failing(FakeApi):
+        async def delete(self, *args: Any, **named: Any) -> Any:
+            if errors:
+                raise errors.pop()
+            return await super().delete(*args, **named)
+
+    async def story(cluster: Cluster) -> None:
+        await cluster.add_nodes("n")
+        await cluster.add_pods("victim", cpu="4", nodeName="n")
+        await cluster.add_pods("p", cpu="4", priority=9)
+        await asyncio.sleep(20)
+        assert "deletionTimestamp" in cluster.pod("victim")["metadata"]
+
+    play(story, api=Failing)
