@@ -23,11 +23,11 @@ def takers(
     cache: Cache,
     profile_of: Callable[[PodInfo], Profile],
     nominated: Collection[str] = (),
-) -> tuple[list[PodInfo], dict[str, ClusterEvent]]:
-    """Return the pods that are worth another try after a change of one node, and others' events.
+) -> tuple[list[PodInfo], list[PodInfo], dict[str, ClusterEvent]]:
+    """Return the pods that fit a changed node, those that may evict there, and others' events.
 
     The node may now reject a pod for a new reason, such as its affinity where it lacked room.
-    The pod then waits for that plugin's events too; the second result has them by uid.
+    The pod then waits for that plugin's events too; the last result has them by uid.
 
     Args:
         waiting: Unschedulable pods; those of one sequence are alike, and fit or fail alike.
@@ -58,7 +58,7 @@ def takers(
     finally:
         for pod in taken:
             cache.remove_pod(pod.uid)
-    return taken + evicting, awaited
+    return taken, evicting, awaited
 
 
 def claimants(waiting: Iterable[Queued], kind: Kind, old: Any, new: Any) -> list[str]:

@@ -222,10 +222,11 @@ class Term:
             name = self._changed_nodes.pop()
             info, waiting = self.cache.node(name), self.queue.parked_alike
             if info is not None and waiting:
-                nominated = self._nominations.uids
-                pods, awaited = takers(waiting, info, self.cache, self._profile, nominated)
+                kept = self._nominations.uids
+                pods, evicting, awaited = takers(waiting, info, self.cache, self._profile, kept)
                 self.queue.listen(awaited)
                 self.queue.wake((pod.uid for pod in pods), offered=name)
+                self.queue.wake(pod.uid for pod in evicting)
                 for pod in self._nominations.on(name):
                     if not victims_still_end(pod, info, self._nominations.victims_of(pod.uid)):
                         self.queue.wake((pod.uid,))
@@ -288,6 +289,8 @@ class Term:
                 entry.offered = ""
                 return decision
             case Unschedulable():
+                if entry.offered and not self._nominations.on(entry.offered):
+                    self._changed_nodes.add(entry.offered)  # what is left may do for others
                 self.queue.park(entry, self._profile(entry.info).wakes(decision.plugins))
                 return Pending(decision.message, room)
 

@@ -22,10 +22,10 @@ def woken(
 ) -> list[str]:
     """Return whom a node of 4 cpu wakes that has these pods."""
     cache = cluster([node("n")], {"n": there})
-    found, _ = takers(waiting, cache.nodes[0], cache, lambda _: DEFAULT_PROFILE, nominated)
+    fit, evict, _ = takers(waiting, cache.nodes[0], cache, lambda _: DEFAULT_PROFILE, nominated)
     cache.check_invariants()
     assert len(cache.nodes[0].pods) == len(there)
-    return named(found)
+    return named(fit + evict)
 
 
 def test_a_node_wakes_as_many_pods_as_it_can_take() -> None:

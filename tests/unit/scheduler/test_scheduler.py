@@ -594,3 +594,19 @@ def test_an_eviction_that_failed_is_tried_again() -> None:
         assert "deletionTimestamp" in cluster.pod("victim")["metadata"]
 
     play(story, api=Failing)
+
+
+def test_room_that_a_woken_pod_cannot_use_is_offered_to_others() -> None:
+    async def story(cluster: Cluster) -> None:
+        await cluster.add_nodes("n")
+        await cluster.add_pods("old", cpu="4", nodeName="n")
+        await cluster.add_pods("large", cpu="4")
+        await cluster.add_pods("p", cpu="2")
+        await asyncio.sleep(0.2)
+        await cluster.api.delete(POD, "old", "default", grace_s=0)
+        await asyncio.sleep(0.2)  # large is backing off
+        await cluster.add_pods("new", cpu="1")
+        await asyncio.sleep(20)
+        assert cluster.placed().keys() == {"new", "p"}
+
+    play(story, leader_elect=False)
