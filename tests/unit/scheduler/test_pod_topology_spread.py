@@ -143,3 +143,8 @@ def test_nodes_with_the_same_hostname_label_are_scored_apart() -> None:
     cache = cluster(twins, {"a": [pod("x", labels=APP)]})
     soft = spread(constraint(HOST, whenUnsatisfiable="ScheduleAnyway"))
     assert PLUGIN.score(soft, cache.nodes, cache) == [0, 100]
+
+
+def test_an_empty_selector_counts_no_pods() -> None:
+    empty = spread(constraint(ZONE, labelSelector={}))
+    assert fitting(empty, place(ZONES, {"a1": 5})) == list(ZONES)

@@ -254,9 +254,9 @@ def _own(pod: PodInfo, when: str) -> list[Constraint]:
 
 
 def _selecting(constraint: TopologySpreadConstraint) -> Callable[[Group], bool]:
-    if constraint.label_selector is None:
+    """As upstream, an empty selector counts no pods."""
+    if constraint.label_selector is None or not (selector := constraint.label_selector.compiled()):
         return lambda _: False
-    selector = constraint.label_selector.compiled()
     return lambda group: not group.deleting and selector.matches(dict(group.labels))
 
 
