@@ -14,6 +14,7 @@ from wherry.scheduler.cache import Cache
 from wherry.scheduler.core import rejection_on
 from wherry.scheduler.framework import Cluster, ClusterEvent, Profile, is_about
 from wherry.scheduler.node_info import NodeInfo, PodInfo
+from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
 from wherry.scheduler.queue import Queued
 
 
@@ -74,9 +75,8 @@ def claimants(waiting: Iterable[Queued], kind: Kind, old: Any, new: Any) -> list
     return [pod.uid for pod in pods]
 
 
-def related(pod: PodInfo, other: PodInfo, cluster: Cluster) -> bool:
+def related(pod: PodInfo, other: PodInfo, cluster: Cluster, profile: Profile) -> bool:
     """Tell whether a rule of one pod is about the other, so that its coming or going may help."""
-    meta = other.pod.metadata
     if not set(pod.claims).isdisjoint(other.claims):
         return True
     mine = (*pod.terms.near, *pod.terms.apart)
@@ -84,8 +84,8 @@ def related(pod: PodInfo, other: PodInfo, cluster: Cluster) -> bool:
         return True
     if any(is_about(term, pod, cluster) for term in other.terms.apart):
         return True
-    return pod.group.namespace == other.group.namespace and any(
-        constraint.label_selector is not None
-        and constraint.label_selector.compiled().matches(meta.labels)
-        for constraint in pod.pod.spec.topology_spread_constraints
+    return any(
+        plugin.counts_for(pod, other, cluster)
+        for plugin in profile.relative.filters
+        if isinstance(plugin, PodTopologySpread)
     )

@@ -212,7 +212,8 @@ class Term:
         self.queue.wake(
             entry.info.uid
             for entry in self.queue.listening
-            if entry.wakes & event and (pod is None or related(entry.info, pod, self.cache))
+            if entry.wakes & event
+            and (pod is None or related(entry.info, pod, self.cache, self._profile(entry.info)))
         )
         self._wake.set()
 

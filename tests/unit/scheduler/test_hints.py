@@ -5,9 +5,12 @@ from typing import Any
 import pytest
 from schedule_objects import cluster, node, pod
 
+from wherry.scheduler.framework import Profile
 from wherry.scheduler.hints import related, takers
 from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
+from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
+from wherry.scheduler.views import TopologySpreadConstraint
 
 HOST = "kubernetes.io/hostname"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -76,4 +79,11 @@ X = {"app": "x"}
     ],
 )
 def test_pods_are_related_by_their_rules(waiting: PodInfo, other: PodInfo, want: bool) -> None:
-    assert related(waiting, other, cluster([])) is want
+    assert related(waiting, other, cluster([]), DEFAULT_PROFILE) is want
+
+
+@pytest.mark.parametrize(("owner", "want"), [("rs", True), ("other", False)])
+def test_pods_are_related_by_default_constraints(owner: str, want: bool) -> None:
+    plugin = PodTopologySpread(defaults=[TopologySpreadConstraint(topology_key=HOST)])
+    profile = Profile([plugin], [])
+    assert related(pod("p", owner="rs"), pod("q", owner=owner), cluster([]), profile) is want

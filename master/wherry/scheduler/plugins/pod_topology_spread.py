@@ -148,6 +148,15 @@ class PodTopologySpread:
         scores = merged(zip(_normalized(tuple(sums)), sums.values(), strict=True))
         return scores if scored == nodes else merged([*scores.items(), (0, nodes ^ scored)])
 
+    def counts_for(self, pod: PodInfo, other: PodInfo, cluster: Cluster) -> bool:
+        """Tell whether a required constraint of `pod`, its own or a default, is about `other`."""
+        group = other.group
+        return pod.group.namespace == group.namespace and any(
+            constraint.controller_uid in ("", group.controller_uid)
+            and constraint.selects(group._replace(deleting=False))
+            for constraint in self._constraints(pod, cluster, "DoNotSchedule")
+        )
+
     def _required_keys(self, pod: PodInfo, constraints: Sequence[Constraint]) -> list[str]:
         """Return the labels without which a node is not scored."""
         own = pod.pod.spec.topology_spread_constraints or self.defaults != SYSTEM_DEFAULTS
