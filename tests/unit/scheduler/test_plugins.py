@@ -299,6 +299,10 @@ def test_an_extended_resource_is_scored_for_pods_that_ask_for_it() -> None:
     nodes: dict[str, dict[str, Any]] = {"a": {"example.com/gpu": "4"}, "b": {}}
     assert scores(fit, pod("p", requests={"example.com/gpu": "1"}), nodes) == {"a": 75, "b": 0}
     assert scores(fit, pod("p"), nodes) == {"a": 0, "b": 0}
+    balanced = NodeResourcesBalancedAllocation(resources=("cpu", "memory", "example.com/gpu"))
+    assert scores(balanced, pod("p", cpu="2", memory="4Gi"), nodes) == {"a": 75, "b": 75}
+    disk = NodeResourcesFit(weights={"ephemeral-storage": 1})
+    assert scores(disk, pod("p"), {"a": {"ephemeral_storage": "1Gi"}}) == {"a": 100}
 
 
 def test_images_that_are_there_need_not_be_pulled() -> None:

@@ -89,7 +89,7 @@ class NodeResourcesFit:
         total = weights = 0
         for name, weight in self.weights.items():
             capacity = info.allocatable.of(name)
-            if capacity and (name in (CPU, MEMORY) or pod.requests.of(name)):
+            if capacity and (name in (CPU, MEMORY, EPHEMERAL) or pod.requests.of(name)):
                 total += weight * self.strategy(_used(name, pod, info), capacity)
                 weights += weight
         return total // weights if weights else 0
@@ -183,6 +183,8 @@ class NodeResourcesBalancedAllocation:
                 )
                 for n in nodes
             ]
+        names = [n for n in names if n in (CPU, MEMORY, EPHEMERAL) or pod.requests.of(n)]
+        asked = tuple(map(pod.requests.of, names))
         return [
             _balance(asked, tuple(map(n.requested, names)), tuple(map(n.allocatable.of, names)))
             for n in nodes
