@@ -168,3 +168,10 @@ def test_pods_that_are_there_have_wishes_too() -> None:
         }
     )
     assert scores(pod("w", labels=WEB), cache) == [100, 0, 55]
+
+
+def test_a_node_without_the_label_is_not_in_the_domain_of_the_empty_value() -> None:
+    wish = [{"weight": 1, "podAffinityTerm": {"topologyKey": "edge", "labelSelector": {}}}]
+    near = {"podAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": wish}}
+    cache = cluster([node("a", labels={"edge": ""}), node("b")], {"a": [pod("q")]})
+    assert InterPodAffinity().score(pod("p", affinity=near), cache.nodes, cache) == [100, 0]

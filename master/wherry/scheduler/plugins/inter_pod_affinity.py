@@ -99,7 +99,7 @@ class InterPodAffinity:
         for key, values in sums.items():
             domains = cluster.domains(key)
             raw = [
-                total + values.get(domains.get(info.name, ""), 0)
+                total + (values.get(domains[info.name], 0) if info.name in domains else 0)
                 for total, info in zip(raw, infos, strict=True)
             ]
         least, most = min(raw, default=0), max(raw, default=0)
