@@ -24,7 +24,7 @@ from wherry.api.errors import WherryError
 from wherry.api.objects import Service
 from wherry.api.quantity import parse_quantity
 
-_REFERENCE: Final = re.compile(r"\$(?:\$|\(([^()]*)\))")
+_REFERENCE: Final = re.compile(r"\$(?:\$|\(([^)]*)\))")
 _KEYED_FIELD: Final = re.compile(r"metadata\.(labels|annotations)\['(.+)'\]")
 
 
