@@ -25,6 +25,7 @@ from wherry.api.objects import Service
 from wherry.api.quantity import parse_quantity
 
 _REFERENCE: Final = re.compile(r"\$(?:\$|\(([^)]*)\))")
+_ESCAPES: Final = dict(zip("\a\b\f\n\r\t\v", "abfnrtv", strict=True))
 _KEYED_FIELD: Final = re.compile(r"metadata\.(labels|annotations)\['(.+)'\]")
 
 
@@ -209,7 +210,19 @@ def _key_values(values: Mapping[str, str]) -> str:
 
 
 def _escaped(text: str) -> str:
-    return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    """Escape as Go's `strconv.Quote` does."""
+    text = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    return text if text.isprintable() else "".join(map(_printable, text))
+
+
+def _printable(char: str) -> str:
+    if char.isprintable():
+        return char
+    if char in _ESCAPES:
+        return f"\\{_ESCAPES[char]}"
+    if (code := ord(char)) < 0x80:
+        return f"\\x{code:02x}"
+    return f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}"
 
 
 def resource_value(

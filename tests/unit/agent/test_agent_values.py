@@ -156,6 +156,12 @@ def test_resource_fields(resource: str, divisor: str, value: str) -> None:
     assert resource_value(container, resource, divisor, NODE) == value
 
 
+def test_annotations_are_quoted_as_in_go() -> None:
+    made = pod(metadata={"annotations": {"a": "é \t\r\n\x1b\xa0\U000e0001"}})
+    quoted = r'a="é \t\r\n\x1b\u00a0\U000e0001"'
+    assert field_value(made, "metadata.annotations", NODE, ()) == quoted
+
+
 def test_a_limit_that_is_not_set_is_the_nodes() -> None:
     _, container = of_spec()
     assert resource_value(container, "limits.memory", "1Gi", NODE) == "8"
