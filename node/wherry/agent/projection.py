@@ -201,4 +201,4 @@ def _safe(path: str) -> str:
     parts = PurePosixPath(path).parts
     if not parts or path.startswith("/") or ".." in parts or parts[0].startswith(".."):
         raise MountError(f"invalid path: {path}")
-    return path
+    return "/".join(parts)

@@ -265,6 +265,10 @@ SOURCES = Sources(
             {"configMap": {"name": "m", "items": [{"key": "a", "path": "x/y", "mode": 256}]}},
             [VolumeFile("x/y", b"1", 0o400)],
         ),
+        (
+            {"configMap": {"name": "m", "items": [{"key": "a", "path": "./x//y"}]}},
+            [VolumeFile("x/y", b"1", 0o644)],
+        ),
         ({"configMap": {"name": "none", "optional": True}}, []),
         ({"secret": {"secretName": "s", "defaultMode": 292}}, [VolumeFile("k", b"K", 0o444)]),
         (
