@@ -25,6 +25,7 @@ class VolumeFile:
     path: str
     data: bytes
     mode: int
+    owner: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,12 +136,23 @@ def _projected(source: Projection, mode: int, pod: Pod, sources: Sources) -> lis
         token = source.service_account_token
         if token not in sources.tokens:
             return []  # it comes later: see the pod's host
-        # Only root and the pod's group may read it; without a group every user of the pod may.
-        private = 0o600 if pod.spec.security_context.fs_group is not None else mode
-        return [VolumeFile(_safe(token.path), sources.tokens[token].encode(), private)]
+        # It is private to the pod's user and group, if either is known.
+        owner = _only_user(pod)
+        if owner is not None or pod.spec.security_context.fs_group is not None:
+            mode = 0o600
+        return [VolumeFile(_safe(token.path), sources.tokens[token].encode(), mode, owner)]
     if source.cluster_trust_bundle is not None or source.pod_certificate is not None:
         raise MountError("clusterTrustBundle and podCertificate projections are not supported")
     return []
+
+
+def _only_user(pod: Pod) -> int | None:
+    """Return the `runAsUser` that all containers share, if there is one."""
+    spec = pod.spec
+    containers = (*spec.init_containers, *spec.containers, *spec.ephemeral_containers)
+    own = (c.security_context.run_as_user for c in containers)
+    users = {spec.security_context.run_as_user if user is None else user for user in own}
+    return users.pop() if len(users) == 1 else None
 
 
 def _config_map(name: str, references: References, *, optional: bool) -> dict[str, bytes]:

@@ -162,6 +162,27 @@ def test_annotations_are_quoted_as_in_go() -> None:
     assert field_value(made, "metadata.annotations", NODE, ()) == quoted
 
 
+@pytest.mark.parametrize(
+    ("of_pod", "of_init", "mode", "owner"),
+    [
+        ({}, {}, 0o400, None),
+        ({"fsGroup": 5}, {}, 0o600, None),
+        ({"runAsUser": 7}, {}, 0o600, 7),
+        ({"runAsUser": 7}, {"runAsUser": 0}, 0o400, None),
+        ({}, {"runAsUser": 7}, 0o400, None),
+    ],
+)
+def test_a_token_belongs_to_the_only_user(
+    of_pod: dict[str, int], of_init: dict[str, int], mode: int, owner: int | None
+) -> None:
+    source = {"projected": {"defaultMode": 0o400, "sources": [{"serviceAccountToken": {}}]}}
+    init = {"name": "i", "securityContext": of_init}
+    made = pod({"securityContext": of_pod, "initContainers": [init], "volumes": [source]})
+    sources = Sources(NONE, NODE, tokens={wanted_tokens(made)[0]: "t"})
+    files = render_volume(made.spec.volumes[0], made, sources)
+    assert files == [VolumeFile("token", b"t", mode, owner)]
+
+
 def test_a_limit_that_is_not_set_is_the_nodes() -> None:
     _, container = of_spec()
     assert resource_value(container, "limits.memory", "1Gi", NODE) == "8"

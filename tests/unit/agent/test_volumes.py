@@ -81,6 +81,13 @@ def test_a_version_is_swapped_whole(tmp_path: Path) -> None:
     assert len(versions) == 1
 
 
+def test_a_file_gets_its_owner(tmp_path: Path) -> None:
+    of, user = volumes(tmp_path), os.getuid() or 7
+    path = write(of, ("a", "1"))
+    mounted(of, using({"configMap": {"name": "m"}}), [VolumeFile("a", b"1", 0o640, user)])
+    assert (path / "a").stat().st_uid == user
+
+
 def test_what_a_killed_agent_left_half_written_is_mended(tmp_path: Path) -> None:
     of = volumes(tmp_path)
     path = write(of, ("a", "1"))

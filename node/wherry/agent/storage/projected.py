@@ -65,7 +65,7 @@ def _write_version(base: Path, files: Sequence[VolumeFile], group: int | None) -
     if current.is_symlink() and _same(current, wanted, group):
         _link(base, wanted)
         return
-    digest = hashlib.sha256(repr(sorted((p, f.data, f.mode) for p, f in wanted.items())).encode())
+    digest = hashlib.sha256(repr(sorted(wanted.items())).encode())
     version = base / f"..{digest.hexdigest()[:16]}"
     shutil.rmtree(version, ignore_errors=True)  # left by an agent that died while writing
     version.mkdir(mode=0o755)
@@ -74,6 +74,8 @@ def _write_version(base: Path, files: Sequence[VolumeFile], group: int | None) -
         target.parent.mkdir(parents=True, exist_ok=True)
         target.write_bytes(file.data)
         target.chmod(_mode(file, group))
+        if file.owner is not None:
+            os.chown(target, file.owner, -1)
         if group is not None:
             os.chown(target, -1, group)
     fresh = base / "..data_tmp"
@@ -98,6 +100,7 @@ def _same(current: Path, wanted: dict[str, VolumeFile], group: int | None) -> bo
     return there.keys() == wanted.keys() and all(
         p.read_bytes() == wanted[name].data
         and stat.S_IMODE(p.stat().st_mode) == _mode(wanted[name], group)
+        and (wanted[name].owner is None or wanted[name].owner == p.stat().st_uid)
         for name, p in there.items()
     )
 
