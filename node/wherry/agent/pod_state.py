@@ -69,13 +69,30 @@ def ended_for_good(pod: Pod, snapshot: Snapshot, container: Container) -> bool:
 
 
 def finished(pod: Pod, snapshot: Snapshot) -> bool:
-    """Tell whether every app container has ended for good, or an init container has failed so."""
+    """Tell whether every app container has ended for good, or the rest can never start."""
     runtime = snapshot.runtime
+    if pod.spec.restart_policy == "Never" and _lost_only_sandbox(pod, runtime):
+        return True
     for init in pod.spec.init_containers:
         if ended_for_good(pod, snapshot, init) and runtime.attempts(init.name)[0].exit_code != 0:
             return True
     apps = pod.spec.containers
     return bool(apps) and all(ended_for_good(pod, snapshot, c) for c in apps)
+
+
+def _lost_only_sandbox(pod: Pod, runtime: RuntimePod) -> bool:
+    """Tell whether a pod with the policy Never has run in a sandbox that is dead.
+
+    A second one would run the init containers again. Only a pod whose containers ask for restarts
+    themselves gets one; sidecars do not count.
+    """
+    if usable_sandbox(pod, runtime) is not None or not any(map(ended, runtime.containers)):
+        return False
+    inits = (c for c in pod.spec.init_containers if not c.sidecar)
+    return not any(
+        c.restart_policy in ("Always", "OnFailure") or c.restart_policy_rules
+        for c in (*inits, *pod.spec.containers)
+    )
 
 
 def newest(runtime: RuntimePod, name: str) -> ContainerRecord | None:

@@ -108,6 +108,24 @@ def stop(name: str) -> str:
             [StartContainer("i1", 0, 0.0, init=True)],
             id="first init",
         ),
+        pytest.param(
+            {"initContainers": INIT, "restartPolicy": "Never"},
+            [sandbox(ready=False), exited("i1", code=0)],
+            [StopSandbox("s0")],
+            id="Never: no second sandbox",
+        ),
+        pytest.param(
+            {"restartPolicy": "Never"},
+            [sandbox(ready=False)],
+            [StopSandbox("s0"), RunSandbox(1)],
+            id="Never: nothing ran in the first sandbox",
+        ),
+        pytest.param(
+            {"containers": SIDECAR, "restartPolicy": "Never"},
+            [sandbox(ready=False), exited("side")],
+            [StopSandbox("s0"), RunSandbox(1)],
+            id="Never: an app container has its own policy",
+        ),
         pytest.param({"initContainers": INIT}, [sandbox(), running("i1")], [], id="init runs"),
         pytest.param(
             {"initContainers": INIT},
