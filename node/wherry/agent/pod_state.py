@@ -65,7 +65,15 @@ def ended_for_good(pod: Pod, snapshot: Snapshot, container: Container) -> bool:
     if record.id in snapshot.unhealthy and policy != "Never":
         return False  # it has failed a probe, even if it answered SIGTERM with exit code 0
     replaced = changed(container, record) and container in pod.spec.containers
+    if replaced and not record.replaced:
+        replaced = not _reported_ended(pod, record)
     return not replaced and not will_restart(pod, record)
+
+
+def _reported_ended(pod: Pod, record: ContainerRecord) -> bool:
+    """Tell whether it ended before its image changed: one stopped for that is shown as waiting."""
+    said = pod.container_status(record.name)
+    return said is not None and "terminated" in said.state and said.container_id.endswith(record.id)
 
 
 def finished(pod: Pod, snapshot: Snapshot) -> bool:

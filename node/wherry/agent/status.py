@@ -13,6 +13,7 @@ from wherry.agent.conditions import render_conditions
 from wherry.agent.crash_loop import restart_at
 from wherry.agent.plan import Snapshot
 from wherry.agent.pod_state import (
+    changed,
     ended_for_good,
     ending,
     initialized,
@@ -21,7 +22,7 @@ from wherry.agent.pod_state import (
 )
 from wherry.agent.resize_plan import resource_fields
 from wherry.agent.resources import qos_class
-from wherry.agent.restart import current_round, superseded
+from wherry.agent.restart import current_round, superseded, will_restart
 from wherry.agent.runtime import ContainerRecord, ContainerState
 from wherry.agent.storage.runtime_mounts import mount_statuses
 from wherry.agent.views import Container, ContainerStatus, Pod
@@ -196,7 +197,8 @@ def _ended_state(of: _Subject, record: ContainerRecord) -> Json:
         if restart_at(record) > of.snapshot.now:
             message = crash_loop_message(of.container.name, of.pod, record.backoff_s)
             return {"waiting": {"reason": "CrashLoopBackOff", "message": message}}
-        if of.container.name in of.snapshot.failures:
+        replaced = changed(of.container, record) and not will_restart(of.pod, record)
+        if replaced or of.container.name in of.snapshot.failures:
             return {"waiting": _waiting(of)}
         if superseded(of.pod, runtime, record):
             return {"waiting": {"reason": "RestartingAllContainers"}}

@@ -26,6 +26,7 @@ from wherry.agent.plan import (
 from wherry.agent.pod_state import initialized
 from wherry.agent.runtime import ContainerRecord, ContainerState, RuntimePod, Sandbox
 from wherry.agent.runtime_config import BACKOFF_ANNOTATION, IMAGE_ANNOTATION
+from wherry.agent.status import Observed, render_status
 from wherry.agent.sync import (
     sync_pod,
 )
@@ -257,6 +258,21 @@ def test_a_container_is_replaced_when_its_image_changes(policy: str) -> None:
     assert plan(of, has(sandbox(), made_from("i:1", running()))).actions == (kill,)
     ended = made_from("i:1", exited(code=0, backoff_s=300, at=NOW - 1))
     assert plan(of, has(sandbox(), ended)).actions == (StartContainer("c", 1, 0.0),)
+
+
+@pytest.mark.parametrize("policy", ["Always", "OnFailure", "Never"])
+@pytest.mark.parametrize("image_at_exit", ["i:1", "i:2"])
+def test_a_new_image_does_not_rerun_a_finished_container(policy: str, image_at_exit: str) -> None:
+    def using(image: str, **top: Any) -> Pod:
+        apps = [{"name": "a", "image": image}, TWO[1]]
+        return pod({"restartPolicy": policy, "containers": apps}, **top)
+
+    done = dataclasses.replace(exited("a", code=0), annotations={IMAGE_ANNOTATION: "i:1"})
+    runtime, then = has(sandbox(), done, running("b")), using(image_at_exit)
+    status = render_status(then, Snapshot(then, runtime, NOW), Observed(("192.0.2.1",), "x"))
+    again = policy == "Always" or image_at_exit == "i:2"
+    actions = plan(using("i:2", status=status), runtime).actions
+    assert actions == ((StartContainer("a", 1, 0.0),) if again else ())
 
 
 def test_a_sandbox_is_stopped_once() -> None:
