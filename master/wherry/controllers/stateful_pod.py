@@ -91,8 +91,7 @@ def new_claims(sts: StatefulSet, ordinal: int) -> Iterator[Json]:
             "namespace": sts.metadata.namespace,
             "labels": {**(meta.get("labels") or {}), **sts.spec.selector.match_labels},
         }
-        if meta.get("annotations"):
-            made["annotations"] = meta["annotations"]
+        made |= {key: meta[key] for key in ("annotations", "finalizers") if meta.get(key)}
         if owned:
             made["ownerReferences"] = [controller_reference(STATEFUL_SET, sts.metadata)]
         yield {

@@ -18,7 +18,10 @@ OLD = revision(STATEFUL_SET, 1, "nginx:1", hash_label=HASH_LABEL)
 NEW = revision(STATEFUL_SET, 2, "nginx:2", hash_label=HASH_LABEL)
 GOING = {"deletionTimestamp": format_time(NOW)}
 PARALLEL = {"podManagementPolicy": "Parallel"}
-DATA = {"metadata": {"name": "data", "labels": {"tier": "db"}}, "spec": {"accessModes": ["RWO"]}}
+DATA = {
+    "metadata": {"name": "data", "labels": {"tier": "db"}, "finalizers": ["a.io/backup"]},
+    "spec": {"accessModes": ["RWO"]},
+}
 WITH_DATA = {"volumeClaimTemplates": [DATA]}
 
 
@@ -176,6 +179,7 @@ def test_a_pod_has_a_name_a_host_name_and_claims_of_its_own() -> None:
     ]
     [claim] = [a for a in actions if isinstance(a, Create) and a.kind.kind != "Pod"]
     assert claim.exists_ok
+    assert claim.body["metadata"]["finalizers"] == ["a.io/backup"]
     assert claim.body["metadata"]["labels"] == {"tier": "db", "app": "web"}
     assert claim.body["spec"] == DATA["spec"]
 
