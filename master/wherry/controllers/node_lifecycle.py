@@ -139,8 +139,6 @@ def reconcile(
     Returns:
         The status first, then taints and labels, then the pods' readiness.
     """
-    if node.metadata.deleting:
-        return Result()
     actions: list[Action] = []
     left_s = heartbeat.seen_s + grace_s - now
     if left_s <= 0:
@@ -224,7 +222,7 @@ def awaits_eviction(node: Node, *, silent: bool) -> bool:
     """Tell whether a node should get a taint that evicts; it then needs a turn."""
     ready = find(node.status.conditions, "Ready")
     lost = silent or (ready is not None and ready.status != "True")
-    return lost and not _evicting(node) and not node.metadata.deleting
+    return lost and not _evicting(node)
 
 
 def _taints(node: Node, now: float, *, evicts: bool) -> list[Taint]:

@@ -14,6 +14,7 @@ from wherry.controllers.framework import Delete, Emit, Patch, Result
 from wherry.controllers.node_lifecycle import (
     Heartbeat,
     NodeLifecycleController,
+    awaits_eviction,
     observe,
     reconcile,
 )
@@ -169,6 +170,13 @@ def test_a_silent_node_is_marked_in_the_words_of_upstream() -> None:
     }
     assert isinstance(emit, Emit)
     assert emit.message == "Node n1 status is now: NodeNotReady"
+
+
+def test_a_deleted_node_that_a_finalizer_holds_is_still_watched() -> None:
+    held = node(ready("True"))
+    held = replace(held, metadata=replace(held.metadata, deletion_timestamp=format_time(NOW)))
+    assert taints(reconcile(held, [], STALE, now=NOW)) == UNREACHABLE
+    assert awaits_eviction(held, silent=True)
 
 
 def test_its_pods_are_not_ready_any_more() -> None:
