@@ -82,9 +82,9 @@ def reconcile(
     return Result([patch], RESYNC_S)
 
 
-def _uncounted(_caches: Caches, _old: Any, new: ResourceQuota | None) -> Iterable[str]:
-    """Wake a quota whose status is not about its spec; what the API server charges is no reason."""
-    if new is None or new.status.get("hard") == new.spec.get("hard", {}):
+def _uncounted(_caches: Caches, old: Any, new: ResourceQuota | None) -> Iterable[str]:
+    """Wake a quota at first sight, or if its status is not about its spec; a charge is no reason."""
+    if new is None or (old is not None and new.status.get("hard") == new.spec.get("hard", {})):
         return ()
     return (new.metadata.key,)
 

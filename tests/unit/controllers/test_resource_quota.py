@@ -27,12 +27,15 @@ from wherry.controllers.driver import Driver
 from wherry.controllers.resource_quota import ResourceQuotaController
 
 Json = dict[str, Any]
+Story = Callable[[World], Awaitable[None]]
 
 
-def counting(story: Callable[[World], Awaitable[None]], *, slow: bool = False) -> None:
+def counting(story: Story, *, slow: bool = False, before: Story | None = None) -> None:
     """Tell a story on a real registry, with the controller at work."""
 
     async def main(w: World) -> None:
+        if before is not None:
+            await before(w)
         rng = Random(1)
         caches = InformerSet(w.api, rng)
         events = EventRecorder(w.api, w.clock, "test", rng=rng)
@@ -245,3 +248,16 @@ def test_it_is_exact_whoever_writes_at_once(seed: int) -> None:
         assert await used(w) == {"count/configmaps": "0"}
 
     counting(story, slow=True)
+
+
+def test_a_new_leader_credits_what_was_deleted_before_it_started() -> None:
+    async def before(w: World) -> None:
+        await w.create(RESOURCE_QUOTA, "default", name="q", spec={"hard": {"pods": "1"}})
+        full = orjson.dumps({"status": {"hard": {"pods": "1"}, "used": {"pods": "1"}}})
+        await w.api.patch(RESOURCE_QUOTA, "q", full, "default", subresource="status")
+
+    async def story(w: World) -> None:
+        await asyncio.sleep(3)
+        assert await used(w) == {"pods": "0"}
+
+    counting(story, before=before)
