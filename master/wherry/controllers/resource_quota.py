@@ -94,15 +94,17 @@ def _freed(caches: Caches, old: Any, new: Any) -> Iterable[str]:
     return _quotas(caches, old) if new is None else ()
 
 
-def _ended(caches: Caches, old: Any, new: Any) -> Iterable[str]:
-    """Wake the quotas of a pod that ended or is gone."""
-    if old is None or (new is not None and _over(new) == _over(old)):
+def _pod_changed(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    """Wake the quotas of a pod that ended, is gone, or has another spec, as after a resize."""
+    if old is None or (new is not None and _stage(new) == _stage(old)):
         return ()
+    if new is not None and new.metadata.deleting and not new.finished:
+        return ()  # a deletion is a new generation too, but frees nothing yet
     return _quotas(caches, old)
 
 
-def _over(pod: Pod) -> bool:
-    return pod.status.phase in ("Succeeded", "Failed")
+def _stage(pod: Pod) -> tuple[bool, int]:
+    return pod.finished, pod.metadata.generation
 
 
 def _changed(caches: Caches, old: Any, new: Any) -> Iterable[str]:
@@ -123,7 +125,7 @@ def _quotas(caches: Caches, obj: Any) -> list[str]:
     return [quota.metadata.key for quota in found]
 
 
-_WAKES: Final = {POD: _ended, SERVICE: _changed, PERSISTENT_VOLUME_CLAIM: _changed}
+_WAKES: Final = {POD: _pod_changed, SERVICE: _changed, PERSISTENT_VOLUME_CLAIM: _changed}
 
 
 class ResourceQuotaController:

@@ -261,3 +261,17 @@ def test_a_new_leader_credits_what_was_deleted_before_it_started() -> None:
         assert await used(w) == {"pods": "0"}
 
     counting(story, before=before)
+
+
+def test_a_pod_that_shrinks_is_credited_soon() -> None:
+    async def story(w: World) -> None:
+        await w.create(POD, "default", name="p", spec=pod("1"))
+        await quota(w, {"requests.cpu": "1"})
+        [container] = (await w.get(POD, "p", "default"))["spec"]["containers"]
+        container["resources"]["requests"]["cpu"] = "100m"
+        smaller = orjson.dumps({"spec": {"containers": [container]}})
+        await w.api.patch(POD, "p", smaller, "default", subresource="resize")
+        await asyncio.sleep(3)
+        assert await used(w) == {"requests.cpu": "100m"}
+
+    counting(story)
