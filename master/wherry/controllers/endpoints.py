@@ -37,6 +37,7 @@ from wherry.controllers.framework import (
     reference,
     split_key,
 )
+from wherry.controllers.node_lifecycle import NODE_INDEX, node_name_index
 from wherry.controllers.pod_memo import FEWEST_PODS, PodMemo
 from wherry.controllers.topology_hints import ZONE, add_by_cpu, add_near, is_auto, zone_shares
 from wherry.controllers.views import EndpointSlice, SliceEndpoint, to_dict
@@ -414,6 +415,15 @@ def _zone_keys(caches: Caches, old: Node | None, new: Node | None) -> set[str]:
     }
 
 
+def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> set[str]:
+    """Wake the Services of the pods on a node that comes or goes."""
+    node = new or old
+    if node is None or (old is not None and new is not None):
+        return set()
+    pods = caches[POD].by_index(NODE_INDEX, node.metadata.name)
+    return {key for pod in pods for key in pod_service_keys(caches, None, pod)}
+
+
 def _capacity(node: Node) -> tuple[str | None, bool, str]:
     cpu = node.status.allocatable.get("cpu", "")
     return node.metadata.labels.get(ZONE), node_ready(node), cpu
@@ -430,8 +440,13 @@ class EndpointSliceController:
             Source(POD, pod_service_keys, BATCH_S),
             Source(ENDPOINT_SLICE, _slice_keys),
             Source(NODE, _zone_keys),
+            Source(NODE, _node_keys),
         )
-        self.indices = (*INDICES, Index(ENDPOINT_SLICE, SERVICE_NAME, _service_index))
+        self.indices = (
+            *INDICES,
+            Index(ENDPOINT_SLICE, SERVICE_NAME, _service_index),
+            Index(POD, NODE_INDEX, node_name_index),
+        )
         self._memos: dict[str, PodMemo[_Entries]] = {}
 
     async def reconcile(self, key: str, env: Environment) -> Result:
@@ -454,5 +469,8 @@ class EndpointSliceController:
             self._memos[key] = memo
         names = {p.spec.node_name for p in pods}
         nodes = {n: node for n in names if (node := env.caches[NODE].get(n)) is not None}
+        deleted = names - nodes.keys() - {""}
+        if deleted and not service.spec.publish_not_ready_addresses:
+            pods = [p for p in pods if p.spec.node_name not in deleted]
         shares = zone_shares(env.caches[NODE].values()) if is_auto(service) else None
         return Result(reconcile(service, pods, nodes, slices, shares=shares, memo=memo))

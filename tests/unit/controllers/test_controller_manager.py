@@ -385,6 +385,26 @@ def test_endpoints_follow_the_pods(server: Any) -> None:
     play(server, story)
 
 
+@pytest.mark.parametrize(("publish", "left"), [(False, {"n2"}), (True, {"n1", "n2"})])
+def test_pods_of_a_deleted_node_leave_the_slices(publish: bool, left: set[str]) -> None:
+    def nodes(cluster: Cluster) -> set[str]:
+        return {e["nodeName"] for s in cluster.all(kinds.ENDPOINT_SLICE) for e in s["endpoints"]}
+
+    async def story(cluster: Cluster) -> None:
+        spec = {"selector": {"app": "web"}, "publishNotReadyAddresses": publish}
+        await cluster.create(kinds.SERVICE, {"metadata": {"name": "web"}, "spec": spec})
+        await cluster.create(kinds.DEPLOYMENT, deployment(2))
+        await asyncio.sleep(10)
+        await cluster.api.delete(kinds.NODE, "n1")
+        await asyncio.sleep(1)
+        assert nodes(cluster) == left
+        await cluster.add_node("n1")
+        await asyncio.sleep(1)
+        assert nodes(cluster) == {"n1", "n2"}
+
+    play(fake, story)
+
+
 def test_a_namespace_gets_its_account_and_goes_with_everything_in_it(server: Any) -> None:
     async def story(cluster: Cluster) -> None:
         made = await cluster.create(
