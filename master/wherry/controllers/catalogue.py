@@ -28,6 +28,7 @@ from wherry.controllers.load_balancer.controller import LoadBalancerController
 from wherry.controllers.namespace import NamespaceController
 from wherry.controllers.node_lifecycle import NodeLifecycleController
 from wherry.controllers.on_demand import OnDemand
+from wherry.controllers.pod_disruption import StaleDisruptionController
 from wherry.controllers.podgc import PodGC
 from wherry.controllers.policy_status import PolicyStatusController
 from wherry.controllers.provisioning.local_path import local_path_controllers
@@ -167,7 +168,11 @@ CONTROLLERS: Final = (
     ),
     Row("deployment-controller", _plain(DeploymentController), "deployment"),
     Row("device-taint-eviction-controller", _plain(DeviceTaintEvictionController)),
-    Row("disruption-controller", _plain(DisruptionController), "disruption"),
+    Row(
+        "disruption-controller",
+        _plain(DisruptionController, StaleDisruptionController),
+        "disruption",
+    ),
     Row(
         "endpoints-controller",
         _plain(EndpointsController),

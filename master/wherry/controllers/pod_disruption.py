@@ -1,16 +1,22 @@
 """The condition `DisruptionTarget`: why the cluster itself ends a pod. Pure.
 
 A Job's failure policy can tell by it a pod that failed from one that was in the way.
-Source: kubernetes `pkg/controller/podgc`, `pkg/controller/tainteviction`.
+If no deletion follows the condition, it is set to False, so that it excuses no later failure.
+Source: kubernetes `pkg/controller/podgc`, `pkg/controller/tainteviction`, `pkg/controller/disruption`.
 """
 
-from typing import Any
+from collections.abc import Sequence
+from typing import Any, Final
 
 from wherry.api.kinds import POD
-from wherry.api.objects import Pod
-from wherry.controllers.conditions import condition, find
-from wherry.controllers.framework import Patch
+from wherry.api.objects import Condition, Pod
+from wherry.api.times import parse_time
+from wherry.controllers.conditions import condition, find, with_condition
+from wherry.controllers.framework import Caches, Environment, Index, Patch, Result, Source
 from wherry.controllers.views import to_dict
+
+TARGET: Final = "DisruptionTarget"
+STALE_S: Final = 120.0
 
 
 def mark(pod: Pod, why: tuple[str, str] | None, now: float, *, failed: bool = False) -> Patch:
@@ -23,8 +29,13 @@ def mark(pod: Pod, why: tuple[str, str] | None, now: float, *, failed: bool = Fa
         failed: Whether no agent is left that could say how the pod ended; then it has failed.
     """
     conditions = list(pod.status.conditions)
-    if why is not None and find(conditions, "DisruptionTarget") is None:
-        conditions.append(condition("DisruptionTarget", "True", *why, now))
+    old = find(conditions, TARGET)
+    if why is not None and (old is None or old.status != "True"):
+        conditions = with_condition(conditions, condition(TARGET, "True", *why, now))
+    return _patch(pod, conditions, failed=failed)
+
+
+def _patch(pod: Pod, conditions: Sequence[Condition], *, failed: bool = False) -> Patch:
     plain = [
         {k: v for k, v in to_dict(c).items() if v and k != "lastUpdateTime"} for c in conditions
     ]
@@ -41,3 +52,40 @@ def mark(pod: Pod, why: tuple[str, str] | None, now: float, *, failed: bool = Fa
         uid=meta.uid,
         revision=meta.resource_version,
     )
+
+
+def reconcile(pod: Pod, now: float) -> Result:
+    """Set the condition to False where no deletion has followed it in time."""
+    due = _stale_at(pod)
+    if due is None:
+        return Result()
+    if due > now:
+        return Result(again_s=due - now)
+    reset = condition(TARGET, "False", "", "", now)
+    return Result([_patch(pod, with_condition(pod.status.conditions, reset))])
+
+
+def _stale_at(pod: Pod) -> float | None:
+    """Return the date by which the pod should be deleted; an agent ends pods without deleting."""
+    for c in pod.status.conditions:
+        if c.type == TARGET and c.status == "True" and c.reason != "TerminationByKubelet":
+            since = parse_time(c.last_transition_time) if c.last_transition_time else 0.0
+            return since + STALE_S if pod.active else None
+    return None
+
+
+def _marked_keys(_caches: Caches, _old: Pod | None, new: Pod | None) -> Sequence[str]:
+    return () if new is None or _stale_at(new) is None else (new.metadata.key,)
+
+
+class StaleDisruptionController:
+    """Runs `reconcile` for pods that have the condition."""
+
+    name = "stale-pod-disruption-controller"
+    sources = (Source(POD, _marked_keys),)
+    indices: tuple[Index, ...] = ()
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """See `reconcile` of this module."""
+        pod: Pod | None = env.caches[POD].get(key)
+        return Result() if pod is None or not env.current else reconcile(pod, env.now)

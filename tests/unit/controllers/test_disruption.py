@@ -7,6 +7,7 @@ from workload_objects import NOW, Json, meta, owner, pod, view
 
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
+from wherry.controllers import pod_disruption
 from wherry.controllers.disruption import DELETION_TIMEOUT_S, Scale, reconcile
 from wherry.controllers.framework import Emit, Patch, Result
 from wherry.controllers.views import DisruptionBudget
@@ -124,3 +125,30 @@ def test_a_status_that_is_right_is_not_written(count: int) -> None:
     status = patch_of(reconcile(budget(minAvailable=2), pods(count), SCALES, NOW))
     again = reconcile(budget(status, minAvailable=2), pods(count), SCALES, NOW + 60)
     assert again.actions == []
+
+
+def target(status: str = "True", reason: str = "PreemptionByScheduler", **fields: Any) -> Pod:
+    marked = {"type": "DisruptionTarget", "status": status, "reason": reason}
+    conditions = [{**marked, "lastTransitionTime": format_time(NOW)}]
+    return pod("a", status={"conditions": conditions}, **fields)
+
+
+def test_a_mark_that_no_deletion_follows_is_reset_and_can_be_set_again() -> None:
+    assert pod_disruption.reconcile(target(), NOW + 20) == Result(again_s=100)
+    [reset] = patch_of(pod_disruption.reconcile(target(), NOW + 120))["conditions"]
+    assert (reset["status"], reset.get("reason")) == ("False", None)
+    [again] = pod_disruption.mark(target("False"), ("Why", ""), NOW).body["status"]["conditions"]
+    assert (again["status"], again["reason"]) == ("True", "Why")
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        target("False"),
+        target(reason="TerminationByKubelet"),
+        target(phase="Failed"),
+        target(deletionTimestamp=format_time(NOW)),
+    ],
+)
+def test_marks_that_are_never_stale(given: Pod) -> None:
+    assert pod_disruption.reconcile(given, NOW + 999) == Result()
