@@ -36,6 +36,7 @@ class Observed:
     updated: int
     ready: int
     available: int
+    terminating: int | None
     wanted: int
     new_name: str
     failure: Condition | None
@@ -48,11 +49,13 @@ class Observed:
             for rs in [*([new] if new is not None else []), *sets]
             if (c := find(rs.status.conditions, "ReplicaFailure")) is not None
         ]
+        going = [rs.status.terminating_replicas for rs in sets if rs.status.observed_generation]
         return Observed(
             replicas=sum(rs.status.replicas for rs in sets),
             updated=new.status.replicas if new is not None else 0,
             ready=sum(rs.status.ready_replicas for rs in sets),
             available=sum(rs.status.available_replicas for rs in sets),
+            terminating=None if None in going else sum(n or 0 for n in going),
             wanted=rollout.total(sets),
             new_name=new.metadata.name if new is not None else "",
             failure=failures[0] if failures else None,
@@ -90,6 +93,7 @@ def next_status(d: Deployment, seen: Observed, *, failure: str, now: float) -> D
         ready_replicas=seen.ready,
         available_replicas=seen.available,
         unavailable_replicas=max(0, seen.wanted - seen.available),
+        terminating_replicas=seen.terminating,
         collision_count=d.status.collision_count,
         conditions=conditions,
     )
@@ -208,7 +212,7 @@ def again_after(d: Deployment, seen: Observed, now: float) -> float | None:
 
 
 def status_patch(d: Deployment, status: DeploymentStatus) -> Patch:
-    """Write the whole status; zero counters are left out of the object, as upstream does."""
+    """Write the whole status; most zero counters are left out of the object, as upstream does."""
     body: Json = {
         "observedGeneration": status.observed_generation,
         "replicas": status.replicas or None,
@@ -216,6 +220,7 @@ def status_patch(d: Deployment, status: DeploymentStatus) -> Patch:
         "readyReplicas": status.ready_replicas or None,
         "availableReplicas": status.available_replicas or None,
         "unavailableReplicas": status.unavailable_replicas or None,
+        "terminatingReplicas": status.terminating_replicas,
         "collisionCount": status.collision_count,
         "conditions": [to_json(c, updated=True) for c in status.conditions] or None,
     }

@@ -12,6 +12,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from wherry.api.kinds import POD, REPLICA_SET, REPLICATION_CONTROLLER, Kind
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.selectors import LabelSelector, selector_from
@@ -120,6 +122,9 @@ def reconcile(
     actions: list[Action] = []
     available, again_s = count_available(active, owner.min_ready_s, now)
     status = _status(owner, active, available, failure, now, current=current)
+    if owner.kind is REPLICA_SET:
+        going = (p.metadata.deleting and not p.finished for p in pods)
+        status = replace(status, terminating_replicas=sum(going) if len(active) < len(pods) else 0)
     if status != owner.status:
         actions.append(_set_status(owner, status))
     if current and not owner.meta.deleting and len(active) != owner.replicas:
@@ -297,7 +302,7 @@ def _status(
 
 
 def _set_status(owner: Replicator, status: ReplicaSetStatus) -> Patch:
-    """Write the whole status; zero counters are left out of the object, as upstream does."""
+    """Write the whole status; most zero counters are left out of the object, as upstream does."""
     body: Json = {
         "replicas": status.replicas,
         "fullyLabeledReplicas": status.fully_labeled_replicas or None,
@@ -306,6 +311,8 @@ def _set_status(owner: Replicator, status: ReplicaSetStatus) -> Patch:
         "observedGeneration": status.observed_generation,
         "conditions": [to_json(c) for c in status.conditions] or None,
     }
+    if status.terminating_replicas is not None:
+        body["terminatingReplicas"] = status.terminating_replicas
     return Patch(
         owner.kind,
         owner.meta.namespace,

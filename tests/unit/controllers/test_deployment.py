@@ -418,6 +418,16 @@ def test_counters_and_a_sets_failure_show_in_the_status() -> None:
     assert condition(result, "ReplicaFailure") == ("True", "FailedCreate")
 
 
+@pytest.mark.parametrize(
+    ("status", "want"),
+    [({"terminatingReplicas": 1}, 3), ({"observedGeneration": 0}, 2), ({}, None)],
+)
+def test_terminating_pods_are_summed_where_all_sets_tell(status: Json, want: int | None) -> None:
+    sets = [replica_set("v1", 8, terminatingReplicas=2), replica_set("v2", 3, **status)]
+    result = reconcile(deployment(image="v2"), sets, now=NOW)
+    assert status_of(result)["terminatingReplicas"] == want
+
+
 # -- whole roll-outs --------------------------------------------------------------------
 
 

@@ -26,6 +26,8 @@ from wherry.controllers.replication import (
 )
 from wherry.controllers.views import ReplicaSet, ReplicationController
 
+COUNTED = {"observedGeneration": 1, "terminatingReplicas": 0}
+
 
 def replica_set(wanted: int, *, min_ready_s: int = 0, **status: Any) -> ReplicaSet:
     return view(
@@ -38,7 +40,7 @@ def replica_set(wanted: int, *, min_ready_s: int = 0, **status: Any) -> ReplicaS
                 "selector": {"matchLabels": {"app": "web"}},
                 "template": template(),
             },
-            "status": {"observedGeneration": 1, **status},
+            "status": {**COUNTED, **status},
         },
     )
 
@@ -82,33 +84,37 @@ CASES = [
         "a stale cache decides status only",
         replica_set(3),
         (pod("a"),),
-        [{**steady(1), "observedGeneration": 1}],
+        [{**steady(1), **COUNTED}],
         current=False,
     ),
     Case(
-        "a pod being deleted is already gone",
+        "a pod being deleted counts as terminating only",
         replica_set(1, **steady(1)),
         (pod("a"), pod("b", deletionTimestamp=format_time(NOW))),
-        [],
+        [{**steady(1), **COUNTED, "terminatingReplicas": 1}],
     ),
     Case(
         "a finished pod does not count",
         replica_set(1, **steady(1)),
-        (pod("a"), pod("b", phase="Failed")),
+        (
+            pod("a"),
+            pod("b", phase="Failed"),
+            pod("c", phase="Failed", deletionTimestamp=format_time(NOW)),
+        ),
         [],
     ),
     Case(
         "ready is not yet available, and labels count",
         replica_set(1, min_ready_s=60),
         (pod("a", labels={"other": "label"}),),
-        [{"replicas": 1, "readyReplicas": 1, "observedGeneration": 1}],
+        [{"replicas": 1, "readyReplicas": 1, **COUNTED}],
     ),
     Case(
         "too many",
         replica_set(1, **steady(2)),
         (pod("a"), pod("b", ready=False)),
         [
-            {**steady(2), "readyReplicas": 1, "availableReplicas": 1, "observedGeneration": 1},
+            {**steady(2), "readyReplicas": 1, "availableReplicas": 1, **COUNTED},
             ("delete", "b"),
         ],
     ),
@@ -173,6 +179,8 @@ def test_a_replication_controller_selects_its_template_labels() -> None:
     assert read.replicas == 1
     assert read.selector.matches({"app": "web"})
     assert not read.selector.matches({"app": "other"})
+    status = brief(list(reconcile(read, [pod("a")], now=NOW).actions))
+    assert status == [{**steady(1), "observedGeneration": 1}]
 
 
 CHEAPEST_FIRST: list[dict[str, Any]] = [
