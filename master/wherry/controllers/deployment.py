@@ -155,7 +155,7 @@ def reconcile(
         failure: Why the last pass could not create the new ReplicaSet.
 
     Returns:
-        Actions in order, the status last; `again_s` is when the progress deadline ends.
+        Actions in order; `again_s` is when the progress deadline ends.
     """
     new = find_new(d, sets)
     old = sorted((rs for rs in sets if rs is not new), key=by_age)
@@ -289,13 +289,16 @@ def _finish(
     this: _Pass, before: Sequence[ReplicaSet], failure: str, *, collision_count: int | None = None
 ) -> Result:
     actions = [*this.patches(before), *this.actions]
-    d = replace(this.d, status=replace(this.d.status, conditions=this.conditions))
+    # A creation that is refused again ends the pass, so the status that tells of it goes first.
+    refused = bool(failure) and this.new is None
+    conditions = this.d.status.conditions if refused else this.conditions
+    d = replace(this.d, status=replace(this.d.status, conditions=conditions))
     observed = Observed.of(this.new, this.sets)
     status = next_status(d, observed, failure=failure, now=this.now)
     if collision_count is not None:
         status = replace(status, collision_count=collision_count)
     if status != this.d.status:
-        actions.append(status_patch(this.d, status))
+        actions.insert(0 if refused else len(actions), status_patch(this.d, status))
     return Result(actions, again_after(replace(this.d, status=status), observed, this.now))
 
 

@@ -755,3 +755,24 @@ def test_a_cron_job_runs_each_minute_and_its_jobs_expire() -> None:
         assert made == [f"c-{first + n}" for n in range(3)]
 
     play(registry, story)
+
+
+def test_a_deployment_tells_that_its_replica_set_is_refused() -> None:
+    def progress(cluster: Cluster) -> list[str]:
+        conditions = cluster.all(kinds.DEPLOYMENT)[0].get("status", {}).get("conditions", ())
+        return [c["reason"] for c in conditions if c["type"] == "Progressing"]
+
+    async def story(cluster: Cluster) -> None:
+        spec = {"hard": {"count/replicasets.apps": "0"}}
+        await cluster.create(kinds.RESOURCE_QUOTA, {"metadata": {"name": "q"}, "spec": spec})
+        await asyncio.sleep(1)
+        await cluster.create(kinds.DEPLOYMENT, deployment(1))
+        await asyncio.sleep(2)
+        assert progress(cluster) == ["ReplicaSetCreateError"]
+        before = cluster.all(kinds.DEPLOYMENT)
+        await asyncio.sleep(10)
+        assert cluster.all(kinds.DEPLOYMENT) == before
+        await cluster.api.delete(kinds.RESOURCE_QUOTA, "q", "default")
+        await until(lambda: progress(cluster) == ["NewReplicaSetAvailable"])
+
+    play(registry, story)
