@@ -398,7 +398,7 @@ def test_pods_of_a_deleted_node_leave_the_slices(publish: bool, left: set[str]) 
         await cluster.api.delete(kinds.NODE, "n1")
         await asyncio.sleep(1)
         assert nodes(cluster) == left
-        await cluster.add_node("n1")
+        await cluster.create(kinds.NODE, {"metadata": {"name": "n1"}})
         await asyncio.sleep(1)
         assert nodes(cluster) == {"n1", "n2"}
 
