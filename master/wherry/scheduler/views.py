@@ -7,7 +7,7 @@ mean to the selectors when it creates a pod.
 import msgspec
 
 from wherry.api import objects
-from wherry.api.objects import LabelSelector, ObjectMeta, View
+from wherry.api.objects import LabelSelector, ObjectMeta, View, pod
 
 
 class PodAffinityTerm(View, frozen=True, kw_only=True):
@@ -62,6 +62,18 @@ class SchedulingGate(View, frozen=True, kw_only=True):
     name: str = ""
 
 
+class ImageSource(View, frozen=True, kw_only=True):
+    """`.image` of a volume."""
+
+    reference: str = ""
+
+
+class Volume(pod.Volume, frozen=True, kw_only=True):
+    """Entry of `.spec.volumes`."""
+
+    image: ImageSource | None = None
+
+
 class PodSpec(objects.PodSpec, frozen=True, kw_only=True):
     """`.spec` of a Pod."""
 
@@ -69,6 +81,7 @@ class PodSpec(objects.PodSpec, frozen=True, kw_only=True):
     topology_spread_constraints: list[TopologySpreadConstraint] = []
     scheduling_gates: list[SchedulingGate] = []
     preemption_policy: str | None = None
+    volumes: list[Volume] = []  # type: ignore[assignment]  # only read
 
 
 class ContainerStatus(objects.ContainerStatus, frozen=True, kw_only=True):

@@ -311,6 +311,8 @@ def test_images_that_are_there_need_not_be_pulled() -> None:
     info = pod("p", containers=[{"name": "c", "image": "nginx"}])
     assert scores(ImageLocality(), info, nodes) == {"a": 48, "b": 0}  # half of the nodes have it
     assert scores(ImageLocality(), pod("p"), nodes) is None
+    mounting = pod("p", volumes=[{"name": "v", "image": {"reference": "nginx"}}])
+    assert scores(ImageLocality(), mounting, nodes) == {"a": 48, "b": 0}
 
 
 def test_pods_without_requests_count_for_the_score() -> None:

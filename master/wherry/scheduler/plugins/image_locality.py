@@ -51,9 +51,10 @@ class ImageLocality:
 def _pulled(pod: PodInfo, cluster: Cluster) -> list[tuple[str, float]]:
     """Return the pod's images that any node has, each with the share of nodes that have it."""
     spec = pod.pod.spec
+    images = [container.image for container in (*spec.init_containers, *spec.containers)]
+    images += [volume.image.reference for volume in spec.volumes if volume.image]
     found = []
-    for container in (*spec.init_containers, *spec.containers):
-        image = _full_name(container.image)
+    for image in map(_full_name, images):
         if sizes := cluster.image_sizes(image):
             found.append((image, len(sizes) / len(cluster.nodes)))
     return found
