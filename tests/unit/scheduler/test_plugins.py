@@ -292,6 +292,13 @@ def test_strategies_pack_or_follow_a_line() -> None:
     line = requested_to_capacity_ratio([(0, 0), (50, 10), (100, 0)])
     assert scores(NodeResourcesFit(strategy=line), want, nodes, a=bound) == {"a": 100, "b": 50}
     assert [line(used, 100) for used in (0, 25, 75, 100, 200)] == [0, 50, 50, 0, 0]
+    assert requested_to_capacity_ratio([(0, 10), (30, 0)])(10, 100) == 67
+    rising = NodeResourcesFit(strategy=requested_to_capacity_ratio([(0, 0), (100, 10)]))
+    sizes: dict[str, dict[str, Any]] = {
+        "25 and 50": {"memory": "4Gi"},
+        "25 and 0": {"memory": "1Ti"},
+    }
+    assert scores(rising, want, sizes) == {"25 and 50": 38, "25 and 0": 25}
 
 
 def test_an_extended_resource_is_scored_for_pods_that_ask_for_it() -> None:

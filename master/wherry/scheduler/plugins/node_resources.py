@@ -80,19 +80,21 @@ class NodeResourcesFit:
         nodes: Iterable[NodeInfo],
         cluster: Cluster,  # noqa: ARG002
     ) -> Sequence[int] | None:
-        """Average the scores of the resources after the pod has come."""
+        """Average the resources' scores with the pod; a shape's mean skips zeros and is rounded."""
         if self.strategy is least_allocated and self.weights == _EVEN:
             return _least_allocated(pod, nodes)
         return [self._score(pod, info) for info in nodes]
 
     def _score(self, pod: PodInfo, info: NodeInfo) -> int:
         total = weights = 0
+        shaped = self.strategy not in (least_allocated, most_allocated)
         for name, weight in self.weights.items():
             capacity = info.allocatable.of(name)
             if capacity and (name in (CPU, MEMORY, EPHEMERAL) or pod.requests.of(name)):
-                total += weight * self.strategy(_used(name, pod, info), capacity)
-                weights += weight
-        return total // weights if weights else 0
+                score = self.strategy(_used(name, pod, info), capacity)
+                total += weight * score
+                weights += weight if score or not shaped else 0
+        return (total + (weights // 2 if shaped else 0)) // weights if weights else 0
 
 
 def _used(name: str, pod: PodInfo, info: NodeInfo) -> int:
@@ -146,7 +148,7 @@ def requested_to_capacity_ratio(shape: Sequence[tuple[int, int]]) -> Strategy:
             return shape[0][1] * 10
         for (left, low), (right, high) in pairwise(shape):
             if percent <= right:
-                return low * 10 + (high - low) * 10 * (percent - left) // (right - left)
+                return low * 10 + int((high - low) * 10 * (percent - left) / (right - left))
         return shape[-1][1] * 10
 
     return score
