@@ -11,7 +11,7 @@ bounded; the assumed pod holds its place until the watch shows the binding.
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from random import Random
 from typing import Any, Final
 
@@ -136,9 +136,10 @@ class Term:
             self._changed_nodes.add(node)
         self._happened(ClusterEvent.POD_ADDED, self.cache.pod(uid))
 
-    def _nominate(self, info: PodInfo, node: str) -> None:
+    def _nominate(self, info: PodInfo, node: str, victims: Iterable[str] = ()) -> None:
         if node:
-            self._nominations.add(info, node)
+            self._changed_nodes |= {self._nominations.node_of(info.uid)} - {"", node}  # it moves
+            self._nominations.add(info, node, victims)
         else:
             self._end_nomination(info.uid)
 
@@ -333,7 +334,7 @@ class Term:
         for other in self._nominations.behind(info, answer.node):
             self._nominations.remove(other.uid)
             self.queue.wake((other.uid,))
-        self._nominations.add(info, answer.node, (victim.uid for victim in answer.victims))
+        self._nominate(info, answer.node, (victim.uid for victim in answer.victims))
         return answer
 
     def _reserve(self, info: PodInfo, decision: Decision) -> None:

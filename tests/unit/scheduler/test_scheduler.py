@@ -535,6 +535,21 @@ def test_the_room_of_a_deleted_nominee_is_offered_to_others() -> None:
     play(story)
 
 
+def test_the_room_of_a_nominee_that_moves_is_offered_to_others() -> None:
+    async def story(cluster: Cluster) -> None:
+        await cluster.add_nodes("n1", cpu="2")
+        await cluster.add_pods("victim", cpu="1", nodeName="n1")
+        await cluster.add_pods("high", cpu="2", priority=9)
+        await until(lambda: "nominatedNodeName" in cluster.pod("high").get("status", {}))
+        await cluster.add_pods("p", cpu="1")
+        moved = b'{"status": {"nominatedNodeName": "n2"}}'
+        await waits_for(
+            cluster, cluster.api.patch(POD, "high", moved, "default", subresource="status")
+        )
+
+    play(story)
+
+
 def running_with(cpu: str, *conditions: Json) -> bytes:
     has = {"name": "c", "resources": {"requests": {"cpu": cpu}}, "allocatedResources": {"cpu": cpu}}
     return orjson.dumps({"status": {"containerStatuses": [has], "conditions": conditions}})
