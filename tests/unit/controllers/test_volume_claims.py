@@ -178,6 +178,20 @@ def test_delete_and_recycle() -> None:
     play(told)
 
 
+def test_pods_of_a_new_claim_of_the_same_name_do_not_hold_up_recycling() -> None:
+    async def told(s: Story) -> None:
+        await s.create(volume("v", node="n2", persistentVolumeReclaimPolicy="Recycle"), claim("c"))
+        await s.delete(PVC, "c")
+        [name] = s.placed()
+        await s.create(volume("w", node="n1"), claim("c"), pod_with("p", volumes=mounts("c")))
+        assert s.placed()["p"] == "n1"
+        done = b'{"status": {"phase": "Succeeded"}}'
+        await s.world.api.patch(POD, name, done, "kube-system", subresource="status")
+        await until(lambda: s.field(PV, "status.phase") == {"v": "Available", "w": "Bound"})
+
+    play(told)
+
+
 @pytest.mark.parametrize("spec", [{"claimRef": None}, {"persistentVolumeReclaimPolicy": "Retain"}])
 def test_a_volume_that_is_taken_back_loses_its_recycler(spec: dict[str, object]) -> None:
     async def told(s: Story) -> None:

@@ -152,7 +152,7 @@ def _recycle(volume: PersistentVolume, caches: Caches) -> list[Action]:
         return _fail(volume, _NOT_RECYCLED, "No recycler plugin found for the volume!")
     pods = pods_of(caches, volume.claim_key)
     users = sorted(pod.metadata.key for pod in pods if pod.spec.node_name and not pod.finished)
-    if users:
+    if users and caches[CLAIM].get(volume.claim_key) is None:  # else they use that claim's volume
         return [normal(VOLUME, meta, _NOT_RECYCLED, f"Volume is used by pods: {','.join(users)}")]
     name = _recycler_name(volume)
     pod: Pod | None = caches[POD].get(f"{_RECYCLER_NAMESPACE}/{name}")
