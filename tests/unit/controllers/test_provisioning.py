@@ -201,3 +201,8 @@ def test_a_claim_chooses_the_name_of_a_secret_but_not_its_namespace() -> None:
     for bad in (("s", "${pvc.name}"), ("${pvc.annotations['bad']}", "ns"), ("s", "")):
         with pytest.raises(BackendError):
             secret(*bad)
+
+
+@pytest.mark.parametrize("key", ["csi.storage.k8s.io/fstype", "fsType", "fstype"])
+def test_a_class_names_its_file_system(key: str) -> None:
+    assert csi_parameters.fs_type(StorageClass(parameters={"type": "ssd", key: "xfs"})) == "xfs"

@@ -88,7 +88,7 @@ class CSIBackend:
         }
         own = parameters.secret(order, "provisioner")
         block = claim.spec.volume_mode == "Block"
-        fs_type = "" if block else chosen.parameters.get(parameters.FS_TYPE, "")
+        fs_type = "" if block else parameters.fs_type(chosen)
         request = pb.CreateVolumeRequest(
             name=order.name,
             capacity_range=_at_least(claim.requested_bytes),

@@ -14,7 +14,7 @@ from wherry.controllers.framework import Caches
 from wherry.controllers.provisioning.backend import BackendError, Order, WrongNodeError
 
 _PREFIX: Final = "csi.storage.k8s.io/"
-FS_TYPE: Final = f"{_PREFIX}fstype"
+_FS_TYPE: Final = f"{_PREFIX}fstype"
 SECRET_FIELDS: Final = {
     "controller-publish": "controllerPublishSecretRef",
     "controller-expand": "controllerExpandSecretRef",
@@ -22,7 +22,7 @@ SECRET_FIELDS: Final = {
     "node-publish": "nodePublishSecretRef",
     "node-expand": "nodeExpandSecretRef",
 }
-_RESERVED: Final = {FS_TYPE} | {
+_RESERVED: Final = {_FS_TYPE} | {
     f"{_PREFIX}{use}-secret-{part}"
     for use in ("provisioner", *SECRET_FIELDS)
     for part in ("name", "namespace")
@@ -38,6 +38,13 @@ def driver_parameters(order: Order) -> dict[str, str]:
                 f'found unknown parameter key "{key}" with reserved namespace {_PREFIX}'
             )
     return given
+
+
+def fs_type(storage_class: StorageClass) -> str:
+    """Return the file system that the class asks for; the older key `fsType` may have any case."""
+    given = storage_class.parameters
+    older = (value for key, value in given.items() if key.lower() == "fstype")
+    return given.get(_FS_TYPE) or next(older, "")
 
 
 def secret(order: Order, use: str) -> SecretReference | None:
