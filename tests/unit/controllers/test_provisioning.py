@@ -187,9 +187,10 @@ def test_the_class_does_not_displace_another_default() -> None:
     play(story)
 
 
-def test_a_claim_chooses_the_name_of_a_secret_but_not_its_namespace() -> None:
+@pytest.mark.parametrize("use", ["node-stage-", ""])
+def test_a_claim_chooses_the_name_of_a_secret_but_not_its_namespace(use: str) -> None:
     def secret(name: str, namespace: str) -> SecretReference | None:
-        key = "csi.storage.k8s.io/node-stage-secret-"
+        key = f"csi.storage.k8s.io/{use}secret-"
         chosen = StorageClass(parameters={f"{key}name": name, f"{key}namespace": namespace})
         meta = ObjectMeta(name="data", namespace="ns", annotations={"key": "k", "bad": "../x"})
         order = Order("pv", PersistentVolumeClaim(metadata=meta), chosen, None)

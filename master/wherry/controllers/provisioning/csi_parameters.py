@@ -23,8 +23,8 @@ SECRET_FIELDS: Final = {
     "node-expand": "nodeExpandSecretRef",
 }
 _RESERVED: Final = {_FS_TYPE} | {
-    f"{_PREFIX}{use}-secret-{part}"
-    for use in ("provisioner", *SECRET_FIELDS)
+    f"{_PREFIX}{use}secret-{part}"
+    for use in ("", "provisioner-", *(f"{each}-" for each in SECRET_FIELDS))
     for part in ("name", "namespace")
 }
 
@@ -51,6 +51,8 @@ def secret(order: Order, use: str) -> SecretReference | None:
     """Return the Secret that the class names for a use; a claim's author cannot choose its namespace."""
     given, claim = order.storage_class.parameters, order.claim.metadata
     name, namespace = (given.get(f"{_PREFIX}{use}-secret-{part}") for part in ("name", "namespace"))
+    if not name and not namespace:  # the class may have one Secret for all uses
+        name, namespace = (given.get(f"{_PREFIX}secret-{part}") for part in ("name", "namespace"))
     if not name and not namespace:
         return None
     if not name or not namespace:
