@@ -18,7 +18,7 @@ from storage_story import CLAIM, VOLUME, Json, Masters, claim_spec, masters
 from wherry.agent.fleet import FleetConfig, HollowFleet
 from wherry.agent.node_object import NodeIdentity
 from wherry.api import local_path
-from wherry.api.kinds import NODE, POD, STORAGE_CLASS
+from wherry.api.kinds import NODE, POD, SECRET, STORAGE_CLASS, VOLUME_ATTACHMENT
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import (
     IS_DEFAULT_CLASS,
@@ -32,6 +32,7 @@ from wherry.api.objects.storage import (
 from wherry.controllers.driver import Pass
 from wherry.controllers.provisioning import csi_parameters
 from wherry.controllers.provisioning.backend import BackendError, Order
+from wherry.controllers.provisioning.csi import CSIBackend
 from wherry.controllers.provisioning.lifecycle import Deleter
 
 
@@ -207,3 +208,25 @@ def test_a_claim_chooses_the_name_of_a_secret_but_not_its_namespace(use: str) ->
 @pytest.mark.parametrize("key", ["csi.storage.k8s.io/fstype", "fsType", "fstype"])
 def test_a_class_names_its_file_system(key: str) -> None:
     assert csi_parameters.fs_type(StorageClass(parameters={"type": "ssd", key: "xfs"})) == "xfs"
+
+
+@pytest.mark.parametrize(("name", "sent"), [("login", {"user": "me"}), ("gone", {})])
+def test_a_disk_is_deleted_also_without_its_secret(name: str, sent: dict[str, str]) -> None:
+    driver = AsyncMock()
+
+    class Connected(CSIBackend):
+        def _connect(self):
+            return contextlib.nullcontext(driver)
+
+    async def story(world: World) -> None:
+        await world.create(SECRET, "default", name="login", stringData={"user": "me"})
+        key = "volume.kubernetes.io/provisioner-deletion-secret-"
+        meta = {"annotations": {f"{key}name": name, f"{key}namespace": "default"}}
+        body = {"metadata": meta, "spec": {"csi": {"driver": "disks", "volumeHandle": "d1"}}}
+        caches = {VOLUME_ATTACHMENT: SimpleNamespace(by_index=lambda *_: ())}
+        env = Pass(caches, 0.0, current=True, failure="", api=world.api)
+        await Connected("disks", "").delete(msgspec.convert(body, PersistentVolume), env)
+        [request] = driver.stub.DeleteVolume.call_args.args
+        assert (request.volume_id, dict(request.secrets)) == ("d1", sent)
+
+    in_world(story)

@@ -1,7 +1,7 @@
 """The `Backend` that calls the Controller service of a CSI driver."""
 
 from collections.abc import AsyncIterator, Collection, Iterable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -131,9 +131,9 @@ class CSIBackend:
         ref = SecretReference(
             name=noted.get(_DELETION_NAME, ""), namespace=noted.get(_DELETION_NAMESPACE, "")
         )
-        request = pb.DeleteVolumeRequest(
-            volume_id=_source(volume).volume_handle, secrets=await _secrets(ref, env)
-        )
+        request = pb.DeleteVolumeRequest(volume_id=_source(volume).volume_handle)
+        with suppress(BackendError):  # the Secret may have gone with the claim's namespace
+            request.secrets.update(await _secrets(ref, env))
         async with self._connect() as driver:
             await driver.stub.DeleteVolume(request, timeout=CALL_TIMEOUT_S)
         return None
