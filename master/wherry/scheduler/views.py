@@ -81,7 +81,7 @@ class PodSpec(objects.PodSpec, frozen=True, kw_only=True):
     topology_spread_constraints: list[TopologySpreadConstraint] = []
     scheduling_gates: list[SchedulingGate] = []
     preemption_policy: str | None = None
-    volumes: list[Volume] = []  # type: ignore[assignment]  # only read
+    volumes: tuple[Volume, ...] = ()
 
 
 class ContainerStatus(objects.ContainerStatus, frozen=True, kw_only=True):

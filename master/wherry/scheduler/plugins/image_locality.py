@@ -53,11 +53,11 @@ def _pulled(pod: PodInfo, cluster: Cluster) -> list[tuple[str, float]]:
     spec = pod.pod.spec
     images = [container.image for container in (*spec.init_containers, *spec.containers)]
     images += [volume.image.reference for volume in spec.volumes if volume.image]
-    found = []
-    for image in map(_full_name, images):
-        if sizes := cluster.image_sizes(image):
-            found.append((image, len(sizes) / len(cluster.nodes)))
-    return found
+    return [
+        (image, len(sizes) / len(cluster.nodes))
+        for image in map(_full_name, images)
+        if (sizes := cluster.image_sizes(image))
+    ]
 
 
 def _score(size: int, pod: PodInfo) -> int:
