@@ -1,10 +1,12 @@
 """Reads a webhook's AdmissionReview, and refuses one that does not answer the request. Pure."""
 
+from base64 import b64decode
 from typing import Any, Final
 
 import msgspec
 
 from wherry.api.errors import Cause, StatusError, UnavailableError
+from wherry.kinds.schema import scalar
 
 GROUP: Final = "admission.k8s.io"
 _MOST_WARNED: Final = 4096
@@ -38,14 +40,16 @@ class Response(msgspec.Struct, rename="camel"):
     uid: str | None = None
     allowed: bool | None = None
     status: _Status | None = None
-    patch: bytes | None = None
+    patch: str | list[int] | None = None
     patch_type: str | None = None
     audit_annotations: dict[str, str] | None = None
     warnings: list[str] | None = None
 
     def operations(self) -> list[dict[str, Any]]:
-        """Return the JSON patch."""
-        return msgspec.json.decode(self.patch or b"[]", type=list[dict[str, Any]] | None) or []
+        """Return the JSON patch. Go reads bytes from base64 in lines, or from a list of numbers."""
+        sent = self.patch or ""
+        raw = b64decode(scalar.base64(sent)) if isinstance(sent, str) else bytes(sent)
+        return msgspec.json.decode(raw or b"[]", type=list[dict[str, Any]] | None) or []
 
     def bounded_warnings(self) -> list[str]:
         """Return the warnings, cut so that clients accept the headers."""
@@ -99,7 +103,7 @@ def read_response(body: bytes, uid: str, version: str, *, mutating: bool) -> Res
         response = review.response
         if response is not None and response.allowed and mutating:
             response.operations()
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise _invalid(str(error)) from error
     if response is None:
         raise _invalid("webhook response was absent")
