@@ -91,6 +91,11 @@ def answered(change: Callable[[Any, Any], object]) -> Any:
     return converted(review, orjson.dumps(review | {"response": response}))
 
 
+def test_a_success_may_have_null_as_its_message() -> None:
+    [obj] = answered(lambda response, _: response["result"].update(message=None))
+    assert obj["apiVersion"] == V2.api_version
+
+
 def test_a_webhook_changes_no_metadata_but_labels_and_annotations() -> None:
     [obj] = answered(lambda _, obj: obj["metadata"].update(labels={"a": "b"}, finalizers=["f"]))
     assert obj["metadata"] == {"name": "a", "labels": {"a": "b"}}

@@ -15,7 +15,7 @@ Object = dict[str, Any]
 
 class _Result(View, frozen=True):
     status: str = ""
-    message: str = ""
+    message: str | None = None
 
 
 class _Response(View, frozen=True):
