@@ -128,6 +128,25 @@ def test_a_pod_gets_what_its_runtime_class_says() -> None:
     in_world(story)
 
 
+@pytest.mark.parametrize(
+    ("more", "seconds"),
+    [
+        ({}, [None]),
+        ({"key": "node.kubernetes.io/unreachable", "tolerationSeconds": 900}, [300, 900]),
+        ({"key": "node.kubernetes.io/unreachable", "tolerationSeconds": 5}, [300, 300]),
+        ({"effect": "NoSchedule"}, [300, 300, None]),
+    ],
+)
+def test_the_wider_toleration_of_pod_and_runtime_class_stays(more: Any, seconds: Any) -> None:
+    async def story(w: World) -> None:
+        scheduling = {"tolerations": [{"operator": "Exists", "effect": "NoExecute"} | more]}
+        await w.create(kinds.RUNTIME_CLASS, name="r", handler="h", scheduling=scheduling)
+        spec = await pod(w, runtimeClassName="r")
+        assert [each.get("tolerationSeconds") for each in spec["tolerations"]] == seconds
+
+    in_world(story)
+
+
 def test_an_ingress_without_a_class_gets_the_newest_default() -> None:
     async def story(w: World) -> None:
         async def class_of(annotations: dict[str, str], **spec: Any) -> Any:

@@ -4,6 +4,7 @@ Source: kubernetes `plugin/pkg/admission/runtimeclass`.
 """
 
 from collections.abc import Mapping
+from math import inf
 from typing import Final
 
 import orjson
@@ -37,8 +38,10 @@ class RuntimeClass(Plugin):
                     f"pod.spec.nodeSelector[{key}] = {own}"
                 )
         for toleration in scheduling.get("tolerations", ()):
-            if toleration not in spec.setdefault("tolerations", []):
-                spec["tolerations"].append(toleration)
+            there = spec.get("tolerations", ())
+            if not any(_covers(each, toleration) for each in there):
+                kept = [each for each in there if not _covers(toleration, each)]
+                spec["tolerations"] = [*kept, toleration]
 
     async def validate(self, request: Request, view: View) -> None:
         """Refuse an overhead that is not the class's."""
@@ -61,6 +64,16 @@ async def _class_of(request: Request, view: View) -> Object:
     if found is None:
         raise request.forbidden(f'pod rejected: RuntimeClass "{name}" not found')
     return dict(orjson.loads(found.object))
+
+
+def _covers(wide: Object, narrow: Object) -> bool:
+    """Tell whether a toleration makes another needless, whose shorter time would evict the pod."""
+    same_test = all(wide.get(field) == narrow.get(field) for field in ("operator", "value"))
+    return (
+        all(wide.get(field) in (None, "", narrow.get(field)) for field in ("key", "effect"))
+        and (same_test or wide.get("operator") == "Exists")
+        and bool(wide.get("tolerationSeconds", inf) >= narrow.get("tolerationSeconds", inf))
+    )
 
 
 def _amounts(quantities: Mapping[str, str]) -> Object:
