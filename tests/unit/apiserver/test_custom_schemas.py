@@ -104,6 +104,7 @@ CELLS = [
     ('.list[?(@.type == "Ready")].count', "integer", 2), (".list[?(@.count<2)].type", "string", "Old"),
     (".list[-1:].count", "string", "2"), (".list[*].count", "boolean", None), (".list[2]", "string", None),
     (r".a\.test/b", "string", '["c"]'), ("..since", "date", "60s"), (".list[", "string", None),
+    (".list[].type", "string", "Old"), (".list[?(.type == 'Ready')].count", "integer", 2),
 ]
 # fmt: on
 

@@ -22,9 +22,9 @@ _STEP: Final = r"""(?x)
   | (?P<all>\.\*|\[\*\])
   | \.(?P<field>(?:\\.|[^.\[\]\\\s])*)
   | \['(?P<quoted>[^']*)'\]
-  | \[(?P<index>-?\d+)\]
+  | \[(?P<index>-?\d+|)\]
   | \[(?P<slice>(?:-?\d+)?:(?:-?\d+)?)\]
-  | \[\?\(\s*@(?P<filter>.*?)\)\]
+  | \[\?\(\s*@?(?P<filter>.*?)\)\]
 """
 _COMPARISONS: Final = {
     "==": operator.eq,
@@ -68,7 +68,8 @@ def _step(kind: str, text: str) -> Find:
             return lambda value: (value,)
         return lambda value: (value[name],) if isinstance(value, dict) and name in value else ()
     if kind == "index":
-        return _slice(int(text), int(text) + 1 or None)
+        index = int(text or 0)
+        return _slice(index, index + 1 or None)
     if kind == "slice":
         return _slice(*(int(end) if end else None for end in text.split(":")))
     if kind == "filter":
