@@ -99,6 +99,7 @@ TEXTS = [
     ("duration", "3 days", "3"), ("email", "Ann <a@b.test>", "a"), ("hostname", "a-b.test", "a-.test"),
     ("ipv4", "10.0.0.1", "::1"), ("isbn", "978-0321751041", "0321751044"), ("mac", "0000.5e00.5301", "00:00:5e"),
     ("uri", "urn:a", "a/b"), ("uuid4", "0000000A-0000-4000-8000-000000000000", "0" * 32),
+    ("duration", "PT5M", "P1Y"), ("duration", "1 hour, 30 minutes", "an hour"),
 ]
 CELLS = [
     ('.list[?(@.type == "Ready")].count', "integer", 2), (".list[?(@.count<2)].type", "string", "Old"),

@@ -3,6 +3,7 @@
 import ipaddress
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import date
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -50,21 +51,25 @@ _UNITS_S: Final = {
     "d|day.*": 86400,
     "wk?|week.*": 7 * 86400,
 }
-_AMOUNT: Final = r"([0-9]+)\s*([a-zµ]+)\s*"
+_AMOUNT: Final = r"(?<![0-9])([0-9]+)\s*([a-zµ]+)"
 
 
 def duration_s(text: str) -> float:
-    """Parse the format `duration`, which is Go's or `1 week 2d`; raises `ValueError`."""
-    if not re.fullmatch(f"(?:{_AMOUNT})+", text.lower()):
+    """Parse the format `duration`; raises `ValueError`.
+
+    It is Go's, or any text that has amounts with known units in it: `1 week, 2d`, `PT5M`.
+    """
+    with suppress(ValueError):
         return parse_duration(text)
-    return sum(float(n) * _unit_s(unit) for n, unit in re.findall(_AMOUNT, text.lower()))
-
-
-def _unit_s(unit: str) -> float:
-    for pattern, seconds in _UNITS_S.items():
-        if re.fullmatch(pattern, unit):
-            return seconds
-    raise ValueError(f"unknown unit {unit!r}")
+    parts_s = [
+        float(amount) * seconds
+        for amount, unit in re.findall(_AMOUNT, text.lower())
+        for pattern, seconds in _UNITS_S.items()
+        if re.fullmatch(pattern, unit)
+    ]
+    if not parts_s:
+        raise ValueError(f"unable to parse {text} as duration")
+    return sum(parts_s)
 
 
 _date: Final = _all(_matches(r"\d{4}-\d\d-\d\d"), _parses(date.fromisoformat))
