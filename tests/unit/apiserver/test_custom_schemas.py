@@ -185,6 +185,16 @@ def test_definitions_that_are_refused(crd: Any, message: str) -> None:
     assert message in refused.value.message
 
 
+def test_a_default_below_a_map_may_rely_on_the_defaults_of_its_fields() -> None:
+    size = (
+        "{type: object, default: {}, required: [a], properties: {a: {type: integer, default: 1}}}"
+    )
+    values = {"type": "object", "properties": {"size": load(size)}}
+    schema = {"type": "object", "additionalProperties": values}
+    accepted(definition(version(yaml.dump(schema))))
+    assert settled(schema, {"k": {}}) == {"k": {"size": {"a": 1}}}
+
+
 def damaged(value: Any) -> Any:
     """Yield the value with one part, at any depth, null or empty."""
     yield from (None, type(value)())

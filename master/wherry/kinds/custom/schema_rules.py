@@ -244,12 +244,11 @@ def _branches(path: str, schema: Schema) -> Iterator[Cause]:
 
 
 def _defaults(path: str, node: Structural) -> Iterator[Cause]:
+    """Check defaults. As upstream, those below a map are checked only in the objects that get them."""
     if "default" in node.schema:
         yield from _default(f"{path}.default", node, node.schema["default"])
     for name, child in node.properties.items():
         yield from _defaults(f"{path}.properties[{name}]", child)
-    if node.values is not None:
-        yield from _defaults(f"{path}.additionalProperties", node.values)
     if "items" in node.schema:
         yield from _defaults(f"{path}.items", node.items)
 
