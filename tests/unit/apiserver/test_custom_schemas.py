@@ -173,6 +173,12 @@ def test_ratcheting_pairs_elements_only_by_keys() -> None:
     assert len(list(validate({"items": schema["items"]}, "", new, old))) == 2
 
 
+@pytest.mark.parametrize("schema", [KEYED, "{x-list-type: set}"])
+def test_a_list_that_had_duplicates_can_still_change(schema: str) -> None:
+    old = load("[{k: a}, {k: a}]")
+    assert not list(validate(load(schema), "", [*old, {"k": "b"}], old))
+
+
 @pytest.mark.parametrize(("name", "good", "bad"), TEXTS)
 def test_formats(name: str, good: str, bad: str) -> None:
     assert (FORMATS[name](good), FORMATS[name](bad)) == (True, False)

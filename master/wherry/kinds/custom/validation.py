@@ -124,13 +124,14 @@ def _array(schema: Schema, path: str, value: list[Any], old: Any) -> Iterator[Ca
         for index, item in enumerate(value):
             yield from validate(items, f"{path}[{index}]", item)
         return
-    paired = old if keys and isinstance(old, list) else ()
+    paired = old if isinstance(old, list) else ()
     olds = {canonical(_identity(item, keys)): item for item in paired}
-    seen = set()
+    was_unique, seen = len(olds) == len(paired), set()
     for index, item in enumerate(value):
         key = canonical(_identity(item, keys))
-        yield from validate(items, f"{path}[{index}]", item, olds.get(key, ABSENT))
-        if key in seen:
+        before = olds.get(key, ABSENT) if keys else ABSENT
+        yield from validate(items, f"{path}[{index}]", item, before)
+        if was_unique and key in seen:
             yield fields.duplicate(f"{path}[{index}]", _identity(item, keys))
         seen.add(key)
 
