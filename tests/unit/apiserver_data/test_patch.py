@@ -44,6 +44,7 @@ OBJECTS = st.dictionaries(st.text("ab/~", max_size=2), VALUES, max_size=4)
         ({"a": 1}, [{"op": "add", "path": "/c", "value": {"d": {}}}], {"a": 1, "c": {"d": {}}}),
         ({"a": [1]}, [{"op": "add", "path": "/a/-", "value": [2]}], {"a": [1, [2]]}),
         ({"/": 9, "~1": 10}, [{"op": "test", "path": "/~01", "value": 10}], {"/": 9, "~1": 10}),
+        ({}, [{"op": "replace", "path": "/a", "value": 2}], {"a": 2}),
         ({"/": 9}, [{"op": "replace", "path": "/~1", "value": 1}], {"/": 1}),
         # the rest
         ({"a": [1, 2]}, [{"op": "copy", "from": "/a", "path": "/b"}, {"op": "add", "path": "/b/-", "value": 3}],
@@ -74,7 +75,8 @@ def test_operations(doc: Any, ops: Any, result: Any) -> None:
         [{"op": "test", "path": "/x", "value": 1}],
         [{"op": "test", "path": "/x/y", "value": None}],
         [{"op": "remove", "path": "/x"}],
-        [{"op": "replace", "path": "/x", "value": 1}],
+        [{"op": "replace", "path": "/x/y", "value": 1}],
+        [{"op": "replace", "path": "/l/5", "value": 1}],
         [{"op": "add", "path": "/x/y", "value": 1}],
         [{"op": "add", "path": "/l/5", "value": 1}],
         [{"op": "add", "path": "/l/-3", "value": 1}],

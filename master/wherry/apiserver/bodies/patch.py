@@ -219,7 +219,8 @@ class _Target:
             self.doc = value
             return
         parent, last = self._parent(path)
-        _child(parent, last)
+        if not isinstance(parent, dict):  # unlike RFC 6902, Kubernetes sets a missing field
+            _child(parent, last)
         parent[_index(last, len(parent)) if isinstance(parent, list) else last] = value
 
     def _move(self, op: dict[str, Any]) -> None:
