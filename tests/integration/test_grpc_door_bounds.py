@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import grpc.aio
 import pytest
@@ -19,6 +20,7 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import CONFIG_MAP, DEPLOYMENT, POD
 from wherry.apiserver.grpc.message import batches
+from wherry.apiserver.grpc.service import ClusterService
 from wherry.client.api import EventType, PatchType, WatchEvent
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
@@ -249,3 +251,18 @@ def test_a_draining_server_finishes_what_it_has_read_of_a_batch_and_ends_it(pki:
             forever.set()
 
     in_loop(main)
+
+
+def test_a_watcher_that_vanishes_during_a_write_is_no_bug(pki, caplog, monkeypatch) -> None:
+    """gRPC either cancels the handler or fails its write, whichever it notices first."""
+    failing = AsyncMock(side_effect=grpc.aio.InternalError("execute_batch"))
+    monkeypatch.setattr(ClusterService, "_stream", failing)
+
+    async def main() -> None:
+        async with doors(pki) as [door], secure_channel(pki, door) as channel:
+            watch = ClusterStub(channel).Watch(pb.WatchRequest(resource=MAPS))
+            assert await watch.read() is grpc.aio.EOF
+
+    in_loop(main)
+    assert failing.await_count == 1
+    assert "Traceback" not in caplog.text

@@ -2,10 +2,11 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any, NoReturn, TypeVar
 
+import grpc.aio
 import orjson
 from msgspec.structs import replace
 
@@ -175,8 +176,9 @@ class ClusterService(ClusterServicer):
                 bookmarks=True,
             )
             events = self._verbs.watch(ctx, action, options)
-            await context.send_initial_metadata(())
-            await self._stream(context, events)
+            with suppress(grpc.aio.InternalError):  # the client went away during a write
+                await context.send_initial_metadata(())
+                await self._stream(context, events)
 
         await self._call(context, "watch", request, perform)
 
@@ -192,7 +194,8 @@ class ClusterService(ClusterServicer):
             try:
                 reply = await self._batched(caller, request)
                 async with writing:
-                    await context.write(reply)
+                    with suppress(grpc.aio.InternalError):  # as in Watch
+                        await context.write(reply)
             finally:
                 slots.release()
 
