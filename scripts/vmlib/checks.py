@@ -220,6 +220,12 @@ def _back(on: Cluster, machine: Machine, before: Mapping[str, Instance]) -> None
     everybody_answers(on)
 
 
+def no_log_has_a_traceback(machine: Machine) -> None:
+    """Restarts and reboots are ordinary events to every process."""
+    found = machine.attempt("grep", "-r", "-B1", "-A30", "^Traceback", f"{cluster.STATE}/logs")
+    _check(found.returncode == 1, f"the logs of {machine.guest.name} are not clean", found.stdout)
+
+
 def instances(on: Cluster) -> dict[str, Instance]:
     """All pods of the checks by name."""
     found = {}

@@ -52,6 +52,9 @@ def check(layout: Layout, steps: Steps) -> None:
             checks.outside_names_resolve(on, machine)
     with steps.step("power loss of node"):
         checks.pods_survive_a_power_loss(on, node)
+    with steps.step("no log has a traceback"):
+        for machine in on.machines:
+            checks.no_log_has_a_traceback(machine)
 
 
 def _join_with_plain_cgroups(layout: Layout, third: Machine, steps: Steps) -> None:
