@@ -82,6 +82,8 @@ class AuditLog(Collector):
         if not record.received:
             record.received = now
             record.audit_id = record.audit_id or new_uid(self._rng)
+        if stage in self._policy.omit_stages:
+            return
         if stage != "ResponseComplete":
             if self._policy.rule(record.user, record.asked, stage) is None:
                 return
@@ -97,7 +99,7 @@ class AuditLog(Collector):
         if self._timer is not None:
             self._timer.cancel()
         pending, self._pending, self._timer = self._pending, [], None
-        rendered = (render(self._policy, record, stage, now=at) for record, stage, at in pending)
+        rendered = [render(self._policy, record, stage, now=at) for record, stage, at in pending]
         if not (lines := list(filter(None, rendered))):
             return
         self._events += len(lines)

@@ -16,10 +16,10 @@ def describe(record: Record, request: Request) -> None:
     headers = request.headers
     record.audit_id, record.uri = request.audit_id, request.target
     record.user_agent = headers.get("user-agent", "")
-    record.source_ips = [request.peer.address]
+    record.source_ips = (request.peer.address,)
     if "x-forwarded-for" in headers:
         forwarded = headers["x-forwarded-for"].replace(",", " ").split()[-_MOST_PROXIES:]
-        record.source_ips[:0] = filter(_is_address, forwarded)
+        record.source_ips = (*filter(_is_address, forwarded), *record.source_ips)
     record.body, record.content_type = request.body, headers.get("content-type", "")
 
 

@@ -6,7 +6,7 @@ So the audit policy sees the authenticated user, flow schemas see the impersonat
 request that is forbidden takes a seat of its own flow.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from wherry.apiserver.access.gate import Gate, acting, authorize
@@ -28,7 +28,8 @@ class Filters:
         self, gate: Gate, audit: AuditLog | None = None, flows: FlowControl | None = None
     ) -> None:
         self._gate = gate
-        self._audit = audit
+        self.log: Callable[[Record, Stage], None] = audit.log if audit else lambda *_: None
+        """Tells the audit log that a request has reached a stage."""
         self._flows = flows
         self.audited = audit is not None
         """Whether a `Record` needs more than its attributes."""
@@ -65,8 +66,3 @@ class Filters:
             if decision.allowed:
                 return
         authorize(self._gate, ctx.user, attributes)
-
-    def log(self, record: Record, stage: Stage) -> None:
-        """Tell the audit log that a request has reached a stage."""
-        if self._audit is not None:
-            self._audit.log(record, stage)
