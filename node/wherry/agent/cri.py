@@ -89,8 +89,7 @@ class CriRuntime:
             ("grpc.min_reconnect_backoff_ms", 100),
             ("grpc.max_reconnect_backoff_ms", 1000),
             ("grpc.use_local_subchannel_pool", 1),
-            # Each costs CPU in every call, and none helps on a Unix socket.
-            ("grpc.enable_retries", 0),
+            # Both cost CPU in every call, and neither helps on a Unix socket.
             ("grpc.enable_channelz", 0),
             ("grpc.http2.bdp_probe", 0),
         ]
