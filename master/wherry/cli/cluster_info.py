@@ -66,7 +66,7 @@ async def cluster_info(server: Server) -> ClusterInfo:
         ) from error
     except StatusError as error:
         raise UnavailableError(
-            f"{url} cannot read its store: {error}; do a majority of the masters run?"
+            f"{url} cannot read its store: {error}; check that a majority of the masters is up"
         ) from error
     try:
         return read_cluster_info(orjson.loads(raw))
