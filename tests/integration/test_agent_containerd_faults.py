@@ -82,6 +82,7 @@ def test_a_containerd_that_says_nothing_has_not_refused(containerd: ContainerdHo
             await runtime.version()
             os.kill(containerd.pid, signal.SIGSTOP)
             try:
+                await asyncio.to_thread(os.waitid, os.P_PID, containerd.pid, os.WSTOPPED)
                 with pytest.raises(UnavailableError, match="does not answer: Deadline Exceeded"):
                     await runtime.version()
             finally:
