@@ -83,6 +83,20 @@ def test_no_object_outlives_its_definition(seed: int) -> None:
     in_world(run, slow=True, seed=seed)
 
 
+def test_a_watch_ends_only_after_its_client_could_see_the_definition_go() -> None:
+    async def run(w: World) -> None:
+        await define(w)
+        watch = w.api.watch(V1, revision=(await w.api.list(V1)).revision)
+        end = asyncio.ensure_future(anext(watch, None))
+        await w.api.delete(CRD, V1.qualified)
+        await asyncio.sleep(0.8)
+        assert await w.objects(CRD) == []
+        assert not end.done()
+        assert await end is None
+
+    in_world(run)
+
+
 def test_of_two_definitions_one_gets_a_name_and_the_other_when_it_is_free() -> None:
     async def run(w: World) -> None:
         other = Registry(w.store, clock=w.clock, rng=random.Random(2))

@@ -29,6 +29,9 @@ from wherry.store.kv import Event, KeyValue
 log = logging.getLogger(__name__)
 Object = dict[str, Any]
 RETRY_S: Final = 0.5
+_LINGER_S: Final = 1.0
+"""How long watches outlive their kind, as upstream. An operator must see the definition go before it
+watches again: kopf exits on the 404."""
 _BUILT_IN: Final = frozenset(kind.qualified for kind in BUILT_IN)
 
 
@@ -158,7 +161,10 @@ class Definitions:
         if known.rows:
             self._catalogue.remove(*known.rows)
             self._converter.forget()
-            known.follower.cache.end_watches()
+            if rows:
+                known.follower.cache.end_watches()
+            else:
+                asyncio.get_running_loop().call_later(_LINGER_S, known.follower.cache.end_watches)
         self._catalogue.add(*rows)
         known.rows = rows
 
