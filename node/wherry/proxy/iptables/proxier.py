@@ -44,7 +44,7 @@ class IptablesProxier:
             await self.update(list(applied - wanted), list(wanted - applied), facts)
             return
         self._facts = None
-        self._parts.clear()
+        self._parts.clear()  # `_render` counts them to choose compact rules
         self._parts = await self._render(portals, facts)
         desired = combine(self._in_order(), facts)
         await self._restore(_repairs(desired, await self._iptables.save(), facts))
