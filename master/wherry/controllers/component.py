@@ -20,7 +20,7 @@ from wherry.api.clock import Clock
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION
 from wherry.client.api import Api
 from wherry.client.election import LeaderElector
-from wherry.client.events import EventRecorder
+from wherry.client.events import GATHER_S, EventRecorder
 from wherry.controllers.caches import InformerSet
 from wherry.controllers.catalogue import choose
 from wherry.controllers.config import ControllerManagerConfig
@@ -94,7 +94,9 @@ class ControllerManager:
         for row in choose(self._config.controllers):
             for controller in row.make(self._config, self._clock):
                 source = row.source or controller.name
-                events = EventRecorder(self._api, self._clock, source, rng=self._rng)
+                events = EventRecorder(
+                    self._api, self._clock, source, rng=self._rng, gather_s=GATHER_S
+                )
                 recorders.append(events)
                 driver = Driver(
                     controller,

@@ -22,7 +22,7 @@ from wherry.api.kinds import (
 from wherry.api.objects import Decoder, Service
 from wherry.client.api import Api
 from wherry.client.election import LeaderElector
-from wherry.client.events import EventRecorder
+from wherry.client.events import GATHER_S, EventRecorder
 from wherry.client.informer import HasMetadata, Informer
 from wherry.scheduler.assumed import Claimable
 from wherry.scheduler.binder import DefaultBinder
@@ -125,7 +125,9 @@ class Scheduler:
         """Run until cancelled."""
         config = self._config
         events = {
-            profile.name: EventRecorder(self._api, self._clock, profile.name, rng=self._rng)
+            profile.name: EventRecorder(
+                self._api, self._clock, profile.name, rng=self._rng, gather_s=GATHER_S
+            )
             for profile in config.profiles
         }
 

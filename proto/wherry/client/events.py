@@ -29,6 +29,9 @@ _BURST: Final = 25
 _REFILL_S: Final = 1.0
 _OBJECT_BURST: Final = 25
 _OBJECT_REFILL_S: Final = 300.0
+_MOST_GATHERED: Final = 64
+"""Events of one round; a flood of them must not slow down the writes that they report on."""
+GATHER_S: Final = 0.5
 MESSAGE_BYTES: Final = 1024
 """Longest message; the API refuses longer ones."""
 
@@ -47,6 +50,12 @@ class _Recorded:
     reason: str
     message: str
     at_s: float
+
+    @property
+    def series(self) -> tuple[str, ...]:
+        """Return what repeats of this event have in common."""
+        about = (self.ref.get(part, "") for part in ("kind", "namespace", "name", "uid"))
+        return (*about, self.type, self.reason, self.message)
 
 
 def reference(obj: Any) -> dict[str, Any]:
@@ -72,8 +81,8 @@ class EventRecorder:
         component: `source.component`, such as `kubelet` or `default-scheduler`.
         host: `source.host`, "" for none.
         rng: Names of the Event objects.
-        gather_s: How long an event waits for others. Those about different objects are then written
-            concurrently, so that they share a call; with 0, one after the other.
+        gather_s: How long an event waits for others. They are then written concurrently, so that
+            they share a call; with 0, one after the other.
     """
 
     def __init__(
@@ -136,13 +145,13 @@ class EventRecorder:
                 await self._write_in_order([self._queue.popleft()])
 
     async def _write_gathered(self) -> None:
-        await asyncio.sleep(self._gather_s)
-        by_object: dict[str, list[_Recorded]] = {}
-        while self._queue:
+        await asyncio.sleep(self._gather_s / (1 if len(self._queue) < _MOST_GATHERED else 3))
+        by_series: dict[tuple[str, ...], list[_Recorded]] = {}
+        for _ in range(min(len(self._queue), _MOST_GATHERED)):
             entry = self._queue.popleft()
-            by_object.setdefault(entry.ref.get("name", ""), []).append(entry)
+            by_series.setdefault(entry.series, []).append(entry)
         async with asyncio.TaskGroup() as tasks:
-            for entries in by_object.values():
+            for entries in by_series.values():
                 tasks.create_task(self._write_in_order(entries))
 
     async def _write_in_order(self, entries: list[_Recorded]) -> None:
@@ -154,16 +163,7 @@ class EventRecorder:
                 await asyncio.sleep(_REFILL_S / _BURST)
 
     async def _write(self, entry: _Recorded) -> None:
-        ref = entry.ref
-        key = (
-            ref.get("kind", ""),
-            ref.get("namespace", ""),
-            ref.get("name", ""),
-            ref.get("uid", ""),
-            entry.type,
-            entry.reason,
-            entry.message,
-        )
+        ref, key = entry.ref, entry.series
         namespace = ref.get("namespace") or "default"
         now = format_time(entry.at_s)
         known = self._series.get(key)
@@ -177,7 +177,9 @@ class EventRecorder:
             else:
                 known.count += 1
                 return
-        name = f"{ref.get('name', 'event')[:200]}.{self._rng.getrandbits(64):016x}"
+        # kubectl shows the events of one second in the order of their names.
+        suffix = f"{int(entry.at_s * 1e9):016x}{self._rng.getrandbits(32):08x}"
+        name = f"{ref.get('name', 'event')[:200]}.{suffix}"
         body = {
             "metadata": {"name": name, "namespace": namespace},
             "involvedObject": ref,

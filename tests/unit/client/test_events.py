@@ -91,3 +91,20 @@ def test_one_object_is_not_written_about_without_end() -> None:
         task.cancel()
 
     virtual_loop.run(main())
+
+
+def test_names_sort_as_the_events_happened_also_beyond_one_round() -> None:
+    async def main() -> None:
+        clock = VirtualClock()
+        api = FakeApi(clock)
+        recorder = EventRecorder(api, clock, "kubelet", rng=Random(1), gather_s=0.5)
+        task = asyncio.ensure_future(recorder.run())
+        for n in range(200):
+            recorder.event({**REF, "uid": str(n)}, "Normal", "Pulled", str(n))
+            await asyncio.sleep(0.001)
+        await until(lambda: len(api.objects(EVENT)) == 200)
+        events = sorted(api.objects(EVENT), key=lambda e: e["metadata"]["name"])
+        assert [int(e["message"]) for e in events] == list(range(200))
+        task.cancel()
+
+    virtual_loop.run(main())
