@@ -10,6 +10,7 @@ anywhere stored. Pods are looked at only by the Recreate strategy, which must no
 Source: kubernetes `pkg/controller/deployment`.
 """
 
+import dataclasses
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -61,6 +62,8 @@ from wherry.controllers.revision import (
 from wherry.controllers.views import Deployment, ReplicaSet
 
 _COALESCE_S: Final = 0.01
+_FIRST_PODS_S: Final = 0.05
+"""The pause in which a new ReplicaSet makes and counts its pods, which saves a status write."""
 
 
 @dataclass(slots=True)
@@ -299,7 +302,18 @@ def _finish(
         status = replace(status, collision_count=collision_count)
     if status != this.d.status:
         actions.insert(0 if refused else len(actions), status_patch(this.d, status))
-    return Result(actions, again_after(replace(this.d, status=status), observed, this.now))
+    again_s = again_after(replace(this.d, status=status), observed, this.now)
+    created = any(isinstance(action, Create) for action in actions)
+    return Result(_one_status_write(actions), again_s, _FIRST_PODS_S if created else 0.0)
+
+
+def _one_status_write(actions: list[Action]) -> list[Action]:
+    """Let the revision and the status share a patch."""
+    match actions:
+        case [*rest, Patch(subresource="status") as one, Patch(subresource="status") as other]:
+            return [*rest, dataclasses.replace(other, body=one.body | other.body)]
+        case _:
+            return actions
 
 
 def _ref(d: Deployment) -> dict[str, Any]:

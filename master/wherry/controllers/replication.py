@@ -129,6 +129,8 @@ def reconcile(
         actions.append(_set_status(owner, status))
     if current and not owner.meta.deleting and len(active) != owner.replicas:
         actions += _scale(owner, active, now, related or {})
+        if not (pods or failure or owner.status.observed_generation):
+            del actions[:-1]  # nothing to count yet; the first pod, or its refusal, brings a pass
     return Result(actions, again_s, _pause_s(owner.status, status))
 
 
