@@ -5,6 +5,7 @@ with every pod are left out: those about its veth, the bridge, and link-local ad
 """
 
 import asyncio
+import contextlib
 import errno
 import socket
 import sys
@@ -12,6 +13,8 @@ from typing import Protocol
 
 from wherry.host.thread import HostThread
 
+_POD_PAUSE_S = 0.1
+"""A pod brings a dozen messages; each would wake the process."""
 _RTMGRP_LINK = 0x1
 _RTMGRP_IPV4_IFADDR = 0x10
 _RTMGRP_IPV4_ROUTE = 0x40
@@ -54,12 +57,14 @@ class NetlinkEvents:
             self._socket = await self._host.call(_open)
         loop = asyncio.get_running_loop()
         try:
-            while _is_about_a_pod(await loop.sock_recv(self._socket, 65536)):
-                pass
             while True:
-                self._socket.recv(65536)
-        except BlockingIOError:
-            return
+                messages = [await loop.sock_recv(self._socket, 65536)]
+                with contextlib.suppress(BlockingIOError):
+                    while True:
+                        messages.append(self._socket.recv(65536))
+                if not all(map(_is_about_a_pod, messages)):
+                    return
+                await asyncio.sleep(_POD_PAUSE_S)
         except OSError as error:
             # ENOBUFS says that events were dropped, which is an event as well.
             if error.errno != errno.ENOBUFS:
