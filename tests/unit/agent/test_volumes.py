@@ -290,9 +290,17 @@ def test_fs_group_is_applied_once_for_a_pod(tmp_path: Path, policy: str, next_po
     (data / "file").chmod(0o600)
     assert mounted(volumes(tmp_path), made).host_path == str(data), "a new agent, and no master"
     assert mode(data / "file") == 0o600
+    mounted(volumes(tmp_path), using(CLAIMED, securityContext={"fsGroup": os.getgid() + 1}))
+    assert (data / "file").stat().st_gid == os.getgid(), "in use with another group"
     asyncio.run(of.remove("u"))
     mounted(of, made)
     assert mode(data / "file") == next_pod
+
+
+def test_fs_group_makes_projected_files_readable_for_owner_and_group(tmp_path: Path) -> None:
+    made = using({"configMap": {"name": "m"}}, securityContext={"fsGroup": os.getgid()})
+    mount = mounted(volumes(tmp_path), made, [VolumeFile("a", b"", 0o100)])
+    assert mode(Path(mount.host_path, "a")) == 0o540
 
 
 @pytest.mark.parametrize(

@@ -50,7 +50,7 @@ class LocalDriver(BuiltInDriver):
 
 
 def _apply_group(request: Request, path: Path) -> None:
-    """Apply fsGroup unless a pod that uses the volume has done so, which a file tells.
+    """Apply fsGroup unless a pod that uses the volume has applied its own, which a file tells.
 
     A restart of the agent or a second pod must not change the files under a running program:
     PostgreSQL, for one, refuses a data directory that its group may write.
@@ -60,6 +60,6 @@ def _apply_group(request: Request, path: Path) -> None:
         return
     pod_dir = request.directory.parents[2]
     mark = Path(STATE, f"group-{security.fs_group}", request.directory.name)
-    if not any((other / mark).exists() for other in pod_dir.parent.iterdir()):
+    if not any(pod_dir.parent.glob(f"*/{STATE}/group-*/{mark.name}")):
         give_to_group(path, security.fs_group, security.fs_group_change_policy)
     (pod_dir / mark).mkdir(parents=True, exist_ok=True)

@@ -89,7 +89,7 @@ def _write_version(base: Path, files: Sequence[VolumeFile], group: int | None) -
 
 
 def _mode(file: VolumeFile, group: int | None) -> int:
-    return file.mode if group is None else file.mode | 0o040
+    return file.mode if group is None else file.mode | 0o440
 
 
 def _same(current: Path, wanted: dict[str, VolumeFile], group: int | None) -> bool:
