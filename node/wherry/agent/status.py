@@ -65,7 +65,7 @@ def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
         "hostIP": observed.host_ips[0],
         "hostIPs": [{"ip": ip} for ip in observed.host_ips],
         "startTime": pod.status.start_time or format_time(began),
-        "containerStatuses": apps,
+        "containerStatuses": sorted(apps, key=lambda each: each["name"]),
         "qosClass": qos_class(pod),
     }
     if pod.metadata.generation:

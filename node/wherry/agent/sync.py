@@ -41,6 +41,7 @@ from wherry.agent.pod_state import (
     newest,
     usable_sandbox,
 )
+from wherry.agent.resize import actual, same
 from wherry.agent.resize_plan import resize_step
 from wherry.agent.restart import current_round, rule_action, superseded
 from wherry.agent.runtime import ContainerRecord, ContainerState, RuntimePod, Sandbox
@@ -187,6 +188,8 @@ def _container_step(
     crashed = record if record is not None and not changed(container, record) else None
     if crashed is not None and crashed.round < round_ and not rule_action(container, crashed):
         crashed = None
+    if crashed is not None and _resized(snapshot, pod, container, crashed):
+        crashed = None
     not_before = restart_at(crashed) if crashed is not None else 0.0
     failure = snapshot.failures.get(name)
     if failure is not None:
@@ -195,6 +198,12 @@ def _container_step(
         return Plan(wake_at=not_before)
     attempt = record.attempt + 1 if record is not None else _first_attempt(pod, name)
     return Plan((StartContainer(name, attempt, next_backoff_s(crashed), init, round=round_),))
+
+
+def _resized(snapshot: Snapshot, pod: Pod, container: Container, record: ContainerRecord) -> bool:
+    """Tell whether the next attempt gets other resources, such as more memory after an OOM kill."""
+    had = actual(pod, record, snapshot.applied)
+    return not (had is None or same(had, container.resources) or snapshot.resize_pending(pod)[0])
 
 
 def _why_killed(

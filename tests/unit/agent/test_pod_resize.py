@@ -18,7 +18,7 @@ from wherry.agent.plan import (
 from wherry.agent.resize import RESOURCES_ANNOTATION, NodeSize, promised, resize_key, written
 from wherry.agent.resize_plan import DEFERRED_S
 from wherry.agent.runtime import ContainerRecord, ContainerState, ContainerStats
-from wherry.agent.runtime_config import PodRef
+from wherry.agent.runtime_config import BACKOFF_ANNOTATION, PodRef
 from wherry.agent.status import Observed, render_status
 from wherry.agent.sync import sync_pod
 from wherry.agent.usage import Sample, usage
@@ -219,3 +219,25 @@ def test_what_stands_on_a_container_is_cpu_and_memory() -> None:
         {**SMALL, "limits": {"memory": "64Mi", "hugepages-2Mi": "4Mi"}}
     ).spec.containers[0]
     assert "hugepages" not in written(made)
+
+
+@pytest.mark.parametrize(
+    ("asked", "at_once"), [(SMALL, False), (BIG, True), ({"requests": {"cpu": "2"}}, False)]
+)
+def test_a_granted_resize_ends_the_back_off(asked: dict[str, Any], at_once: bool) -> None:
+    record = made_with(SMALL)
+    crashed = dataclasses.replace(
+        record,
+        state=ContainerState.EXITED,
+        exit_code=137,
+        finished_at=NOW,
+        annotations={**record.annotations, BACKOFF_ANNOTATION: "300"},
+    )
+    reported = status(seen(resized(asked), crashed))
+    of = pod({"containers": [{"name": "c", "image": "i:1", "resources": asked}]}, status=reported)
+    assert [start.backoff_s for start in sync_pod(seen(of, crashed)).actions] == [0] * at_once
+
+
+def test_container_statuses_are_sorted_by_name() -> None:
+    of = pod({"containers": [{"name": name, "image": "i:1"} for name in "cab"]})
+    assert [each["name"] for each in status(seen(of))["containerStatuses"]] == ["a", "b", "c"]
