@@ -136,3 +136,24 @@ def test_plugins_that_fail(tmp_path: Path) -> None:
         provider(tmp_path, "", name="other")
     with pytest.raises(ConfigError, match="tokenAttributes"):
         provider(tmp_path, "", tokenAttributes={})
+
+
+def test_an_https_hook_reaches_an_http_server_without_its_credentials() -> None:
+    received = []
+
+    async def serve(reader, writer) -> None:
+        received.append(await reader.read(65536))
+        writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+        writer.close()
+
+    async def main() -> str:
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+            headers = [{"name": "authorization", "value": "secret"}, {"name": "A", "value": "b"}]
+            port = server.sockets[0].getsockname()[1]
+            action = {"scheme": "HTTPS", "port": port, "httpHeaders": headers}
+            hook = msgspec.convert({"httpGet": action}, LifecycleHandler)
+            return await run_hook(None, hook, Container(), "", "127.0.0.1")
+
+    assert uvloop.run(main()) == ""
+    assert b"\r\nA: b\r\n" in received[1]
+    assert b"secret" not in received[1]

@@ -3,7 +3,9 @@
 import asyncio
 from typing import Final
 
-from wherry.agent.lifecycle_views import LifecycleHandler
+from msgspec.structs import replace
+
+from wherry.agent.lifecycle_views import HttpGetAction, LifecycleHandler
 from wherry.agent.probe_http import http_get
 from wherry.agent.probes import port_number
 from wherry.agent.runtime import Runtime, RuntimeRefusedError
@@ -12,6 +14,7 @@ from wherry.api.errors import UnavailableError
 
 TIMEOUT_S: Final = 24 * 3600.0
 """Hooks have no timeout of their own; the end of the grace period cancels them."""
+_NO_TLS: Final = ("tls: WRONG_VERSION_NUMBER", "tls: RECORD_LAYER_FAILURE")
 
 
 async def run_hook(
@@ -26,8 +29,7 @@ async def run_hook(
             host, port = hook.http_get.host or pod_ip, port_number(hook.http_get.port, container)
             if port is None or not host:
                 return f"couldn't find address and port: {hook.http_get.port}"
-            # Any status will do: the container has been told.
-            await http_get(hook.http_get, host, port, TIMEOUT_S, "lifecycle")
+            await _tell(hook.http_get, host, port)
             return ""
     except (RuntimeRefusedError, UnavailableError) as error:
         return str(error)
@@ -35,3 +37,14 @@ async def run_hook(
         return "invalid handler: hooks are exec, httpGet or sleep"
     await asyncio.sleep(hook.sleep.seconds)
     return ""
+
+
+async def _tell(action: HttpGetAction, host: str, port: int) -> None:
+    """Any status will do. As the kubelet, repeat HTTPS as HTTP if the server answered in HTTP."""
+    try:
+        await http_get(action, host, port, TIMEOUT_S, "lifecycle")
+    except UnavailableError as error:
+        if action.scheme != "HTTPS" or not str(error).endswith(_NO_TLS):
+            raise
+        headers = [each for each in action.http_headers if each.name.lower() != "authorization"]
+        await _tell(replace(action, scheme="HTTP", http_headers=headers), host, port)
