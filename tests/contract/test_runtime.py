@@ -266,17 +266,16 @@ def test_an_exit_arrives_as_an_event(play: Play) -> None:
                 if await _heard_of(made, seen):
                     break
             else:
-                raise AssertionError(f"no start, or no exit, among {seen}")
+                raise AssertionError(f"no exit among {seen}")
             follower.cancel()
 
     play(scenario)
 
 
 async def _heard_of(made: Made, seen: list[RuntimeEvent]) -> bool:
-    kinds = (RuntimeEventKind.STARTED, RuntimeEventKind.EXITED)
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(10):
-            while not {RuntimeEvent(kind, made.container) for kind in kinds} <= set(seen):
+            while RuntimeEvent(RuntimeEventKind.EXITED, made.container) not in seen:
                 await asyncio.sleep(0.01)
         return True
     return False
@@ -285,6 +284,25 @@ async def _heard_of(made: Made, seen: list[RuntimeEvent]) -> bool:
 async def _collect(runtime: Runtime, seen: list[RuntimeEvent]) -> None:
     async for event in runtime.events():
         seen.append(event)  # noqa: PERF401  # the test looks at it as it grows
+
+
+def test_reading_only_what_is_new_gives_what_a_full_read_gives(play: Play) -> None:
+    async def scenario(bench: Bench) -> None:
+        runtime, config = bench.runtime, bench.sandbox()
+        empty, sandbox = RuntimePod(config.pod), await runtime.run_sandbox(config)
+        known = await runtime.pod_status_after(empty, [sandbox])
+        assert known.sandbox.ip
+        assert known == await runtime.pod_status(config.pod)
+        container = await bench.container(sandbox, config)
+        await runtime.start_container(container)
+        known = await runtime.pod_status_after(known, [container, "f" * 64])
+        assert [(c.id, c.sandbox_id) for c in known.containers] == [(container, sandbox)]
+        assert known == await runtime.pod_status(config.pod)
+        await runtime.stop_sandbox(sandbox)
+        await runtime.remove_sandbox(sandbox)
+        assert await runtime.pod_status_after(empty, [sandbox]) == empty
+
+    play(scenario)
 
 
 def test_running_out_of_memory(play: Play) -> None:

@@ -52,7 +52,7 @@ from wherry.client.informer import Informer
 log = logging.getLogger(__name__)
 FIRST_LIST_S: Final = 3.0
 """How long a new agent waits for an API server before it acts on its checkpoint."""
-START_SLOTS: Final = 6
+START_SLOTS: Final = 12
 """How many sandboxes are made at the same time, and how many containers; more would make each slower.
 
 The queues are separate, so that a pod's container does not wait for the sandboxes of later pods.
@@ -279,7 +279,10 @@ class Agent:
             if worker is not None:
                 worker.update(None)
         if new is not None:
+            just_bound = self._pods.synced.is_set() and new.metadata.uid not in self._workers
             self._update(new)
+            if just_bound and not new.static and new.status.start_time is None:
+                self._workers[new.metadata.uid].cache.assume_empty()
 
     def _update(self, pod: Pod) -> None:
         worker = self._workers.get(pod.metadata.uid)

@@ -118,8 +118,8 @@ class ContainerActions:
         self._pre_stops: dict[str, asyncio.Task[None]] = {}
         self._tasks = tasks  # a preStop hook goes on when the action that began it is interrupted
 
-    async def run_sandbox(self, pod: Pod, attempt: int, before: Sandbox | None) -> None:
-        """Make the pod's sandbox, which replaces `before`.
+    async def run_sandbox(self, pod: Pod, attempt: int, before: Sandbox | None) -> str:
+        """Make the pod's sandbox, which replaces `before`; return its id.
 
         Raises:
             SandboxError: the node or its runtime refused.
@@ -128,12 +128,13 @@ class ContainerActions:
         config = await node.isolation.apply(pod, await node.sandbox_config(pod, attempt), before)
         try:
             async with node.sandbox_slots:
-                await node.runtime.run_sandbox(config)
+                sandbox_id = await node.runtime.run_sandbox(config)
         except RuntimeRefusedError as error:
             raise SandboxError(str(error)) from error
         if node.isolation.ignores_selinux(pod):
             text = "seLinuxOptions have no effect: SELinux is not enabled in the container runtime"
             self._events.pod("Warning", "SELinuxNotEnabled", text)
+        return sandbox_id
 
     async def start(
         self,
@@ -142,8 +143,8 @@ class ContainerActions:
         container: Container,
         action: StartContainer,
         pod_ips: tuple[str, ...],
-    ) -> None:
-        """Pull the image if needed, create, start, run postStart.
+    ) -> str:
+        """Pull the image if needed, create, start, run postStart; return the container's id.
 
         Raises:
             ImageError: the image cannot be pulled.
@@ -170,6 +171,7 @@ class ContainerActions:
         hook = container.lifecycle.post_start
         if hook is not None:
             await self._post_start(pod, container, hook, container_id, next(iter(pod_ips), ""))
+        return container_id
 
     async def _pull(self, pod: Pod, container: Container) -> Image:
         auths, missing = await self._node.host.image_auths(pod, container.image)

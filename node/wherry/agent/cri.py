@@ -60,7 +60,7 @@ NAMESPACE: Final = "k8s.io"
 """The containerd namespace in which its CRI plugin keeps everything."""
 CALL_TIMEOUT_S: Final = 120.0
 PULL_TIMEOUT_S: Final = 1800.0
-TASK_FILTER: Final = 'topic~="/tasks/(start|exit|oom)"'
+TASK_FILTER: Final = 'topic~="/tasks/(exit|oom)"'
 
 
 class CriRuntime:
@@ -73,6 +73,7 @@ class CriRuntime:
 
     def __init__(self, endpoint: str, cgroup_driver: CgroupDriver | None = None) -> None:
         self._endpoint = endpoint
+        self.sandboxes_starting = 0
         self._given_driver = self._driver = cgroup_driver
         self._shown: values.Configuration | None = None
         self._features: RuntimeFeatures | None = None
@@ -126,7 +127,7 @@ class CriRuntime:
                 self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S)
             )
             self._features = values.features(
-                reply, await self._configuration(), await self.version(), self._endpoint
+                reply, await self.configuration(), await self.version(), self._endpoint
             )
         return self._features
 
@@ -144,10 +145,10 @@ class CriRuntime:
             except RuntimeRefusedError as error:
                 if error.code != "Unimplemented":
                     raise
-                self._driver = (await self._configuration()).cgroup_driver
+                self._driver = (await self.configuration()).cgroup_driver
         return self._driver
 
-    async def _configuration(self) -> values.Configuration:
+    async def configuration(self) -> values.Configuration:
         """Return the runtime's configuration, read once after each of its starts."""
         if self._shown is None:
             request = pb.StatusRequest(verbose=True)
@@ -164,13 +165,25 @@ class CriRuntime:
         found = await self._pods.read({POD_UID: pod.uid})
         return next((p for p in found if p.pod.uid == pod.uid), RuntimePod(pod))
 
+    async def pod_status_after(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
+        """Read only what is new."""
+        return await self._pods.add(known, made)
+
+    async def sandbox_details(self) -> list[str]:
+        """Return the JSON in which containerd describes each sandbox, with its OCI spec."""
+        return await self._pods.details()
+
     async def run_sandbox(self, config: SandboxConfig) -> str:
         """Make and start a sandbox."""
         request = pb.RunPodSandboxRequest(
             config=sandbox_message(config), runtime_handler=config.runtime_handler
         )
-        reply = await uninterrupted(self._runtime.RunPodSandbox(request, timeout=CALL_TIMEOUT_S))
-        return reply.pod_sandbox_id
+        self.sandboxes_starting += 1
+        try:
+            call = self._runtime.RunPodSandbox(request, timeout=CALL_TIMEOUT_S)
+            return (await uninterrupted(call)).pod_sandbox_id
+        finally:
+            self.sandboxes_starting -= 1
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
         """Stop the sandbox; succeed if it is gone."""
@@ -291,7 +304,7 @@ class CriRuntime:
 
     async def list_images(self) -> list[Image]:
         """Return all images; the one of sandboxes is pinned, also where containerd does not say so."""
-        pause = (await self._configuration()).sandbox_image
+        pause = (await self.configuration()).sandbox_image
         reply = await reply_of(
             self._images.ListImages(pb.ListImagesRequest(), timeout=QUICK_TIMEOUT_S)
         )
@@ -315,7 +328,7 @@ class CriRuntime:
         return [values.stats(s) for s in reply.stats if s.HasField("cpu")]  # the rest has ended
 
     async def events(self) -> AsyncIterator[RuntimeEvent]:
-        """Yield starts, exits and OOM kills of tasks, which are containers and sandboxes."""
+        """Yield exits and OOM kills of tasks, which are containers and sandboxes."""
         # containerd may have restarted with another configuration.
         self._driver, self._shown, self._features = self._given_driver, None, None
         request = events_pb2.SubscribeRequest(filters=[TASK_FILTER])

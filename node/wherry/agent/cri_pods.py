@@ -1,5 +1,7 @@
 """Reads sandboxes and containers from the CRI, with as few calls as their states allow."""
 
+from collections.abc import Sequence
+
 from wherry.agent import cri_values as values
 from wherry.agent.cri_calls import QUICK_TIMEOUT_S, pass_not_found, reply_of
 from wherry.agent.runtime import (
@@ -55,23 +57,46 @@ class PodReader:
                 found.setdefault(pod.uid, (pod, [], []))[2].append(record)
         return [runtime_pod(*entry) for entry in found.values()]
 
+    async def add(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
+        """See `Runtime.pod_status_after`."""
+        sandboxes, containers = list(known.sandboxes), list(known.containers)
+        for new in made:
+            if known.sandbox is None:
+                if (status := (await self._sandbox_status(new)).status).id:
+                    sandboxes.append(values.sandbox(status, status.network))
+            elif found := await self._record(pb.Container(id=new, pod_sandbox_id=known.sandbox.id)):
+                containers.append(found)
+        return runtime_pod(known.pod, sandboxes, containers)
+
+    async def details(self) -> list[str]:
+        """Return the verbose part of each sandbox's status."""
+        call = self._runtime.ListPodSandbox(pb.ListPodSandboxRequest(), timeout=QUICK_TIMEOUT_S)
+        return [
+            text
+            for item in (await reply_of(call)).items
+            for text in (await self._sandbox_status(item.id, verbose=True)).info.values()
+        ]
+
     async def _sandbox(self, item: pb.PodSandbox) -> Sandbox:
-        if item.state == pb.SANDBOX_READY and item.id in self._networks:
+        if item.state != pb.SANDBOX_READY:
+            return values.sandbox(item, pb.PodSandboxNetworkStatus())
+        if item.id in self._networks:
             return values.sandbox(item, self._networks[item.id])
-        network = pb.PodSandboxNetworkStatus()
-        if item.state == pb.SANDBOX_READY:
-            try:
-                reply = await reply_of(
-                    self._runtime.PodSandboxStatus(
-                        pb.PodSandboxStatusRequest(pod_sandbox_id=item.id), timeout=QUICK_TIMEOUT_S
-                    )
-                )
-                network = reply.status.network
-                if network.ip:
-                    self._networks[item.id] = network
-            except RuntimeRefusedError as error:
-                pass_not_found(error)  # removed since it was listed
-        return values.sandbox(item, network)
+        return values.sandbox(item, (await self._sandbox_status(item.id)).status.network)
+
+    async def _sandbox_status(
+        self, sandbox_id: str, *, verbose: bool = False
+    ) -> pb.PodSandboxStatusResponse:
+        """Return the status; that of a removed sandbox is empty."""
+        request = pb.PodSandboxStatusRequest(pod_sandbox_id=sandbox_id, verbose=verbose)
+        try:
+            reply = await reply_of(self._runtime.PodSandboxStatus(request, timeout=QUICK_TIMEOUT_S))
+        except RuntimeRefusedError as error:
+            pass_not_found(error)
+            return pb.PodSandboxStatusResponse()
+        if reply.status.network.ip:
+            self._networks.setdefault(sandbox_id, reply.status.network)
+        return reply
 
     async def _record(self, listed: pb.Container) -> ContainerRecord | None:
         if listed.state == pb.CONTAINER_RUNNING and listed.id in self._running:

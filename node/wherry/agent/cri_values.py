@@ -42,7 +42,9 @@ def pod_of_labels(labels: Mapping[str, str]) -> PodRef:
     return PodRef(labels.get(POD_NAMESPACE, ""), labels.get(POD_NAME, ""), labels.get(POD_UID, ""))
 
 
-def sandbox(item: pb.PodSandbox, network: pb.PodSandboxNetworkStatus) -> Sandbox:
+def sandbox(
+    item: pb.PodSandbox | pb.PodSandboxStatus, network: pb.PodSandboxNetworkStatus
+) -> Sandbox:
     """Read a sandbox."""
     meta, root_id = item.metadata, item.annotations.get(ROOT_ID_ANNOTATION, "")
     return Sandbox(
@@ -106,6 +108,8 @@ class _Config(msgspec.Struct, rename="camel"):
     sandbox_image: str = ""
     enable_selinux: bool = False
     enable_cdi: bool = msgspec.field(name="enableCDI", default=False)
+    state_dir: str = ""
+    netns_mounts_under_state_dir: bool = False
     registry: _Registry | None = None
     containerd: _Containerd = msgspec.field(default_factory=_Containerd)
 
@@ -119,6 +123,8 @@ class Configuration:
     selinux: bool = False
     cdi: bool = False
     registry_directory: str = ""
+    netns_directory: str = ""
+    """Where the network namespaces of sandboxes are mounted, if nothing else is."""
 
 
 def configuration(text: str) -> Configuration:
@@ -132,12 +138,14 @@ def configuration(text: str) -> Configuration:
     systemd = (runtime.options or {}).get("SystemdCgroup") is True
     driver = CgroupDriver.SYSTEMD if systemd else CgroupDriver.CGROUPFS
     paths = config.registry.config_path if config.registry else ""
+    private = config.netns_mounts_under_state_dir and config.state_dir
     return Configuration(
         driver,
         config.sandbox_image,
         config.enable_selinux,
         config.enable_cdi,
         paths.partition(":")[0],
+        f"{config.state_dir}/netns" if private else "",
     )
 
 
@@ -208,10 +216,6 @@ def event(envelope: events_pb2.Envelope) -> RuntimeEvent | None:
         case "/tasks/oom":
             return RuntimeEvent(
                 RuntimeEventKind.OOM, events_pb2.TaskOOM.FromString(raw).container_id
-            )
-        case "/tasks/start":
-            return RuntimeEvent(
-                RuntimeEventKind.STARTED, events_pb2.TaskStart.FromString(raw).container_id
             )
         case _:
             return None

@@ -130,6 +130,10 @@ class HollowRuntime(HollowImages):
         """Return one pod."""
         return self._pod(pod.uid) if pod.uid in self._uids else RuntimePod(pod)
 
+    async def pod_status_after(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
+        """Read all of the pod, which costs no call here."""
+        return await self.pod_status(known.pod)
+
     def _pod(self, uid: str) -> RuntimePod:
         boxes = [self._boxes[i] for i in self._uids[uid]]
         records = [c for box in boxes for c in box.containers.values()]
@@ -248,7 +252,6 @@ class HollowRuntime(HollowImages):
         box.containers[container_id] = replace(
             record, state=ContainerState.RUNNING, started_at=self._clock.now()
         )
-        self._publish(RuntimeEventKind.STARTED, container_id)
         if life is not None:
             after_s, code, reason = life
             loop = asyncio.get_running_loop()

@@ -51,8 +51,11 @@ from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.client.informer import Informer
 from wherry.host.resolver import ResolvConf
+from wherry.process.memory import Turnover
 
-GATHER_S: Final = 0.001
+GATHER_S: Final = 0.0001
+"""A status waits one turn of the event loop, unless its pod is starting."""
+_POD_CHANGE_BYTES: Final = 32 << 10
 ALONE_S: Final = 15.0
 """After this time without a master, pods start without ServiceAccount tokens."""
 ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - the API server connects from other hosts, by mTLS
@@ -127,7 +130,7 @@ class NodeAgent:
         self._nodes = Informer(api, NODE, Node, fields=f"metadata.name={identity.name}", rng=rng)
         self._services = Informer(api, SERVICE, Service, rng=rng)
         self._recorder = EventRecorder(api, clock, "kubelet", identity.name, rng=rng, gather_s=0.5)
-        self._statuses = StatusWriter(api, rng, gather_s=GATHER_S)
+        self._statuses = StatusWriter(api, rng, gather_s=GATHER_S, writers=32)
         checkpoint = DiskCheckpoint(config.root, adapters.mounter)
         tokens = TokenSource(api, clock)
         self.storage = NodeStorage(
@@ -276,5 +279,14 @@ class NodeAgent:
                 tasks.create_task(component.run(), name=type(component).__name__)
             for part in (self._registries, self._static, self._shutdown, self._orphans, self._dra):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)
+            tasks.create_task(self._give_back_memory(), name="memory")
             if self.server is not None:
                 tasks.create_task(self.server.run(), name="server")
+
+    async def _give_back_memory(self) -> None:
+        """After a burst of pods, free their workers' reference cycles and the buffers of calls."""
+        turnover = Turnover(2 << 20)
+        self._pods.add_listener(lambda _old, _new: turnover.let_go(_POD_CHANGE_BYTES))
+        while True:
+            await asyncio.sleep(1)
+            turnover.sweep()

@@ -217,21 +217,28 @@ class LinuxPodHost:
         self._settings = settings
         self._node = node
         self._alone = alone
+        self._before_sandbox: dict[str, dict[str, list[VolumeFile] | None]] = {}
 
     async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         """Make volumes, log directory and hosts file."""
         gathered = await self._sources(pod, pod_ips)
+        # The call after the sandbox was made rewrites only volumes that have changed since.
+        fresh, written = self._before_sandbox.pop(pod.metadata.uid, {}), {}
         failures = []  # a volume that fails must not keep the token in another from being renewed
         for volume in pod.spec.volumes:
             # While no master answers, what was written before still holds.
             keep = gathered.missing != "" and self._volumes.written(pod, volume)
             try:
                 files = None if keep else _render(volume, pod, gathered)
-                await self._volumes.set_up(pod, volume, files)
+                if files is None or files != fresh.get(volume.name):
+                    await self._volumes.set_up(pod, volume, files)
+                written[volume.name] = files
             except (MountError, ContainerConfigError) as error:
                 failures.append(f'MountVolume.SetUp failed for volume "{volume.name}" : {error}')
         if failures:
             raise MountError(failures[0])
+        if not pod_ips:
+            self._before_sandbox[pod.metadata.uid] = written
         await asyncio.to_thread(self._prepare_files, pod, pod_ips)
 
     def _prepare_files(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
@@ -335,6 +342,7 @@ class LinuxPodHost:
         """Remove volumes, cgroup and logs."""
         await self._references.release(ref.uid)
         self._tokens.forget(ref.uid)
+        self._before_sandbox.pop(ref.uid, None)
         await self._cgroups.remove(ref.uid)
         await asyncio.to_thread(self._logs.remove_pod, ref.uid)
         await self._volumes.remove(ref.uid)  # last: an orphan is found by its directory

@@ -4,7 +4,9 @@ Volumes are set up before the sandbox runs, and updated when it has an address (
 downward API show it), when a source has changed, and periodically.
 """
 
+import asyncio
 import contextlib
+from collections.abc import AsyncIterator
 from typing import Final
 
 from wherry.agent.container_actions import PodEvents
@@ -16,6 +18,7 @@ from wherry.api.clock import Clock
 
 REFRESH_S: Final = 60.0
 """How often volumes are refreshed without an event, because tokens expire."""
+_TOKEN_VOLUME: Final = "kube-api-access-"  # noqa: S105 - the start of its name
 
 
 class PodVolumes:
@@ -50,6 +53,35 @@ class PodVolumes:
             self._events.pod("Warning", "FailedMount", str(error))
             raise
         self._prepared_for = sandbox.id if sandbox is not None else None
+
+    @contextlib.asynccontextmanager
+    async def for_sandbox(
+        self, pod: Pod, before: Sandbox | None, pod_ips: tuple[str, ...], tasks: asyncio.TaskGroup
+    ) -> AsyncIterator[None]:
+        """Make the volumes before the block, which makes a sandbox in place of `before`.
+
+        A pod whose volume is missing takes no address. The ServiceAccount's volume alone is made
+        beside the sandbox; if that fails, the first container tries again and reports it.
+        """
+        volumes = pod.spec.volumes
+        if len(volumes) != 1 or not volumes[0].name.startswith(_TOKEN_VOLUME):
+            await self.prepare(pod, before, pod_ips)
+            yield
+            return
+        beside = tasks.create_task(self._try(pod, pod_ips))
+        try:
+            yield
+        except asyncio.CancelledError:
+            beside.cancel()
+            raise
+        finally:
+            await beside  # also after a refusal: the next attempt must not write beside it
+
+    async def _try(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
+        with contextlib.suppress(
+            Exception
+        ):  # `prepare` meets it again; here it would end the agent
+            await self._host.prepare(pod, pod_ips)
 
     async def refresh(
         self, pod: Pod, sandbox: Sandbox, pod_ips: tuple[str, ...], now: float

@@ -39,6 +39,7 @@ from wherry.agent.projection import MountError
 from wherry.agent.resize import NodeSize, as_reported, size_of
 from wherry.agent.resizer import Resizer
 from wherry.agent.runtime import RuntimePod
+from wherry.agent.runtime_cache import RuntimeCache
 from wherry.agent.runtime_config import PodRef
 from wherry.agent.sync import sync_pod
 from wherry.agent.termination import alive
@@ -79,7 +80,7 @@ class PodWorker:
         self.runtime = RuntimePod(ref)
         self.released = asyncio.Event()  # nothing of the pod runs, and the plugins have released it
         self._removed = False
-        self._changes, self._changes_read = 1, 0  # counts of possible changes in the runtime
+        self.cache = RuntimeCache(node.runtime, ref)
 
     @property
     def pod(self) -> Pod | None:
@@ -112,7 +113,8 @@ class PodWorker:
                 self._volumes.outdate()
             for name in other_images(old, pod):
                 self._failures.end(name)  # the pod has another image now: try at once
-        self._changes += not only_status(old, pod)
+        if not only_status(old, pod):
+            self.cache.outdate()
         self._wake.set()
 
     def reject(self, rejection: Rejection) -> None:
@@ -124,7 +126,7 @@ class PodWorker:
 
     def wake(self) -> None:
         """Make the worker run another pass soon."""
-        self._changes += 1
+        self.cache.outdate()
         self._wake.set()
 
     def references_changed(self) -> None:
@@ -162,7 +164,7 @@ class PodWorker:
             async with asyncio.timeout(timeout_s):
                 await self._wake.wait()
         except TimeoutError:
-            self._changes += 1
+            self.cache.outdate()
 
     # -- look and decide ----------------------------------------------------------------
 
@@ -190,9 +192,8 @@ class PodWorker:
             await self._perform(plan)
 
     async def _look(self) -> None:
-        if (changes := self._changes) != self._changes_read:
-            self.runtime = self._resizer.mark(await self._node.runtime.pod_status(self.ref))
-            self._changes_read = changes
+        if (found := await self.cache.refresh()) is not self.runtime:
+            self.runtime = self._resizer.mark(found)
             self._seen(self.runtime)
 
     def _observe(self) -> Snapshot:
@@ -294,7 +295,7 @@ class PodWorker:
         except _ORDINARY as error:
             errors.append(error)
         finally:
-            self._changes += 1
+            self.cache.acted(len(actions))
 
     async def _act(self, action: Action) -> bool:
         """Perform one action; False ends the plan (look again first)."""
@@ -319,9 +320,6 @@ class PodWorker:
                 raise AssertionError("kills are performed together, before")
         return True
 
-    async def _prepare(self, pod: Pod) -> None:
-        await self._volumes.prepare(pod, self.runtime.sandbox, self._pod_ips(pod))
-
     async def _run_sandbox(self, attempt: int) -> bool:
         pod = self._pod
         if pod is None:
@@ -333,8 +331,11 @@ class PodWorker:
         try:
             for plugin in self._node.plugins:
                 await plugin.prepare(pod)
-            await self._prepare(pod)
-            await self._containers.run_sandbox(pod, attempt, self.runtime.sandbox)
+            before = self.runtime.sandbox
+            async with self._volumes.for_sandbox(pod, before, self._pod_ips(pod), self._tasks):
+                made = await self._containers.run_sandbox(pod, attempt, before)
+            if before is None:
+                self.cache.made(made)
         except MountError as error:
             self._failures.add("", "FailedMount", str(error))
         except PrepareError as error:
@@ -358,8 +359,9 @@ class PodWorker:
             late = container in pod.spec.ephemeral_containers
             # Again with the address: /etc/hosts, downward API.
             if late or not self._volumes.made_for(sandbox):
-                await self._prepare(pod)
-            await self._containers.start(pod, sandbox, container, action, self._pod_ips(pod))
+                await self._volumes.prepare(pod, sandbox, self._pod_ips(pod))
+            made = await self._containers.start(pod, sandbox, container, action, self._pod_ips(pod))
+            self.cache.made(made)
         except ImageError as error:
             retry_at = self._node.images.retry_at(self.ref.uid, container.image)
             self._failures.add_pull(name, error.reason, str(error), retry_at)

@@ -217,7 +217,6 @@ class RuntimeFeatures:
 class RuntimeEventKind(StrEnum):
     """What happened in the runtime."""
 
-    STARTED = "started"
     EXITED = "exited"
     OOM = "oom"
     RESYNC = "resync"  # events may have been lost: look at everything
@@ -256,6 +255,10 @@ class Runtime(Protocol):
 
     async def pod_status(self, pod: PodRef) -> RuntimePod:
         """Return sandboxes and containers of the pod with `pod.uid`; empty if there are none."""
+        ...
+
+    async def pod_status_after(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
+        """Return `known` with its first sandbox, or with new containers of its newest one."""
         ...
 
     async def run_sandbox(self, config: SandboxConfig) -> str:
@@ -362,7 +365,7 @@ class Runtime(Protocol):
         ...
 
     def events(self) -> AsyncIterator[RuntimeEvent]:
-        """Yield changes, once `pod_status` shows them.
+        """Yield exits and OOM kills, once `pod_status` shows them.
 
         Begins with RESYNC; raises `UnavailableError` when cut off.
         """

@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 _decode = Decoder(Meta)
 MOST_RETRY_S: Final = 10.0
 _STARTING_S: Final = 2.0
-"""How long the status of a pod that is being started waits for a newer one."""
+"""How long the status of a pod that is being started waits for a newer one, at least."""
 
 
 @dataclass(slots=True)
@@ -98,7 +98,9 @@ class StatusWriter:
         elif entry.status == status and entry.remove == remove and entry.written:
             return
         entry.status, entry.revision, entry.remove = status, revision, remove
-        wait_s = _STARTING_S if starting and self._gather_s else self._gather_s
+        wait_s = self._gather_s
+        if starting and wait_s:  # until a full second, so that the pods of a burst share a call
+            wait_s = _STARTING_S + -asyncio.get_running_loop().time() % 1
         self._queue.add_after(pod.uid, 0.0 if remove else wait_s)
 
     def mirror(self, uid: str, mirror_uid: str) -> None:
