@@ -57,11 +57,22 @@ systemd_cgroup() {
   fi
 }
 
+# Whether sandboxes get their network namespaces in containerd's own directory, where the agent removes
+# forgotten ones. containerd wants no change of this while it has pods, so a provisioned host keeps its own.
+private_netns() {
+  if grep -qs SystemdCgroup "$1" && ! grep -q 'netns_mounts_under_state_dir *= *true' "$1"; then
+    echo false
+  else
+    echo true
+  fi
+}
+
 # containerd as Debian packages it, with what the overlay and the registry mirror need.
 configure_containerd() {
   say "containerd"
   mkdir -p /etc/containerd /etc/cni/net.d
-  local cgroups oom=false
+  local cgroups netns oom=false
+  netns=$(private_netns /etc/containerd/config.toml)
   cgroups=$(systemd_cgroup /etc/containerd/config.toml)
   # Without CAP_SYS_RESOURCE (bit 24) runc cannot lower oom_score_adj and every pod would fail.
   (( 0x$(sed -n 's/^CapEff:\s*//p' /proc/self/status) >> 24 & 1 )) || oom=true
@@ -72,6 +83,7 @@ version = 2
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "registry.k8s.io/pause:3.9"
   restrict_oom_score_adj = $oom
+  netns_mounts_under_state_dir = $netns
   stream_server_address = "127.0.0.1"
   stream_server_port = "0"
   [plugins."io.containerd.grpc.v1.cri".cni]

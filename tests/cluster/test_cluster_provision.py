@@ -114,6 +114,20 @@ def test_a_host_keeps_the_cgroup_driver_that_its_pods_run_with(tmp_path: Path, k
     assert common('has_systemd() { true; }; systemd_cgroup "$1"', config).stdout == f"{kept}\n"
 
 
+@pytest.mark.parametrize(
+    ("config", "private"),
+    [
+        ("version = 2", "true"),
+        ("SystemdCgroup = true", "false"),
+        ("netns_mounts_under_state_dir = false\nSystemdCgroup = true", "false"),
+        ("netns_mounts_under_state_dir = true\nSystemdCgroup = true", "true"),
+    ],
+)
+def test_a_host_keeps_its_place_for_namespaces(tmp_path: Path, config: str, private: str) -> None:
+    (tmp_path / "config.toml").write_text(config)
+    assert common('private_netns "$1"', tmp_path / "config.toml").stdout == f"{private}\n"
+
+
 def test_a_new_host_without_systemd_has_plain_cgroups(tmp_path: Path) -> None:
     done = common('has_systemd() { false; }; systemd_cgroup "$1"', tmp_path / "none")
     assert done.stdout == "false\n", done.stderr

@@ -1,6 +1,7 @@
 """`wherry agent`: creates a real node or hollow ones from flags."""
 
 import asyncio
+import gc
 import ipaddress
 import ssl
 from collections.abc import Awaitable, Callable
@@ -14,6 +15,8 @@ import click
 from wherry.agent.cri import CriRuntime
 from wherry.agent.fleet import FleetConfig, HollowFleet
 from wherry.agent.isolation.sysctls import parse_allowed
+from wherry.agent.mounts import LinuxMounter
+from wherry.agent.netns import ForgottenNamespaces
 from wherry.agent.node_agent import ANY_ADDRESS, NodeAgent, NodeConfig
 from wherry.agent.node_object import NodeIdentity
 from wherry.agent.registries.node import RegistryFlags
@@ -166,9 +169,15 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             async with asyncio.TaskGroup() as tasks:
                 sweep = partial(ForgottenShims(flags.runtime_endpoint).run, cri)
                 shims = tasks.create_task(keep_running(sweep))
+                netns = tasks.create_task(
+                    keep_running(ForgottenNamespaces(cri, LinuxMounter()).run)
+                )
                 await _reloading(agent.run, context, files)
                 shims.cancel()
+                netns.cancel()
 
+    gc.collect()
+    gc.freeze()  # collections skip what was imported
     run(real if flags.runtime == "cri" else hollow, process)
 
 
