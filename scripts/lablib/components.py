@@ -106,6 +106,7 @@ def _agent_flags(layout: Layout, host: Host) -> list[str]:
     if layout.runtime is Runtime.HOLLOW:
         return given
     flags = ["--cgroup-root", layout.cgroup(host)]
+    flags += ["--registry-config-path", str(containerd.certs(layout, host))]
     if not mounts.has_own(layout, host):  # an older version made the lab
         root = layout.data_of(host) / "agent"
         flags += ["--log-dir", str(root / "logs"), "--kubelet-dir", str(root)]

@@ -96,7 +96,7 @@ def render_config(layout: Layout, host: Host) -> str:
         "cni_bin": CNI_BIN,
         "cni_conf": cni_conf(layout, host),
         "runc": layout.run_of(host) / "runc",
-        "certs": _certs(layout, host),
+        "certs": certs(layout, host),
     }
     # A TOML basic string is written like a JSON string.
     return _CONFIG.format(**{name: json.dumps(str(value)) for name, value in values.items()})
@@ -117,7 +117,7 @@ def write_files(layout: Layout, host: Host) -> None:
     for directory in (cni_conf(layout, host), cni_data(layout, host), layout.run_of(host)):
         directory.mkdir(parents=True, exist_ok=True)
     for upstream in ("docker.io", "registry.k8s.io", "localhost", "_default"):
-        directory = _certs(layout, host) / upstream
+        directory = certs(layout, host) / upstream
         directory.mkdir(parents=True, exist_ok=True)
         (directory / "hosts.toml").write_text(render_mirror(layout.registry))
     config_file(layout, host).write_text(render_config(layout, host))
@@ -149,5 +149,6 @@ def _state(layout: Layout, host: Host) -> Path:
     return layout.run_of(host) / "containerd"
 
 
-def _certs(layout: Layout, host: Host) -> Path:
+def certs(layout: Layout, host: Host) -> Path:
+    """Its `registry.config_path`, which containerd 2 does not tell the agent."""
     return layout.data_of(host) / "certs.d"
