@@ -5,6 +5,7 @@ A lab of its own has two equal nodes. The second has no agent, and its container
 
 import argparse
 import json
+import os
 import statistics
 import sys
 import time
@@ -21,11 +22,13 @@ from lablib.layout import APISERVER_GRPC_PORT, Layout
 from lablib.names import Role, Runtime
 from lablib.processes import Processes
 from lablib.steps import Steps, consoles
+from wherry.client.events import GATHER_S
 from wherry.wire.v1 import cluster_pb2 as wire
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
 
 LAB = "nodebench"
-SIZES = (1, 10, 30)
+SIZES = {1: 5, 10: 2, 30: 1}
+"""Pairs in each turn, by replicas: short starts vary more."""
 IDLE_S = 20.0
 LONGEST_S = 300.0
 DEPLOYMENTS = wire.Resource(group="apps", version="v1", plural="deployments")
@@ -86,6 +89,20 @@ def idle_percent(pids: Iterable[int]) -> float:
     return 100 * sum(cpu_s(pid) - used for pid, used in before.items()) / IDLE_S
 
 
+def wait_for_quiet() -> None:
+    """Wait at most 5 s for the removal of the last pods, which goes on in agent and kernel."""
+
+    def busy_s() -> float:
+        user, nice, system = Path("/proc/stat").read_text().split()[1:4]
+        return (int(user) + int(nice) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+    for _ in range(10):
+        before_s = busy_s()
+        time.sleep(0.5)
+        if busy_s() - before_s < 0.15:
+            return
+
+
 def measure(report: Report, layout: Layout, ours: Deployment, bare: BareCri, turns: int) -> None:
     node = own_pids(layout, Role.NODE)
     pids = [*node.values(), *own_pids(layout, Role.MASTER).values()]
@@ -93,17 +110,20 @@ def measure(report: Report, layout: Layout, ours: Deployment, bare: BareCri, tur
     ours.start_s(1)
     for replicas in SIZES:
         floors, ratios, cpus = [], [], []
-        for _ in range(turns):
+        for _ in range(turns * SIZES[replicas]):
             ours.delete()
+            wait_for_quiet()
             floors.append(bare.start_s(replicas))
+            wait_for_quiet()
             before = sum(map(cpu_s, pids))
             ratios.append(ours.start_s(replicas) / floors[-1])
+            time.sleep(GATHER_S + 0.1)  # the last Events count too
             cpus.append((sum(map(cpu_s, pids)) - before) / replicas)
         report.add(f"{replicas} by bare CRI calls", statistics.median(floors), "s")
         report.add(
             f"{replicas} ready, to bare CRI calls", statistics.median(ratios), "x", "<= 1.15"
         )
-        if replicas == SIZES[-1]:
+        if replicas == max(SIZES):
             report.add("CPU of master and node for a pod", statistics.median(cpus), "s", "<= 0.06")
     report.add("idle node with 30 pods", idle_percent(node.values()), "% of core", "< 2")
     report.add("agent with 30 pods", rss_mb(node["agent"]), "MB", "< 70")
@@ -127,9 +147,7 @@ def run(report: Report, layout: Layout, turns: int) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/bench node", description=__doc__)
     parser.add_argument("--json", type=Path)
-    parser.add_argument(
-        "--turns", type=int, default=3, help="pairs of each size; the median counts"
-    )
+    parser.add_argument("--turns", type=int, default=3, help="the median of all pairs counts")
     flags = parser.parse_args()
     if flags.turns < 1:
         parser.error("--turns must be at least 1")
