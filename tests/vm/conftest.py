@@ -1,6 +1,8 @@
 """One emulated node, and a master on the machine itself: a whole emulated master takes too long."""
 
+import os
 import secrets
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,9 +12,18 @@ from lab_cluster import call
 from vmlib import bringup
 from vmlib.checks import Cluster
 from vmlib.layout import Layout, nodes
+from vmlib.machine import Machine
 
 VM = Path(__file__).parents[2] / "scripts" / "vm"
 UP_S = 3600
+
+
+def replace_runtime(machine: Machine, archive: Path) -> None:
+    """Unpack another containerd and runc at the machine's root, over Debian's."""
+    machine.run("systemctl", "stop", "wherry", "containerd", timeout_s=UP_S)
+    with archive.open("rb") as file:
+        subprocess.run(machine.ssh("tar", "-C", "/", "-x"), stdin=file, check=True, timeout=UP_S)
+    machine.run("systemctl", "start", "containerd", "wherry", timeout_s=UP_S)
 
 
 @pytest.fixture(scope="session")
@@ -23,7 +34,10 @@ def cluster() -> Iterator[Cluster]:
             [VM, "up", "--name", layout.name, "--master-outside", "--no-demo"], timeout_s=UP_S
         )
         assert done.returncode == 0, done.stdout + done.stderr
-        yield Cluster(layout, [bringup.machine(layout, guest) for guest in nodes(1)])
+        [machine] = (bringup.machine(layout, guest) for guest in nodes(1))
+        if archive := os.environ.get("WHERRY_VM_RUNTIME"):
+            replace_runtime(machine, Path(archive))
+        yield Cluster(layout, [machine])
     finally:
         done = call([VM, "down", "--name", layout.name])
         assert done.returncode == 0, done.stdout + done.stderr

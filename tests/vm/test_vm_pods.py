@@ -1,6 +1,7 @@
 """What needs a real kernel and systemd: AppArmor, user namespaces, a shutdown that waits for pods."""
 
 import json
+import re
 
 import pytest
 
@@ -48,10 +49,10 @@ def test_an_apparmor_profile_is_enforced(cluster: Cluster) -> None:
 
 
 def test_root_in_a_user_namespace_is_not_the_nodes(cluster: Cluster) -> None:
-    handlers = cluster.kubectl.items("nodes")[0]["status"].get("runtimeHandlers", ())
-    if not any(handler["features"]["userNamespaces"] for handler in handlers):
-        pytest.skip("the machine's containerd has no user namespaces")
-    run(cluster, "mapped", "true", hostUsers=False)
+    if re.search(r" v?1\.", cluster.machines[0].run("containerd", "--version")):
+        pytest.skip("needs containerd 2: see WHERRY_VM_RUNTIME in CONTRIBUTING.md")
+    # The token is on a tmpfs, whose ids Linux maps from 6.3 on.
+    run(cluster, "mapped", "true", hostUsers=False, automountServiceAccountToken=False)
     mapping = cluster.kubectl("exec", "mapped", "--", "cat", "/proc/self/uid_map")
     assert mapping.split() == ["0", "1879048192", "65536"]
     cluster.kubectl("delete", "pod", "mapped", "--now")
