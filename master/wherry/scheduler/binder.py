@@ -44,15 +44,17 @@ async def set_unschedulable(
     api: Api, pod: PodInfo, message: str, now: float, *, nominated: str = ""
 ) -> None:
     """Set condition PodScheduled=False and the nominated node, unless they say the same already."""
-    status = pod.pod.status
+    meta, status = pod.pod.metadata, pod.pod.status
     new = Condition(type="PodScheduled", status="False", reason="Unschedulable", message=message)
     conditions = _with(new, status.conditions, now)
     if conditions is None and status.nominated_node_name == nominated:
         return
     patch: dict[str, Any] = {"nominatedNodeName": nominated or None}
     if conditions is not None:
-        patch["conditions"] = conditions
-    meta = pod.pod.metadata
+        seen = {"observedGeneration": meta.generation}
+        patch |= seen | {
+            "conditions": [c | seen if c["type"] == new.type else c for c in conditions]
+        }
     body = {"metadata": {"uid": meta.uid}, "status": patch}
     await api.patch(POD, meta.name, orjson.dumps(body), meta.namespace, subresource="status")
 

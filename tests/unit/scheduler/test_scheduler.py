@@ -118,6 +118,8 @@ def test_a_pod_waits_until_there_is_room_and_says_why() -> None:
             "reason": "Unschedulable",
             "message": why,
         }
+        waiting = cluster.pod("second")
+        assert condition["observedGeneration"] == waiting["status"]["observedGeneration"] == 1
         await asyncio.sleep(60)
         await cluster.api.delete(POD, "first", "default", grace_s=0)
         freed_s = cluster.clock.monotonic()
