@@ -141,6 +141,7 @@ CONTAINER: list[tuple[Object, list[str]]] = [
         [
             f'{C}.env[0].valueFrom.fileKeyRef.volumeName: Invalid value: "V"',
             f"{C}.env[0].valueFrom.fileKeyRef.path: Invalid value: \"../a\": must not contain '..'",
+            f'{C}.env[0].valueFrom.fileKeyRef.volumeName: Not found: "V"',
         ],
     ),
     (

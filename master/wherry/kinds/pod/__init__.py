@@ -72,7 +72,7 @@ class PodStrategy(Strategy):
         if made.get("nodeName") and made.get("schedulingGates"):
             detail = "cannot be set until all schedulingGates have been cleared"
             wrong.append(fields.forbidden("spec.nodeName", detail))
-        return wrong
+        return wrong + spec.validate_env_files("spec", made)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Check that only what may change has changed."""

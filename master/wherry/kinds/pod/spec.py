@@ -65,6 +65,26 @@ def validate_pod(path: str, spec: Object, meta: Object) -> list[Cause]:
     return wrong
 
 
+def validate_env_files(path: str, spec: Object) -> list[Cause]:
+    """Check that each `fileKeyRef` names an emptyDir; of new pods only, as older ones may not."""
+    wrong = []
+    for field in ("initContainers", "containers"):
+        for index, container in enumerate(spec.get(field, ())):
+            for place, variable in enumerate(container.get("env", ())):
+                if name := variable.get("valueFrom", {}).get("fileKeyRef", {}).get("volumeName"):
+                    at = f"{path}.{field}[{index}].env[{place}].valueFrom.fileKeyRef.volumeName"
+                    wrong += _env_volume(at, name, spec.get("volumes", []))
+    return wrong
+
+
+def _env_volume(path: str, name: str, volumes: list[Object]) -> list[Cause]:
+    volume = next((each for each in volumes if each.get("name") == name), None)
+    if volume is None:
+        return [fields.not_found(path, name)]
+    detail = "referenced volume must be of type emptyDir"
+    return [] if "emptyDir" in volume else [fields.invalid(path, name, detail)]
+
+
 def _tokens(path: str, spec: Object) -> list[Cause]:
     detail = "must not be specified when serviceAccountName is not set"
     return [
