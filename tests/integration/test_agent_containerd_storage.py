@@ -167,7 +167,7 @@ def test_static_volumes_on_a_host_path_and_a_device(play: Play, tmp_path: Path) 
         second = spec(script, {name: claimed(name) for name in ("host", "disk")}, raw)
         second["volumes"].append({"name": "raw", **claimed("raw")})
         await succeeds(m, "b", second)
-        assert (world.shared / "f").read_text() == "2777:2000\n" * 2
+        assert (world.shared / "f").read_text() == "2777:2000\n3777:2000\n"
         assert (world.shared / "magic").read_bytes() == b"\x53\xef", "that of ext4"
 
     run("truncate", "--size=8M", tmp_path / "disk")

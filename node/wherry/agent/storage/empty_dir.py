@@ -32,7 +32,8 @@ class EmptyDirDriver(BuiltInDriver):
     def _make(self, request: Request) -> None:
         pod, path, source = request.pod, request.directory, _source(request)
         group = pod.spec.security_context.fs_group
-        owner = ("mode=777",) if group is None else ("mode=2777", f"gid={group}")
+        mode = 0o1777 if source.medium == "Memory" else 0o777  # sticky, as programs want /tmp
+        owner = [f"mode={mode:o}"] if group is None else [f"mode={mode | 0o2000:o}", f"gid={group}"]
         if not source.medium:
             make_open_directory(path, group)
         elif source.medium == "Memory":
