@@ -33,6 +33,9 @@ disabled_plugins = [
   address = {ttrpc}
 [plugins."io.containerd.internal.v1.opt"]
   path = {opt}
+# containerd 2 would take the machine's /var/run/nri/nri.sock.
+[plugins."io.containerd.nri.v1.nri"]
+  disable = true
 
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = {pause}
