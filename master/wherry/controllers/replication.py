@@ -47,6 +47,7 @@ BURST_REPLICAS: Final = 500
 """Most pods created or deleted in one pass (kube-controller-manager's default)."""
 
 DELETION_COST: Final = "controller.kubernetes.io/pod-deletion-cost"
+_NEW_S: Final = 2.0
 _COALESCE_S: Final = 0.01
 """Pod changes of this long become one pass: a status write costs the store a log entry."""
 
@@ -129,9 +130,15 @@ def reconcile(
         actions.append(_set_status(owner, status))
     if current and not owner.meta.deleting and len(active) != owner.replicas:
         actions += _scale(owner, active, now, related or {})
-        if not (pods or failure or owner.status.observed_generation):
+        if not (pods or failure) and _is_new(owner, now):
             del actions[:-1]  # nothing to count yet; the first pod, or its refusal, brings a pass
     return Result(actions, again_s, _pause_s(owner.status, status))
+
+
+def _is_new(owner: Replicator, now: float) -> bool:
+    """Not for long: if creations time out, the Deployment needs a status to roll back."""
+    created = None if owner.status.observed_generation else owner.meta.creation_timestamp
+    return created is not None and abs(now - parse_time(created)) < _NEW_S
 
 
 def _pause_s(old: ReplicaSetStatus, new: ReplicaSetStatus) -> float:

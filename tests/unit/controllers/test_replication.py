@@ -286,3 +286,13 @@ def test_only_pods_that_become_ready_one_by_one_share_a_status(before, ready, pa
     pods = [pod(f"p{n}", ready=n < ready) for n in range(30)]
     result = reconcile(from_replica_set(replica_set(30, **steady(before))), pods, now=NOW)
     assert result.paced(len(pods)).pause_s == pytest.approx(pause_s)
+
+
+@pytest.mark.parametrize(
+    ("age_s", "failure", "actions"),
+    [(1, "", [Create]), (1, "quota", [Patch, Create]), (10, "", [Patch, Create])],
+)
+def test_only_the_first_attempt_at_pods_goes_before_the_status(age_s, failure, actions) -> None:
+    new = from_replica_set(replica_set(2, observedGeneration=0))
+    result = reconcile(new, [], now=NOW - 60 + age_s, failure=failure)
+    assert [type(action) for action in result.actions] == actions
