@@ -53,7 +53,7 @@ from wherry.client.informer import Informer
 from wherry.host.resolver import ResolvConf
 from wherry.process.memory import Turnover
 
-GATHER_S: Final = 0.0001
+_STATUS_GATHER_S: Final = 0.0001
 """A status waits one turn of the event loop, unless its pod is starting."""
 _POD_CHANGE_BYTES: Final = 32 << 10
 ALONE_S: Final = 15.0
@@ -130,7 +130,7 @@ class NodeAgent:
         self._nodes = Informer(api, NODE, Node, fields=f"metadata.name={identity.name}", rng=rng)
         self._services = Informer(api, SERVICE, Service, rng=rng)
         self._recorder = EventRecorder(api, clock, "kubelet", identity.name, rng=rng, gather_s=0.5)
-        self._statuses = StatusWriter(api, rng, gather_s=GATHER_S, writers=32)
+        self._statuses = StatusWriter(api, rng, gather_s=_STATUS_GATHER_S, writers=32)
         checkpoint = DiskCheckpoint(config.root, adapters.mounter)
         tokens = TokenSource(api, clock)
         self.storage = NodeStorage(

@@ -78,9 +78,8 @@ class PodVolumes:
             await beside  # also after a refusal: the next attempt must not write beside it
 
     async def _try(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
-        with contextlib.suppress(
-            Exception
-        ):  # `prepare` meets it again; here it would end the agent
+        # Any error would end the worker's task group here; `prepare` meets it again and reports it.
+        with contextlib.suppress(Exception):
             await self._host.prepare(pod, pod_ips)
 
     async def refresh(

@@ -30,8 +30,10 @@ _REFILL_S: Final = 1.0
 _OBJECT_BURST: Final = 25
 _OBJECT_REFILL_S: Final = 300.0
 _MOST_GATHERED: Final = 64
-"""Events of one round; a flood of them must not slow down the writes that they report on."""
-GATHER_S: Final = 0.5
+_GATHERED_PER_S: Final = 200
+"""A flood of events must not slow down the writes that they report on."""
+GATHER_S: Final = 0.02
+"""Long enough for the next writes to go first; short enough for `kubectl wait`, then `describe`."""
 MESSAGE_BYTES: Final = 1024
 """Longest message; the API refuses longer ones."""
 
@@ -145,7 +147,7 @@ class EventRecorder:
                 await self._write_in_order([self._queue.popleft()])
 
     async def _write_gathered(self) -> None:
-        await asyncio.sleep(self._gather_s / (1 if len(self._queue) < _MOST_GATHERED else 3))
+        await asyncio.sleep(self._gather_s)
         by_series: dict[tuple[str, ...], list[_Recorded]] = {}
         for _ in range(min(len(self._queue), _MOST_GATHERED)):
             entry = self._queue.popleft()
@@ -153,6 +155,7 @@ class EventRecorder:
         async with asyncio.TaskGroup() as tasks:
             for entries in by_series.values():
                 tasks.create_task(self._write_in_order(entries))
+        await asyncio.sleep(len(by_series) / _GATHERED_PER_S)
 
     async def _write_in_order(self, entries: list[_Recorded]) -> None:
         for entry in entries:
