@@ -22,7 +22,6 @@ from lablib.layout import APISERVER_GRPC_PORT, Layout
 from lablib.names import Role, Runtime
 from lablib.processes import Processes
 from lablib.steps import Steps, consoles
-from wherry.client.events import GATHER_S
 from wherry.wire.v1 import cluster_pb2 as wire
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
 
@@ -30,6 +29,8 @@ LAB = "nodebench"
 SIZES = {1: 5, 10: 2, 30: 1}
 """Pairs in each turn, by replicas: short starts vary more."""
 IDLE_S = 20.0
+EVENTS_S = 0.8
+"""The agent writes the last Events within this time after Ready; their CPU counts too."""
 LONGEST_S = 300.0
 DEPLOYMENTS = wire.Resource(group="apps", version="v1", plural="deployments")
 PODS = wire.Resource(version="v1", plural="pods")
@@ -117,7 +118,7 @@ def measure(report: Report, layout: Layout, ours: Deployment, bare: BareCri, tur
             wait_for_quiet()
             before = sum(map(cpu_s, pids))
             ratios.append(ours.start_s(replicas) / floors[-1])
-            time.sleep(GATHER_S + 0.1)  # the last Events count too
+            time.sleep(EVENTS_S)
             cpus.append((sum(map(cpu_s, pids)) - before) / replicas)
         report.add(f"{replicas} by bare CRI calls", statistics.median(floors), "s")
         report.add(
