@@ -30,11 +30,6 @@ class PolicyGate(PodPlugin):
         self._node = node
         self._pods = pods
         self._enforced: dict[str, str] = {}  # the id of a sandbox, by the uid of its pod
-        self._prepared_at: dict[str, float] = {}
-
-    async def prepare(self, pod: Pod) -> None:
-        """Note when the pod's sandbox was begun."""
-        self._prepared_at[pod.metadata.uid] = asyncio.get_running_loop().time()
 
     async def sandbox_ready(self, pod: Pod, sandbox: Sandbox) -> None:
         """Return when containers may start in the sandbox.
@@ -51,9 +46,7 @@ class PolicyGate(PodPlugin):
             reader, writer = await self._connect()
             with closing(writer):
                 present = frozenset(each.metadata.key for each in self._pods())
-                now = asyncio.get_running_loop().time()
-                age_s = now - self._prepared_at.pop(meta.uid, now)
-                writer.write(msgspec.json.encode(PolicyRequest(new, present, age_s)) + b"\n")
+                writer.write(msgspec.json.encode(PolicyRequest(new, present)) + b"\n")
                 async with asyncio.timeout(ANSWER_S):
                     answer = (await reader.readuntil()).decode().strip()
         except (OSError, EOFError):
@@ -68,7 +61,6 @@ class PolicyGate(PodPlugin):
     async def release(self, pod: PodRef) -> None:
         """Forget the pod's sandbox."""
         self._enforced.pop(pod.uid, None)
-        self._prepared_at.pop(pod.uid, None)
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         async with asyncio.timeout(CONNECT_S):

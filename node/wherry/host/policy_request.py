@@ -38,8 +38,6 @@ class PolicyRequest(msgspec.Struct, frozen=True):
 
     pod: PodIdentity
     present: frozenset[str]
-    age_s: float = 0.0
-    """The pod has been on the node at least this long."""
 
 
 def identity(

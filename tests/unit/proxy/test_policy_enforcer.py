@@ -162,24 +162,3 @@ def test_a_node_that_cannot_list(checkpoint: bytes | None, error: Exception, sta
             assert not node.scripts
 
     run(main())
-
-
-@pytest.mark.parametrize(
-    ("listed_for", "list_age_s", "pod_age_s", "shared"),
-    [("x", 0.3, 0.5, True), ("x", 0.3, 0.2, False), ("x", 2, 9, False), ("y", 0.3, 0.5, False)],
-)
-def test_a_list_of_policies_serves_pods_that_came_before_it(
-    listed_for: str, list_age_s: float, pod_age_s: float, shared: bool
-) -> None:
-    async def main() -> None:
-        node = Node()
-        async with node.running() as enforcer:
-            await enforcer.enforce(PolicyRequest(pod(f"{listed_for}/a", "10.0.0.8"), frozenset()))
-            await asyncio.sleep(list_age_s)
-            await create_policy(node.api, "x/deny", "")
-            await enforcer.enforce(PolicyRequest(NEW.pod, frozenset(), pod_age_s))
-            assert (ISOLATED in node.scripts[-1]) != shared
-            await asyncio.sleep(2)
-            assert ISOLATED in node.scripts[-1]
-
-    run(main())

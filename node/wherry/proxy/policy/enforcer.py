@@ -102,7 +102,7 @@ class Enforcer:
         kept = (s for s in self._sandboxes if s.key in others and addresses.isdisjoint(s.addresses))
         self._sandboxes = [*kept, pod]
         remembered = self._known is not None or self._host.checkpoint.load() == b""
-        if not await self._source.catch_up(pod.namespace, request.age_s, remembered=remembered):
+        if not await self._source.catch_up(pod.namespace, remembered=remembered):
             return "the proxy is still reading policies and pods"
         await self._sync()
         if self._known is None or not self._known.policies:

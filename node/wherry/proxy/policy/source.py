@@ -8,7 +8,7 @@ from typing import Final
 
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, StatusError, UnavailableError
-from wherry.api.objects import Decoder, Meta, ObjectMeta
+from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.host.policy_request import PodIdentity
@@ -17,7 +17,6 @@ from wherry.proxy.policy.views import NetworkPolicy, Pod, Snapshot
 LIST_S: Final = 3.0
 """After this time the masters count as dead, and the last known policies as current."""
 CATCH_UP_S: Final = 10.0
-SHARED_LIST_S: Final = 1.0
 _POLL_S: Final = 0.02
 _decode: Final = Decoder(Meta)
 
@@ -34,7 +33,6 @@ class Source:
         self._policy_event = asyncio.Event()
         self._pods: dict[str, PodIdentity] = {}
         self._namespaces: dict[str, Meta] | None = None  # None until pods are listed, too
-        self._last_list: tuple[str, float, list[ObjectMeta]] = ("", 0.0, [])
 
     def snapshot(self) -> Snapshot | None:
         """Return the cluster's state, None while a list of it is missing."""
@@ -45,14 +43,16 @@ class Source:
         labels = {name: each.metadata.labels for name, each in self._namespaces.items()}
         return Snapshot(self._policies.values(), labels, list(self._pods.values()))
 
-    async def catch_up(self, namespace: str, age_s: float = 0.0, *, remembered: bool) -> bool:
-        """Wait until `snapshot` has the policies that are older than a pod; False if it does not.
+    async def catch_up(self, namespace: str, *, remembered: bool) -> bool:
+        """Wait until `snapshot` has the policies that the namespace has now; False if it does not.
 
         `kubectl apply` creates a policy and a pod within a millisecond, and the agent's watch may
         be faster than this one. While no master answers, `remembered` policies are enough.
         """
         try:
-            listed = await self._list(namespace, age_s)
+            async with asyncio.timeout(LIST_S):
+                page = await self._api.list(kinds.NETWORK_POLICY, namespace)
+            listed = [_decode(raw).metadata for raw in page.items]
         except (TimeoutError, UnavailableError, StatusError) as error:
             # The masters of an older release forbid the list, and pods must start during an upgrade.
             if not remembered and not isinstance(error, ForbiddenError):
@@ -67,17 +67,6 @@ class Source:
                     await asyncio.sleep(_POLL_S)
                 return True
         return False
-
-    async def _list(self, namespace: str, age_s: float) -> list[ObjectMeta]:
-        """List the policies; the pods of a burst share a list that began after they had come."""
-        now = asyncio.get_running_loop().time()
-        of, began, listed = self._last_list
-        if of != namespace or now - began >= min(age_s, SHARED_LIST_S):
-            async with asyncio.timeout(LIST_S):
-                page = await self._api.list(kinds.NETWORK_POLICY, namespace)
-            listed = [_decode(raw).metadata for raw in page.items]
-            self._last_list = (namespace, now, listed)
-        return listed
 
     async def run(self) -> None:
         """Follow until cancelled."""
