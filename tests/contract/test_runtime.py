@@ -266,16 +266,17 @@ def test_an_exit_arrives_as_an_event(play: Play) -> None:
                 if await _heard_of(made, seen):
                     break
             else:
-                raise AssertionError(f"no exit among {seen}")
+                raise AssertionError(f"no start, or no exit, among {seen}")
             follower.cancel()
 
     play(scenario)
 
 
 async def _heard_of(made: Made, seen: list[RuntimeEvent]) -> bool:
+    kinds = (RuntimeEventKind.STARTED, RuntimeEventKind.EXITED)
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(10):
-            while RuntimeEvent(RuntimeEventKind.EXITED, made.container) not in seen:
+            while not {RuntimeEvent(kind, made.container) for kind in kinds} <= set(seen):
                 await asyncio.sleep(0.01)
         return True
     return False

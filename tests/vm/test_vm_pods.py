@@ -52,7 +52,8 @@ def test_root_in_a_user_namespace_is_not_the_nodes(cluster: Cluster) -> None:
     if re.search(r" v?1\.", cluster.machines[0].run("containerd", "--version")):
         pytest.skip("needs containerd 2: see WHERRY_VM_RUNTIME in CONTRIBUTING.md")
     # The token is on a tmpfs, whose ids Linux maps from 6.3 on.
-    run(cluster, "mapped", "true", hostUsers=False, automountServiceAccountToken=False)
+    kernel = tuple(map(int, cluster.machines[0].run("uname", "-r").split(".")[:2]))
+    run(cluster, "mapped", "true", hostUsers=False, automountServiceAccountToken=kernel >= (6, 3))
     mapping = cluster.kubectl("exec", "mapped", "--", "cat", "/proc/self/uid_map")
     assert mapping.split() == ["0", "1879048192", "65536"]
     cluster.kubectl("delete", "pod", "mapped", "--now")

@@ -60,7 +60,7 @@ NAMESPACE: Final = "k8s.io"
 """The containerd namespace in which its CRI plugin keeps everything."""
 CALL_TIMEOUT_S: Final = 120.0
 PULL_TIMEOUT_S: Final = 1800.0
-TASK_FILTER: Final = 'topic~="/tasks/(exit|oom)"'
+TASK_FILTER: Final = 'topic~="/tasks/(start|exit|oom)"'
 
 
 class CriRuntime:
@@ -328,7 +328,7 @@ class CriRuntime:
         return [values.stats(s) for s in reply.stats if s.HasField("cpu")]  # the rest has ended
 
     async def events(self) -> AsyncIterator[RuntimeEvent]:
-        """Yield exits and OOM kills of tasks, which are containers and sandboxes."""
+        """Yield starts, exits and OOM kills of tasks, which are containers and sandboxes."""
         # containerd may have restarted with another configuration.
         self._driver, self._shown, self._features = self._given_driver, None, None
         request = events_pb2.SubscribeRequest(filters=[TASK_FILTER])

@@ -217,5 +217,9 @@ def event(envelope: events_pb2.Envelope) -> RuntimeEvent | None:
             return RuntimeEvent(
                 RuntimeEventKind.OOM, events_pb2.TaskOOM.FromString(raw).container_id
             )
+        case "/tasks/start":
+            return RuntimeEvent(
+                RuntimeEventKind.STARTED, events_pb2.TaskStart.FromString(raw).container_id
+            )
         case _:
             return None

@@ -252,6 +252,7 @@ class HollowRuntime(HollowImages):
         box.containers[container_id] = replace(
             record, state=ContainerState.RUNNING, started_at=self._clock.now()
         )
+        self._publish(RuntimeEventKind.STARTED, container_id)
         if life is not None:
             after_s, code, reason = life
             loop = asyncio.get_running_loop()

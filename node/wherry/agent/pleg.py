@@ -68,7 +68,7 @@ class Pleg:
                         self._quick = QUICK_RELISTS
                     if worker := self._workers.get(self._homes.get(event.id, "")):
                         worker.wake()
-                    else:
+                    elif event.kind is not RuntimeEventKind.STARTED:
                         self.relist.set()
             except UnavailableError as error:
                 log.warning("%s; again in %.0f s", error, RECONNECT_S)

@@ -217,6 +217,7 @@ class RuntimeFeatures:
 class RuntimeEventKind(StrEnum):
     """What happened in the runtime."""
 
+    STARTED = "started"
     EXITED = "exited"
     OOM = "oom"
     RESYNC = "resync"  # events may have been lost: look at everything
@@ -365,7 +366,7 @@ class Runtime(Protocol):
         ...
 
     def events(self) -> AsyncIterator[RuntimeEvent]:
-        """Yield exits and OOM kills, once `pod_status` shows them.
+        """Yield changes, once `pod_status` shows them.
 
         Begins with RESYNC; raises `UnavailableError` when cut off.
         """
