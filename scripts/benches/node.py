@@ -102,6 +102,7 @@ def wait_for_quiet() -> None:
         time.sleep(0.5)
         if busy_s() - before_s < 0.15:
             return
+    sys.stderr.write("the machine stays busy: this pair is disturbed\n")
 
 
 def measure(report: Report, layout: Layout, ours: Deployment, bare: BareCri, turns: int) -> None:

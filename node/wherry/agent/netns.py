@@ -34,7 +34,12 @@ class ForgottenNamespaces:
                 log.info("network namespaces not swept: %s", error)
 
     async def sweep(self) -> None:
-        """Look at every namespace."""
+        """Look at every namespace.
+
+        Raises:
+            WherryError: containerd does not answer or refuses, or a mount stays.
+            OSError: a mount point cannot be removed.
+        """
         directory = (await self._runtime.configuration()).netns_directory
         before = self._suspects
         self._suspects = await asyncio.to_thread(_unused, Path(directory)) if directory else set()

@@ -56,19 +56,22 @@ class PodVolumes:
 
     @contextlib.asynccontextmanager
     async def for_sandbox(
-        self, pod: Pod, before: Sandbox | None, pod_ips: tuple[str, ...], tasks: asyncio.TaskGroup
+        self, pod: Pod, before: Sandbox | None, pod_ips: tuple[str, ...]
     ) -> AsyncIterator[None]:
         """Make the volumes before the block, which makes a sandbox in place of `before`.
 
         A pod whose volume is missing takes no address. The ServiceAccount's volume alone is made
         beside the sandbox; if that fails, the first container tries again and reports it.
+
+        Raises:
+            MountError: another volume cannot be made.
         """
         volumes = pod.spec.volumes
         if len(volumes) != 1 or not volumes[0].name.startswith(_TOKEN_VOLUME):
             await self.prepare(pod, before, pod_ips)
             yield
             return
-        beside = tasks.create_task(self._try(pod, pod_ips))
+        beside = asyncio.ensure_future(self._try(pod, pod_ips))
         try:
             yield
         except asyncio.CancelledError:
@@ -78,8 +81,7 @@ class PodVolumes:
             await beside  # also after a refusal: the next attempt must not write beside it
 
     async def _try(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
-        # Any error would end the worker's task group here; `prepare` meets it again and reports it.
-        with contextlib.suppress(Exception):
+        with contextlib.suppress(MountError):
             await self._host.prepare(pod, pod_ips)
 
     async def refresh(

@@ -332,7 +332,7 @@ class PodWorker:
             for plugin in self._node.plugins:
                 await plugin.prepare(pod)
             before = self.runtime.sandbox
-            async with self._volumes.for_sandbox(pod, before, self._pod_ips(pod), self._tasks):
+            async with self._volumes.for_sandbox(pod, before, self._pod_ips(pod)):
                 made = await self._containers.run_sandbox(pod, attempt, before)
             if before is None:
                 self.cache.made(made)

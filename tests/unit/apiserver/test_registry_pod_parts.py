@@ -212,12 +212,16 @@ def test_a_resize_keeps_to_limit_ranges_and_quotas() -> None:
     in_world(run)
 
 
-@in_world
-async def test_a_variable_comes_only_from_a_file_in_an_empty_dir(w: World) -> None:
-    ref = {"fileKeyRef": {"volumeName": "v", "path": "f", "key": "K"}}
-    spec = {"containers": [{"name": "c", "image": "i", "env": [{"name": "A", "valueFrom": ref}]}]}
-    spec["volumes"] = [{"name": "v", "hostPath": {"path": "/etc"}}]
-    with pytest.raises(InvalidError, match="must be of type emptyDir"):
+def test_a_variable_comes_only_from_a_file_in_an_empty_dir() -> None:
+    async def run(w: World) -> None:
+        ref = {"fileKeyRef": {"volumeName": "v", "path": "f", "key": "K"}}
+        spec = {
+            "containers": [{"name": "c", "image": "i", "env": [{"name": "A", "valueFrom": ref}]}]
+        }
+        spec["volumes"] = [{"name": "v", "hostPath": {"path": "/etc"}}]
+        with pytest.raises(InvalidError, match="must be of type emptyDir"):
+            await w.create(kinds.POD, "default", name="p", spec=spec)
+        spec["volumes"] = [{"name": "v", "emptyDir": {}}]
         await w.create(kinds.POD, "default", name="p", spec=spec)
-    spec["volumes"] = [{"name": "v", "emptyDir": {}}]
-    await w.create(kinds.POD, "default", name="p", spec=spec)
+
+    in_world(run)
