@@ -20,6 +20,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import grpc
 import oci_image
 
 BUSYBOX = "registry.test/busybox:1"
@@ -212,9 +213,16 @@ class ContainerdHost:
 
     @contextlib.contextmanager
     def entered(self) -> Iterator[None]:
-        """Let this thread see the host's network: pod addresses, the stream server."""
+        """Let this thread see the host's network: pod addresses, the stream server.
+
+        gRPC does not see it. gRPC's threads open the sockets of the whole process, stay in the
+        namespace of the thread that started them, and live as long as any channel does. Started
+        inside, they would connect later tests to the loopback of this host. So a channel that is
+        never used starts them outside, and keeps them there.
+        """
         libc = ctypes.CDLL(None, use_errno=True)
         with (
+            grpc.insecure_channel(self.endpoint),
             Path("/proc/thread-self/ns/net").open() as before,
             Path(f"/run/netns/{self.word}").open() as inside,
         ):
