@@ -4,10 +4,16 @@ import asyncio
 import contextlib
 import shutil
 import signal
+from random import Random
 
 import pytest
 from etcd_process import EtcdProcesses
+from ports import claim
 from store_recorder import recording
+
+from wherry.api.errors import UnavailableError
+from wherry.store.etcd_client import EtcdStore
+from wherry.store.kv import Put
 
 pytestmark = [
     pytest.mark.integration,
@@ -31,5 +37,16 @@ def test_the_history_is_linearizable_and_watches_are_whole() -> None:
                     await record.served(*(other for other in etcd.names if other != name))
                     etcd.start(name)
                     await record.progress()
+
+    asyncio.run(main())
+
+
+def test_a_write_that_reaches_no_member_names_the_last_one_asked() -> None:
+    async def main() -> None:
+        address = f"127.0.0.1:{claim(1)[0]}"
+        store = EtcdStore([address], Random(), timeout_s=1)
+        with pytest.raises(UnavailableError, match=f"etcd does not answer: {address}: "):
+            await store.txn([], [Put(b"/key", b"value")])
+        await store.close()
 
     asyncio.run(main())

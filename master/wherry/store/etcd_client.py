@@ -160,7 +160,8 @@ class EtcdStore:
         if endpoint.agreed_within(_AGREED_S, loop.time()):
             return endpoint
         try:
-            async with asyncio.timeout_at(deadline), self._checking:
+            async with asyncio.timeout_at(deadline) as waiting, self._checking:
+                waiting.reschedule(None)  # the read keeps the deadline, and says why it failed
                 while not (endpoint := self._endpoints.current).agreed_within(
                     _AGREED_S, loop.time()
                 ):
