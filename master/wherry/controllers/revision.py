@@ -32,6 +32,7 @@ _NOT_COPIED: Final = frozenset(
         "deprecated.deployment.rollback.to",
     )
 )
+_LONGEST_NAME: Final = 253
 _ALPHABET: Final = "bcdfghjklmnpqrstvwxz2456789"
 """Without vowels and look-alikes, so that no name is a word (apimachinery `rand`)."""
 _HISTORY_LIMIT: Final = 2000
@@ -115,8 +116,9 @@ def replica_annotations(d: Deployment, max_surge: int) -> dict[str, str]:
 
 
 def replica_set_name(d: Deployment) -> str:
-    """Return the name of the current template's ReplicaSet."""
-    return f"{d.metadata.name}-{_hash_of(d)}"
+    """Return the name of the current template's ReplicaSet; a long name is cut for the hash."""
+    ending = f"-{_hash_of(d)}"
+    return d.metadata.name[: _LONGEST_NAME - len(ending)].rstrip(".") + ending
 
 
 def _hash_of(d: Deployment) -> str:

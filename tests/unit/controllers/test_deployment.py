@@ -26,6 +26,7 @@ from wherry.controllers.revision import (
     template_hash,
 )
 from wherry.controllers.views import Deployment, ReplicaSet
+from wherry.kinds.rules.names import dns1123_subdomain
 
 
 def deployment(replicas: int = 10, image: str = "v1", **fields: Any) -> Deployment:
@@ -136,6 +137,16 @@ def test_the_new_set_is_found_by_its_template_the_oldest_first() -> None:
     sets = [replica_set("v1", 1, age_s=5), replica_set("v1", 1, age_s=50), replica_set("v2", 1)]
     assert find_new(deployment(), sets) is sets[1]
     assert find_new(deployment(image="v3"), sets) is None
+
+
+@pytest.mark.parametrize("name", ["a" * 253, "a." * 126 + "a", "aa." + "a." * 124 + "aa"])
+def test_the_set_of_a_deployment_with_the_longest_name_has_a_valid_one(name: str) -> None:
+    d = deployment()
+    result = reconcile(replace(d, metadata=replace(d.metadata, name=name)), [], now=NOW)
+    [made] = [a.body["metadata"]["name"] for a in result.actions if isinstance(a, Create)]
+    assert not dns1123_subdomain(made)
+    assert made.startswith(name[:240])
+    assert made.endswith(f"-{template_hash(template('v1'))}")
 
 
 def test_the_first_set_is_created_with_the_hash_everywhere() -> None:
