@@ -13,7 +13,7 @@ import pytest
 from lab_cluster import ROOT, Kubectl, call, until
 from lab_machine import Machine, running_machine
 
-from lablib import bringup, network, ranges, state, teardown
+from lablib import bringup, cgroups, network, ranges, state, teardown
 from lablib.kubectl import debian_build, has_condition
 from lablib.layout import Layout
 from lablib.names import Host, Role, Runtime
@@ -41,6 +41,15 @@ def layout() -> Iterator[Layout]:
         teardown.destroy(LAB)
 
 
+@pytest.fixture
+def kubepods() -> Iterator[None]:
+    """Remove the cgroup `kubepods`, which the machines share with this one, if the test made it."""
+    trees = (cgroups.ROOT, *cgroups.ROOT.glob("*/"))
+    new = [top for tree in trees if not (top := tree / "kubepods").exists()]
+    yield
+    cgroups.remove(new)
+
+
 def provision(machine: Machine, layout: Layout, host: Host, script: str, **settings: str) -> str:
     done = machine.run(
         ROOT / "scripts" / "provision" / script,
@@ -55,6 +64,7 @@ def provision(machine: Machine, layout: Layout, host: Host, script: str, **setti
     return done.stdout
 
 
+@pytest.mark.usefixtures("kubepods")
 def test_master_and_node_make_a_cluster(layout: Layout, tmp_path: Path) -> None:
     (master,) = layout.of(Role.MASTER)
     (node,) = layout.of(Role.NODE)
