@@ -1,10 +1,14 @@
-"""Health and metrics of one process: `/healthz /livez /readyz /metrics` on loopback.
+"""Health and metrics of one process: `/healthz /livez /readyz /problems /metrics` on loopback.
 
 Plain HTTP, and therefore bound to 127.0.0.1 only. A check is a function that returns None
 when all is well and a sentence when not.
+
+Readiness decides whether the process gets work. A *problem* is what an administrator has to mend,
+whether the process is ready or not: `wherry up` prints it, and `wherry status` lists it.
 """
 
 import asyncio
+import json
 import logging
 from collections.abc import Callable
 from typing import Final
@@ -27,10 +31,15 @@ class Health:
 
     def __init__(self) -> None:
         self._checks: dict[str, Check] = {}
+        self._problems: dict[str, Check] = {}
 
     def add_check(self, name: str, check: Check) -> None:
         """Make readiness depend on `check`."""
         self._checks[name] = check
+
+    def add_problem(self, name: str, check: Check) -> None:
+        """Report the sentence of `check`, which names a cause and its remedy, at `/problems`."""
+        self._problems[name] = check
 
     def failures(self) -> dict[str, str]:
         """Return what is not ready, by name."""
@@ -52,6 +61,9 @@ class Health:
             return 200, "text/plain; version=0.0.4; charset=utf-8", generate_latest(REGISTRY)
         if path in ("/healthz", "/livez"):
             return 200, "text/plain", b"ok"
+        if path == "/problems":
+            found = {name: why for name, check in self._problems.items() if (why := check())}
+            return 200, "application/json", json.dumps(found).encode()
         if path == "/readyz":
             code = 503 if self.failures() else 200
             verbose = "verbose" in target or code != 200
@@ -83,18 +95,38 @@ class Health:
 
 async def not_ready(port: int) -> str | None:
     """Return None if `/readyz` on a loopback port answers 200, and else why not."""
+    answer = await fetch(port, "/readyz")
+    if answer is None:
+        return "it does not answer yet"
+    ok, body = answer
+    return None if ok else failed_checks(body)
+
+
+async def problems(port: int) -> dict[str, str] | None:
+    """Return the problems of the process on a loopback port, by name; None if it gives no list."""
+    ok, body = await fetch(port, "/problems") or (False, "")
+    try:
+        found = json.loads(body) if ok else None
+    except ValueError:  # cut short, or another program has the port
+        return None
+    return found if isinstance(found, dict) else None
+
+
+async def fetch(port: int, path: str) -> tuple[bool, str] | None:
+    """GET a path on a loopback port; return whether it was 200 and the body, None without answer."""
     try:
         async with asyncio.timeout(PROBE_S):
-            reader, writer = await asyncio.open_connection("127.0.0.1", port, local_addr=_FROM)
+            reader, writer = await asyncio.open_connection(_LOOPBACK, port, local_addr=_FROM)
             try:
-                writer.write(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n")
+                writer.write(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
                 await writer.drain()
                 answer = await reader.read()
             finally:
                 writer.close()
     except (OSError, TimeoutError):
-        return "it does not answer yet"
-    return None if b" 200 " in answer.partition(b"\r\n")[0] else failed_checks(answer.decode())
+        return None
+    head, _, body = answer.partition(b"\r\n\r\n")
+    return b" 200 " in head.partition(b"\r\n")[0], body.decode(errors="replace")
 
 
 def failed_checks(answer: str) -> str:
