@@ -1,0 +1,175 @@
+"""The lock of a data directory: one command at a time runs on it or replaces its files.
+
+    flock on DIR         keeps others out; the holder's child processes inherit it
+    flock on DIR/lock    held by the holder alone, so it tells whether the holder lives
+    DIR/lock             JSON: who the holder is, and where its processes report their health
+
+The kernel releases both locks, so none is ever stale. The children of a killed `wherry up` take
+some seconds to stop; until then they keep the first lock, and the next start waits for them.
+
+The first lock needs no write, so it also works on a full or read-only disk. DIR/lock is written in
+place, which needs no new block, and is never removed; its content counts only while it is locked.
+"""
+
+import fcntl
+import json
+import os
+import socket
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Final
+
+from wherry.api.errors import ConfigError
+
+FILE_NAME: Final = "lock"
+LEFTOVERS_S: Final = 20.0
+"""How long to wait for the children of a killed holder: a little more than they take to stop."""
+_LOOK_S: Final = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class Holder:
+    """Who has a data directory; `pid` is 0 where DIR/lock does not tell.
+
+    Attributes:
+        command: As `wherry up`.
+        pid: Of that command.
+        name: The machine's name in the cluster.
+        address: Where others reach it.
+        roles: `master`, `node` or both.
+        health_ports: The loopback port of `/readyz` and `/problems`, by name of the process.
+        problems: Those that `wherry up` found itself, by name.
+    """
+
+    command: str = ""
+    pid: int = 0
+    name: str = ""
+    address: str = ""
+    roles: Sequence[str] = ()
+    health_ports: Mapping[str, int] = field(default_factory=dict)
+    problems: Mapping[str, str] = field(default_factory=dict)
+
+    def __str__(self) -> str:
+        """Name the holder in a message."""
+        return f"'{self.command}' (pid {self.pid})" if self.pid else "another Wherry process"
+
+
+class Lock:
+    """A lock that is held; `descriptor` is for child processes to inherit."""
+
+    def __init__(self, directory: Path, descriptor: int) -> None:
+        self.descriptor = descriptor
+        self._path = directory / FILE_NAME
+        self._file: int | None = None
+
+    def describe(self, own: Holder) -> None:
+        """Write DIR/lock, unless it says this already or the disk takes no write."""
+        data = json.dumps(asdict(own)).encode() + b"\n"
+        with suppress(OSError):
+            if self._file is None:
+                self._file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o644)
+                fcntl.flock(self._file, fcntl.LOCK_EX)  # waits only for a `holder` that looks
+            if os.pread(self._file, len(data), 0) != data:
+                os.pwrite(self._file, data, 0)
+                os.ftruncate(self._file, len(data))
+
+    def close(self) -> None:
+        """Release it; children that inherited it keep others out until they end."""
+        if self._file is not None:
+            os.close(self._file)
+        os.close(self.descriptor)
+
+
+@contextmanager
+def locked(directory: Path, command: str, *, wait_s: float = LEFTOVERS_S) -> Iterator[Lock]:
+    """Hold the lock of a data directory, which is made if it is missing.
+
+    Args:
+        directory: The data directory.
+        command: Our name in the messages of others, as `wherry restore`.
+        wait_s: How long to wait for the children of a holder that was killed.
+
+    Raises:
+        ConfigError: the directory is in use (nothing in it was changed), or cannot be opened.
+    """
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    except OSError as error:
+        raise ConfigError(
+            f"cannot write {directory}: {error.strerror}; choose another --data-dir"
+        ) from error
+    lock = Lock(directory, descriptor)
+    try:
+        until_s = time.monotonic() + wait_s
+        while not _try(descriptor, fcntl.LOCK_EX):
+            other = _living(directory)
+            if other is not None or time.monotonic() >= until_s:
+                raise ConfigError(in_use(directory, other or Holder()))
+            time.sleep(_LOOK_S)
+        if _store_answers(directory):
+            raise ConfigError(in_use(directory, Holder()))
+        lock.describe(Holder(command, os.getpid()))
+        yield lock
+    finally:
+        lock.close()
+
+
+def holder(directory: Path) -> Holder | None:
+    """Return who has a data directory, None if nobody does; writes nothing."""
+    if (found := _living(directory)) is not None:
+        return found
+    return Holder() if _is_locked(directory) or _store_answers(directory) else None
+
+
+def in_use(directory: Path, other: Holder) -> str:
+    """Return the refusal of a command that needs a directory which `other` has."""
+    find = "" if other.pid else f" ('fuser -v {directory} {directory}/store.sock' lists it)"
+    return f"{directory} is in use by {other}{find}: stop that first, or choose another --data-dir"
+
+
+def _living(directory: Path) -> Holder | None:
+    path = directory / FILE_NAME
+    if not _is_locked(path):
+        return None
+    try:
+        # The first line: a longer text may stand behind it until the holder has cut the file.
+        values = json.loads(path.read_bytes().partition(b"\n")[0])
+        known = {key: values[key] for key in Holder.__dataclass_fields__ if key in values}
+        return Holder(**{**known, "roles": tuple(values["roles"])})
+    except (OSError, ValueError, KeyError, TypeError):
+        return Holder()
+
+
+def _is_locked(path: Path) -> bool:
+    try:
+        descriptor = os.open(path, os.O_RDONLY)
+    except OSError:
+        return False
+    try:
+        return not _try(descriptor, fcntl.LOCK_SH)
+    finally:
+        os.close(descriptor)
+
+
+def _try(descriptor: int, kind: int) -> bool:
+    """Take a lock if it is free; a file system without locks (NFS, for a directory) grants all."""
+    try:
+        fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
+    except OSError as error:
+        return not isinstance(error, BlockingIOError)
+    return True
+
+
+def _store_answers(directory: Path) -> bool:
+    """Tell whether a store runs here without the lock: started by hand, or by an older release."""
+    with socket.socket(socket.AF_UNIX) as attempt:
+        attempt.setblocking(False)  # noqa: FBT003  # the library's signature
+        try:
+            attempt.connect(str(directory / "store.sock"))
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+    return True
