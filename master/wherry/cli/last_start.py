@@ -5,34 +5,21 @@ runs. `wherry up` itself never reads them.
 """
 
 import logging
+from contextlib import suppress
 from pathlib import Path
-from typing import Final
 
 import click
 import msgspec
+import yaml
 from click.core import ParameterSource
 
+from wherry.cli import machine_file
+from wherry.cli.backup_contents import LAST_START, Flags, LastStart
 from wherry.cli.layout import Host
+from wherry.cli.lists import read_masters
 from wherry.process.files import atomic_write
 
 log = logging.getLogger(__name__)
-FILE_NAME: Final = "last-start.json"
-Flags = dict[str, str | bool | list[str]]
-"""Flags of `wherry up` as the keys and values of its `--config`."""
-
-
-class LastStart(msgspec.Struct, frozen=True, rename="camel"):
-    """A start of `wherry up`.
-
-    Attributes:
-        flags: Those that were given, in any way, and always `name` and `address`.
-        directory: Where the data directory was.
-        working_directory: What relative paths in the flags refer to.
-    """
-
-    flags: Flags
-    directory: str
-    working_directory: str
 
 
 def write_last_start(directory: Path, host: Host, *, ready: bool) -> None:
@@ -41,7 +28,7 @@ def write_last_start(directory: Path, host: Host, *, ready: bool) -> None:
     A start that is not ready yet replaces no record: it may lack the flag that names the
     encryption configuration, and fail for that reason.
     """
-    path = directory / FILE_NAME
+    path = directory / LAST_START
     flags = {**_given(click.get_current_context()), "name": host.name, "address": host.address}
     try:
         if ready or not path.exists():
@@ -54,9 +41,24 @@ def write_last_start(directory: Path, host: Host, *, ready: bool) -> None:
 def read_last_start(directory: Path) -> LastStart | None:
     """Return the record; None if there is no readable one, as after an earlier release."""
     try:
-        return msgspec.json.decode((directory / FILE_NAME).read_bytes(), type=LastStart)
+        return msgspec.json.decode((directory / LAST_START).read_bytes(), type=LastStart)
     except (OSError, msgspec.MsgspecError):
         return None
+
+
+def known_start(directory: Path) -> LastStart:
+    """Return the record; without one, the flags that `cluster.yaml` and `machine.yaml` hold."""
+    if (recorded := read_last_start(directory)) is not None:
+        return recorded
+    flags: Flags = {flag: str(value) for flag, value in read_masters(directory).flags.items()}
+    with suppress(FileNotFoundError, yaml.YAMLError, msgspec.ValidationError):
+        text = (directory / machine_file.FILE_NAME).read_bytes()
+        values = yaml.load(text, yaml.BaseLoader)  # noqa: S506  # it makes only strings
+        flags |= msgspec.convert(values, Flags)
+    for flag, value in flags.items():
+        if flag.endswith("-arg") and isinstance(value, str):
+            flags[flag] = [value]
+    return LastStart(flags, str(directory), "/")
 
 
 def _given(context: click.Context) -> Flags:

@@ -4,6 +4,7 @@
     inspection.py  what log and snapshots hold, and what is wrong with them   (verify)
     words.py       records, commands and snapshots in words                   (dump)
     archive.py     snapshot files: save, status                               (snapshot ...)
+    stopped.py     a copy of a stopped member's state                         (wherry backup)
     rebuild.py     a new member's directory out of a state                    (snapshot restore)
     recovery.py    a cluster of one out of the survivors                      (recover)
     rejoin.py      a place in that cluster for those who lost theirs          (rejoin)

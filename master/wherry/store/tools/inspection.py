@@ -19,7 +19,7 @@ from wherry.api.errors import ConfigError
 from wherry.store.mvcc import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.core import COMMAND
-from wherry.store.raft.disk import CorruptError, Disk, DiskFile
+from wherry.store.raft.disk import CorruptError, Disk, DiskFile, Reader
 from wherry.store.raft.keeper import check_reach
 from wherry.store.raft.record import (
     CUT,
@@ -180,7 +180,7 @@ def image(disk: ReadOnly, name: str) -> File:
     return file
 
 
-def load(disk: ReadOnly, name: str, cluster: str | None = None) -> tuple[Header, MvccState]:
+def load(disk: Reader, name: str, cluster: str | None = None) -> tuple[Header, MvccState]:
     """Return the state that a snapshot file holds; of any cluster if `cluster` is None.
 
     Raises:
@@ -206,7 +206,7 @@ def _open(found: Inspection, segments: list[str], path: Path) -> None:
     try:
         segment_names(segments)
         found.wal = Wal(
-            _disk(path), cluster=found.meta.cluster, member=found.meta.member, fresh=True
+            untouched(path), cluster=found.meta.cluster, member=found.meta.member, fresh=True
         )
     except ConfigError as error:
         found.problems.append(str(error))
@@ -219,7 +219,8 @@ def _log_is_gone(found: Inspection, names: list[str]) -> None:
         found.problems.append(str(error))
 
 
-def _disk(path: Path) -> Disk:
+def untouched(path: Path) -> Disk:
+    """Return a disk on which a log can be opened without any write."""
     return _Untouched(path)  # type: ignore[return-value]  # opening a log calls nothing else
 
 

@@ -5,6 +5,7 @@ What must not carry over from the old cluster does not:
 * its identity: members of the two refuse each other;
 * sessions: a client of the old cluster that tries a command again learns that its outcome
   cannot be told, and numbers given to new sessions were never given before;
+* alarms: they name members and disks that are gone, and the new leader raises its own;
 * revisions that somebody may have seen and that are lost: the revision jumps over them, and
   all before is compacted, so that whoever watched reads everything anew instead of missing
   what changed.
@@ -29,6 +30,7 @@ from wherry.store.raft import snapshot
 from wherry.store.raft.disk import Directory
 from wherry.store.raft.wal import Wal
 from wherry.store.tools.archive import locate
+from wherry.store.tools.files import in_use
 from wherry.store.tools.inspection import load
 
 DEFAULT_BUMP: Final = 1_000_000
@@ -101,12 +103,19 @@ def build(
 
 
 def clear(path: Path) -> None:
-    """Remove what a killed attempt left."""
+    """Remove what a killed attempt left.
+
+    Raises:
+        ConfigError: the attempt is still running, or a store was started on it.
+    """
     if path.is_dir():
+        if in_use(path):
+            raise ConfigError(f"{path} is in use by another process: stop it first")
         shutil.rmtree(path)
 
 
 def _chunks(state: MvccState, cluster: str, bump: int) -> Iterator[bytes]:
+    state.alarms.clear()
     return refounded(state, next_session=first_session(cluster), bump=bump)
 
 

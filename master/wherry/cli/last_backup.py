@@ -1,0 +1,32 @@
+"""`last-backup.json`: when `wherry backup` last saved this master, for `wherry status`."""
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from wherry.process.files import atomic_write
+
+FILE_NAME: Final = "last-backup.json"
+
+
+class LastBackup(msgspec.Struct, frozen=True, rename="camel"):
+    """A file that was saved, and when, in seconds since 1970."""
+
+    file: str
+    saved_at: int
+
+
+def write_last_backup(directory: Path, backup: LastBackup) -> None:
+    """Record a backup if the disk takes it: a full or read-only one must not fail the backup."""
+    with suppress(OSError):
+        atomic_write(directory / FILE_NAME, msgspec.json.encode(backup))
+
+
+def read_last_backup(directory: Path) -> LastBackup | None:
+    """Return the record, None if there is no readable one."""
+    try:
+        return msgspec.json.decode((directory / FILE_NAME).read_bytes(), type=LastBackup)
+    except (OSError, msgspec.MsgspecError):
+        return None

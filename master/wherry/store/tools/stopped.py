@@ -1,0 +1,103 @@
+"""Copies the state of a stopped member without holding it in memory.
+
+The copy has two parts: the newest good snapshot, and the commands of the log after it. The second
+has the format of a snapshot file, with the last entry in its header and a command in each chunk.
+Entries beyond the commit index are kept, as in a recovery: they may have been acknowledged.
+
+No lock is taken, so a member may start meanwhile. It overwrites no record and no snapshot; if it
+deletes a file, the copy fails.
+"""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from wherry.store.mvcc import MvccState
+from wherry.store.raft import snapshot
+from wherry.store.raft.core import COMMAND
+from wherry.store.raft.disk import CorruptError, Reader
+from wherry.store.raft.keeper import check_reach
+from wherry.store.raft.record import HEAD_BYTES, Meta, identity
+from wherry.store.raft.snapshot import PIECE_BYTES, Encoder, Header
+from wherry.store.raft.wal import Entry, Wal
+from wherry.store.tools.inspection import untouched
+
+
+class _Places(Wal):
+    """A log that keeps, of each command, only where it stands: file, offset, length."""
+
+    def __init__(self, path: Path, meta: Meta) -> None:
+        self.places: dict[int, tuple[str, int, int]] = {}
+        super().__init__(untouched(path), cluster=meta.cluster, member=meta.member)
+
+    def _take_entry(self, name: str, position: int, entry: Entry) -> None:
+        command, index, term = entry
+        if command[:1] == COMMAND:
+            self.places[index] = (name, position + HEAD_BYTES + 1, len(command) - 1)
+            command = COMMAND
+        super()._take_entry(name, position, (command, index, term))
+
+
+class Stopped:
+    """The directory of a stopped member, checked as the member checks it at its start.
+
+    Raises:
+        CorruptError: it is damaged, or has not been given the cluster's state yet.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._disk = untouched(path)
+        meta = identity(self._disk)
+        if meta is None:
+            raise CorruptError(f"{path} holds no log")
+        self._meta, self._wal = meta, _Places(path, meta)
+        if self._wal.fresh:
+            raise CorruptError(f"{path} is new, and has not been given the cluster's state yet")
+        known = snapshot.snapshots(self._disk)
+        self._newest = snapshot.newest_valid(self._disk, known)
+        check_reach(self._wal, self._newest, known)
+
+    @property
+    def member(self) -> str:
+        """Return whose directory it is."""
+        return self._meta.member
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Yield the bytes of the newest good snapshot; without one, of the empty state."""
+        if self._newest is None:
+            with MvccState().snapshot() as view:
+                yield from _encoded(Header(0, 0, self._meta.cluster), view.chunks())
+            return
+        name = self._newest.name
+        for offset in range(0, self._disk.size(name), PIECE_BYTES):
+            yield self._disk.read(name, offset, PIECE_BYTES)
+
+    def log(self) -> Iterator[bytes]:
+        """Yield the bytes of the second part."""
+        begin = (self._newest.index, self._newest.term) if self._newest else (0, 0)
+        later = [entry for entry in self._wal.entries if entry[1] > begin[0]]
+        index, term = later[-1][1:] if later else begin
+        places = (self._wal.places[at] for kind, at, _ in later if kind == COMMAND)
+        commands = (self._disk.read(*place) for place in places)
+        return _encoded(Header(index, max(term, 1), self._meta.cluster), commands)
+
+
+def _encoded(header: Header, chunks: Iterator[bytes]) -> Iterator[bytes]:
+    encoder = Encoder(header)
+    yield encoder.begin()
+    yield from map(encoder.add, chunks)
+    yield encoder.end()
+
+
+def replay(state: MvccState, cluster: str, disk: Reader, name: str) -> Header:
+    """Apply the second part of a copy to the state of the first; return its last entry.
+
+    Raises:
+        CorruptError: it is damaged, or another cluster's.
+    """
+    snapshot.verify(disk, name)
+    header, commands = snapshot.read(disk, name, cluster)
+    for command in commands:
+        state.apply(command)
+        while state.sweep():
+            pass
+    return header

@@ -1,0 +1,341 @@
+"""`wherry backup` and `wherry restore` on the directories of stopped masters."""
+
+import hashlib
+import importlib
+import io
+import resource
+import stat
+import tarfile
+import tracemalloc
+from collections.abc import Callable
+from pathlib import Path
+
+import click
+import msgspec
+import pytest
+import yaml
+from click.testing import CliRunner
+from store_files import write_member
+
+from wherry.api.errors import ConfigError
+from wherry.cli import lock
+from wherry.cli.backup_contents import LAST_START, UNFINISHED, Flags, LastStart
+from wherry.cli.backup_files import names_input
+from wherry.cli.cluster_file import ClusterFile
+from wherry.cli.init import Cluster, initialise
+from wherry.cli.layout import Host
+from wherry.cli.lists import read_masters, write_masters
+from wherry.cli.main import wherry
+from wherry.cli.restore_plan import first_revision
+from wherry.store.entry import NOBODY, NOSPACE, Alarm, Txn, encode_command
+from wherry.store.mvcc import MvccState
+from wherry.store.operation import PutOp
+from wherry.store.raft.core import COMMAND
+from wherry.store.raft.disk import Directory
+from wherry.store.raft.wal import Wal
+from wherry.store.tools.files import held
+from wherry.store.tools.inspection import inspect, state_of
+
+HOST = Host("m", "127.0.0.1")
+
+
+def run(*words: object) -> str:
+    done = CliRunner().invoke(wherry, list(map(str, words)), catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+    return done.output
+
+
+def write(path: Path, text: str) -> Path:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+    return path
+
+
+def tree(directory: Path) -> dict[str, bytes]:
+    files = (path for path in directory.rglob("*") if path.is_file())
+    return {str(path.relative_to(directory)): path.read_bytes() for path in files}
+
+
+def state(directory: Path) -> MvccState:
+    return state_of(inspect(directory / "store"))[1]
+
+
+def started(directory: Path, flags: Flags) -> None:
+    start = LastStart(flags, str(directory), str(directory.parent))
+    (directory / LAST_START).write_bytes(msgspec.json.encode(start))
+
+
+def append(directory: Path, commands: list[bytes]) -> None:
+    disk = Directory(directory / "store")
+    log = Wal(disk, cluster="c", member="m", segment_bytes=1 << 20)
+    for command in commands:
+        log.append(COMMAND + command, log.entries[-1][1] + 1, 2)
+        log.sync()
+    log.close()
+    disk.close()
+
+
+@pytest.fixture
+def master(tmp_path: Path) -> Path:
+    directory = tmp_path / "old"
+    initialise(Cluster(directory, (HOST,), (HOST,)), now_s=1_800_000_000)
+    write_masters(directory, ClusterFile((HOST, Host("m2", "127.0.0.2")), {"ports-from": 7000}))
+    write_member(directory / "store", count=9, snapshot_at=5)
+    write(directory / "manifests/app.yaml", "kind: ConfigMap")
+    write(directory / "agent/pod-manifests/pod.yaml", "kind: Pod")
+    write(directory / "agent/storage/pvc-1/table", "a user's data")
+    started(directory, {"name": "m", "address": "127.0.0.1", "master": ["m=127.0.0.1"]})
+    return directory
+
+
+@pytest.fixture
+def file(master: Path, tmp_path: Path) -> Path:
+    run("backup", tmp_path / "b.tar", "--data-dir", master)
+    return tmp_path / "b.tar"
+
+
+def test_a_master_of_several_is_restored_alone_under_another_name(master, tmp_path):
+    file, new = write(tmp_path / "b.tar", "an older one, readable by all"), tmp_path / "new"
+    said = run("backup", file, "--data-dir", master)
+    assert "all keys" in said
+    assert "no volumes" in said
+    assert stat.S_IMODE(file.stat().st_mode) == 0o600
+    assert b"a user's data" not in file.read_bytes()
+    said = run("restore", file, "--data-dir", new, "--name", "n", "--address", "127.0.0.3")
+    assert "Keep m2 stopped" in said
+    before, after = tree(master), tree(new)
+    same = [name for name in before if name.startswith(("pki", "manifests", "agent/pod"))]
+    for name in (*same, "tokens.csv", "join.token", "admin.kubeconfig"):
+        assert after[name] == before[name]
+        assert name.endswith(".crt") or stat.S_IMODE((new / name).stat().st_mode) == 0o600
+    assert read_masters(new) == ClusterFile((Host("n", "127.0.0.3"),), {"ports-from": 7000})
+    assert yaml.safe_load(after["machine.yaml"]) == {"name": "n", "address": "127.0.0.3"}
+    restored = state(new)
+    assert restored.all_keys() == [b"/k/%d" % number for number in range(2, 10)]
+    assert restored.compact_revision == restored.revision > state(master).revision + 10**9
+
+
+def test_no_revision_is_used_twice():
+    year_s, now_s = 365 * 86_400, 1_800_000_000
+    assert first_revision(7, now_s + year_s) > 7 + 10_000 * year_s, "an old backup"
+    assert first_revision(7, now_s + 60) > first_revision(7, now_s) + 10_000 * 60, "restored twice"
+    assert first_revision(10**16, 0) > 10**16, "the clock is behind"
+    assert first_revision(7, now_s + 100 * year_s) < 2**53, "exact as a float"
+
+
+def test_an_alarm_of_the_old_disk_is_not_restored(master, tmp_path):
+    append(master, [encode_command(Alarm(NOBODY, 1, NOSPACE, True))])  # noqa: FBT003
+    assert state(master).alarms
+    run("backup", tmp_path / "b.tar", "--data-dir", master)
+    run("restore", tmp_path / "b.tar", "--data-dir", tmp_path / "new")
+    assert not state(tmp_path / "new").alarms
+
+
+def test_a_backup_does_not_hold_the_store_in_memory(master, tmp_path, file):
+    puts = (PutOp(b"/big/%d" % number, b"v" * 200_000) for number in range(120))
+    append(master, [encode_command(Txn(NOBODY, (), (put,))) for put in puts])
+    tracemalloc.start()
+    try:
+        run("backup", file, "--data-dir", master)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 6_000_000 < 24_000_000 < file.stat().st_size
+    run("restore", file, "--data-dir", tmp_path / "new")
+    assert state(tmp_path / "new").live_count == 128
+
+
+@pytest.mark.parametrize("same_machine", [False, True])
+def test_files_that_flags_name_come_along(master, tmp_path, same_machine):
+    etc, new, file = tmp_path / "etc", tmp_path / "new", tmp_path / "b.tar"
+    keys = write(etc / "keys.yaml", "kind: EncryptionConfiguration")
+    write(etc / "api.yaml", f"encryption-provider-config: {keys}\n")
+    write(etc / "admission.yaml", "plugins: [{name: PodSecurity, path: levels.yaml}]")
+    write(etc / "levels.yaml", "enforce: baseline")
+    write(master / "policy.yaml", "kind: Policy")
+    arguments = [
+        "config=etc/api.yaml",
+        f"--admission-control-config-file={etc}/admission.yaml",
+        f"audit-policy-file={master}/policy.yaml",
+        f"audit-log-path={write(master / 'audit.log', 'long')}",
+    ]
+    started(master, {"kube-apiserver-arg": arguments, "kubelet-arg": ["pod-manifest-path=none"]})
+    run("backup", file, "--data-dir", master)
+    if not same_machine:
+        etc.rename(tmp_path / "gone")
+    run("restore", file, "--data-dir", new)
+    now = etc if same_machine else Path(f"{new}/files{etc}")
+    assert yaml.safe_load((new / "machine.yaml").read_text())["kube-apiserver-arg"] == [
+        f"config={now}/api.yaml",
+        f"admission-control-config-file={now}/admission.yaml",
+        f"audit-policy-file={new}/policy.yaml",
+        f"audit-log-path={new}/audit.log",
+    ]
+    assert (now / "api.yaml").read_text() == f"encryption-provider-config: {now}/keys.yaml\n"
+    assert sorted(tree(now)) == ["admission.yaml", "api.yaml", "keys.yaml", "levels.yaml"]
+    assert ((new / "policy.yaml").exists(), (new / "audit.log").exists()) == (True, False)
+    assert etc.exists() == same_machine, "nothing is written outside the data directory"
+
+
+def test_every_flag_with_a_path_is_saved_or_known_not_to_be():
+    not_saved = {
+        option.opts[0]
+        for process in ("apiserver", "controllers", "agent", "proxy")
+        for option in importlib.import_module(f"wherry.{process}.command").command.params
+        if isinstance(option.type, click.Path) and not names_input(option.opts[0])
+    }
+    others = {"--audit-log-path", "--registry-config-path", "--resolv-conf"}
+    assert {flag for flag in not_saved if not flag.endswith("-dir")} == others
+
+
+def test_a_directory_of_an_earlier_release_has_no_record_of_its_flags(master, tmp_path):
+    (master / LAST_START).unlink()
+    append(master, [encode_command(Txn(NOBODY, (), (PutOp(b"/s", b"k8s:enc:aesgcm:v1:k:x"),)))])
+    file, keys = tmp_path / "b.tar", write(tmp_path / "keys", "kind: EncryptionConfiguration")
+    assert "no key for them" in run("backup", file, "--data-dir", master)
+    assert "no key for them" not in run("backup", file, "--data-dir", master, "--include", keys)
+    keys.unlink()
+    said = run("restore", file, "--data-dir", tmp_path / "new")
+    assert "lacks the flags" in said
+    assert f"{keys} is restored as {tmp_path}/new/files{keys}" in said
+    assert "ports-from: '7000'" in (tmp_path / "new/machine.yaml").read_text()
+
+
+def lose_log(master: Path) -> None:
+    next((master / "store").glob("*.wal")).write_bytes(b"")
+
+
+@pytest.mark.parametrize(
+    ("harm", "said"),
+    [
+        (lose_log, "cannot save the store"),
+        (lambda master: write(master / "pki/ca.key", ""), "do not belong together"),
+        (lambda master: write(master / "pki/sa.key", ""), "missing or empty"),
+        (lambda master: write(master / UNFINISHED, ""), "did not come to its end"),
+        (lambda master: (master / "store").rename(master / "away"), "run this on a master"),
+        (
+            lambda master: started(master, {"kube-apiserver-arg": ["audit-policy-file=gone"]}),
+            "gone, which --kube-apiserver-arg audit-policy-file names",
+        ),
+    ],
+)
+def test_a_damaged_master_does_not_replace_a_good_backup(master, file, harm, said):
+    good = file.read_bytes()
+    harm(master)
+    with pytest.raises(ConfigError, match=said):
+        run("backup", file, "--data-dir", master)
+    assert file.read_bytes() == good
+
+
+@pytest.mark.parametrize("name", ["tokens.csv", "store/x.snap", "pki/ca.key", "manifests/b.tar"])
+def test_a_backup_is_not_written_over_what_it_saves(master, name):
+    before = tree(master)
+    with pytest.raises(ConfigError, match="choose another"):
+        run("backup", master / name, "--data-dir", master)
+    assert tree(master) == before
+
+
+def with_files_up_to(size_bytes: int, *words: object) -> None:
+    """Run a command whose writes fail as on a full disk; Python ignores SIGXFSZ."""
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, limits[1]))
+    try:
+        run(*words)
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+
+
+def test_a_full_disk_leaves_the_older_backup_and_no_part(master, file, tmp_path):
+    good = file.read_bytes()
+    write(tmp_path / ".b.tar.killed.wherry-part", "of a process that was killed")
+    for size in (100, len(good) - 3000, len(good) - 1):
+        with pytest.raises(ConfigError, match="no older one changed"):
+            with_files_up_to(size, "backup", file, "--data-dir", master)
+    assert file.read_bytes() == good
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["b.tar", "old"]
+
+
+def test_a_restore_that_fails_leaves_no_new_cluster_and_harms_no_old_one(master, file, tmp_path):
+    new, before = tmp_path / "new", tree(master)
+    for directory in (new, master):
+        with pytest.raises(ConfigError, match="run 'wherry restore' again"):
+            with_files_up_to(1000, "restore", file, "--data-dir", directory)
+    assert tree(master).keys() - before.keys() == {lock.FILE_NAME}
+    assert before.items() <= tree(master).items()
+    assert (new / UNFINISHED).exists()
+    run("restore", file, "--data-dir", new)
+    assert not (new / UNFINISHED).exists()
+
+
+def test_a_restore_over_a_damaged_log_keeps_everything(master, file):
+    lose_log(master)
+    write(master / "manifests/later.yaml", "kind: Secret")
+    write(master / "tokens.csv", "later,ann,ann")
+    before = tree(master)
+    assert "is kept in" in run("restore", file, "--data-dir", master)
+    run("restore", file, "--data-dir", master)
+    after = tree(master)
+    for name, data in before.items():
+        places = (name, f"before-restore-1/{name}", name.replace("/", ".before-restore-1/"))
+        assert data in [after.get(place) for place in places], name
+    assert after["agent/storage/pvc-1/table"] == b"a user's data"
+    assert "manifests/later.yaml" not in after
+    assert state(master).live_count == 8
+
+
+def test_a_directory_in_use_is_refused(master, file):
+    for holding in (lambda: lock.locked(master, "wherry up"), lambda: held(master / "store")):
+        with holding():
+            before = tree(master)
+            with pytest.raises(ConfigError, match="is in use by"):
+                run("restore", file, "--data-dir", master)
+            assert {**tree(master), lock.FILE_NAME: b""} == {**before, lock.FILE_NAME: b""}
+
+
+def with_member(name: str, kind: bytes = tarfile.REGTYPE) -> Callable[[bytes], bytes]:
+    """Add a member, and make the checksum fit."""
+
+    def change(data: bytes) -> bytes:
+        info = tarfile.TarInfo(name)
+        info.type, info.linkname = kind, "" if kind == tarfile.REGTYPE else "../outside"
+        body, trailer = data[:-2048] + info.tobuf(), data[-2048:]
+        return body + trailer[:512] + hashlib.sha256(body).hexdigest().encode() + trailer[576:]
+
+    return change
+
+
+def part(name: str) -> Callable[[bytes], bytes]:
+    def change(data: bytes) -> bytes:
+        with tarfile.open(fileobj=io.BytesIO(data)) as tar:
+            member = tar.getmember(name)
+        return data[member.offset_data : member.offset_data + member.size]
+
+    return change
+
+
+@pytest.mark.parametrize(
+    ("change", "said"),
+    [
+        (lambda data: b"", "was not written by"),
+        (lambda data: data[:600], "cut short"),
+        (lambda data: data[: len(data) // 2], "cut short"),
+        (lambda data: data[:-1], "cut short"),
+        (lambda data: data.replace(b"BEGIN", b"BEGAN", 1), "damaged"),
+        (lambda data: data.replace(b"/k/7", b"/k/6", 1), "damaged"),
+        (part("store.snap"), "wherry store snapshot restore"),
+        (with_member("data/../outside"), "no path below"),
+        (with_member("data//outside"), "no path below"),
+        (with_member("data/pki/link", tarfile.SYMTYPE), "no regular file"),
+        (with_member("data/pki/link", tarfile.LNKTYPE), "no regular file"),
+        (with_member("data/agent/storage/pvc-1/table"), "never saves"),
+        (with_member("data/store/1.wal"), "never saves"),
+    ],
+)
+def test_a_bad_archive_changes_nothing(master, file, tmp_path, change, said):
+    file.write_bytes(change(file.read_bytes()))
+    before = tree(tmp_path)
+    for directory in (master, tmp_path / "new"):
+        with pytest.raises(ConfigError, match=said):
+            run("restore", file, "--data-dir", directory)
+    assert tree(tmp_path) == before
+    assert not (tmp_path / "new").exists()
