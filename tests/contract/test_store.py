@@ -34,6 +34,7 @@ from wherry.store.kv import (
     prefix_end,
 )
 from wherry.store.memory import MemoryStore
+from wherry.store.paging import pages
 
 Body = Callable[[Store], Awaitable[None]]
 
@@ -404,5 +405,31 @@ def test_many_at_once(on: Callable[[Body], None]) -> None:
         await asyncio.gather(*(add(number) for number in range(8)))
         assert (await store.range(Range(b"/n"))).kvs[0].value == b"40"
         assert (await store.range(Range(b"/by/", b"/by0"))).count == 8
+
+    on(body)
+
+
+def test_a_range_larger_than_a_frame_is_read_and_its_deletion_is_watched(
+    on: Callable[[Body], None],
+) -> None:
+    values = {b"/big/%02d" % n: bytes([n]) * 900_000 for n in range(30)}
+    span = (b"/big/", prefix_end(b"/big/"))
+
+    async def body(store: Store) -> None:
+        for key, value in values.items():
+            full = (await store.txn([], [Put(key, value)])).revision
+        whole = await store.range(Range(*span))
+        assert ({kv.key: kv.value for kv in whole.kvs} == values, whole.more) == (True, False)
+        for key in values:
+            await store.txn([], [DeleteRange(key)])
+        old = await store.range(Range(*span, limit=29, revision=full))
+        assert (len(old.kvs), old.count, old.more) == (29, 30, True)
+        paged = [page async for page in pages(store.range, *span, full)]
+        assert [kv.key for page in paged for kv in page.kvs] == list(values)
+        assert [page.count for page in paged] == [30, 22, 14, 6]
+        deleted = await changes(store, *span, full, len(values))
+        assert [event.prev == kv for event, kv in zip(deleted, whole.kvs, strict=True)] == [
+            True
+        ] * 30
 
     on(body)

@@ -12,6 +12,7 @@ store fails, the watch continues at another endpoint, after the last revision th
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -54,6 +55,7 @@ from wherry.store.kv import (
 from wherry.store.membership import Change, MemberError, MemberInfo
 from wherry.store.net import Network
 from wherry.store.operation import RangeOp
+from wherry.store.paging import read_whole
 
 _ATTEMPT_S: Final = 3.0  # no answer for so long: ask elsewhere
 _PURGE_S: Final = 600.0
@@ -191,6 +193,11 @@ class StoreClient:
 
     async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
         """See `Store.range`."""
+        if request.end is None:
+            return await self._page(request, serializable=serializable)
+        return await read_whole(partial(self._page, serializable=serializable), request)
+
+    async def _page(self, request: Range, *, serializable: bool) -> RangeResult:
         op = RangeOp(
             request.key,
             request.end,

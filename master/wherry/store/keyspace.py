@@ -10,10 +10,13 @@ A revision is open while `_put` and `_delete` collect what it changes, and close
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 
+from msgspec.structs import replace
 from sortedcontainers import SortedList
 
+from wherry.store.entry import covers
 from wherry.store.image import Revision
 from wherry.store.kv import (
     CompactedError,
@@ -188,11 +191,11 @@ class Keyspace:
 
     @staticmethod
     def _bounds(keys: "SortedList[bytes]", key: bytes, end: bytes) -> tuple[int, int]:
-        last = len(keys) if end == b"\0" else keys.bisect_left(end)
-        return keys.bisect_left(key), last
+        first = keys.bisect_left(key)
+        return first, len(keys) if end == b"\0" else max(first, keys.bisect_left(end))
 
-    def range(self, request: Range | RangeOp) -> RangeResult:
-        """Read at a revision.
+    def range(self, request: Range | RangeOp, most_bytes: int = 0) -> RangeResult:
+        """Read at a revision; with `most_bytes`, end after the key that reaches so many.
 
         Raises:
             CompactedError: `request.revision` is older than `compact_revision`.
@@ -202,54 +205,51 @@ class Keyspace:
             raise FutureRevisionError("etcdserver: mvcc: required revision is a future revision")
         if 0 < request.revision < self.compact_revision:
             raise CompactedError(self.compact_revision)
-        return self._range(request, self.revision)
+        return self._range(request, self.revision, most_bytes)
 
-    def _range(self, request: Range | RangeOp, current: int) -> RangeResult:
+    def _range(self, request: Range | RangeOp, current: int, most_bytes: int = 0) -> RangeResult:
         revision = request.revision or current
+        versions: Iterable[KeyValue | None]
         if request.end is None:
             one = self.peek(request.key, revision)
-            found, count = ([one] if one else []), int(one is not None)
+            versions, count = (one,), int(one is not None)
         elif revision == current:
-            found, count = self._range_live(request.key, request.end, request)
+            first, last = self._bounds(self._live, request.key, request.end)
+            histories, count = self._histories, last - first
+            versions = (histories[key].versions[-1] for key in self._live.islice(first, last))
         else:
-            found, count = self._range_old(request.key, request.end, request, revision)
+            versions = self._versions_at(request.key, request.end, revision)
+            count = self._count_at(request.key, request.end, revision)
         if request.count_only:
             return RangeResult(current, [], count)
-        if request.keys_only:
-            found = [
-                KeyValue(kv.key, b"", kv.create_revision, kv.mod_revision, kv.version, kv.lease)
-                for kv in found
-            ]
+        found: list[KeyValue] = []
+        size = 0
+        for kv in filter(None, versions):
+            found.append(replace(kv, value=b"") if request.keys_only else kv)
+            size += len(kv.key) + len(found[-1].value)
+            if len(found) == request.limit or 0 < most_bytes <= size:
+                break
         return RangeResult(current, found, count, more=count > len(found))
 
-    def _range_live(
-        self, key: bytes, end: bytes, request: Range | RangeOp
-    ) -> tuple[list[KeyValue], int]:
-        first, last = self._bounds(self._live, key, end)
-        count = max(0, last - first)
-        if request.count_only or not count:
-            return [], count
-        if request.limit:
-            last = min(last, first + request.limit)
-        histories = self._histories
-        versions = (histories[key].versions[-1] for key in self._live.islice(first, last))
-        return [kv for kv in versions if kv is not None], count
-
-    def _range_old(
-        self, key: bytes, end: bytes, request: Range | RangeOp, revision: int
-    ) -> tuple[list[KeyValue], int]:
+    def _versions_at(self, key: bytes, end: bytes, revision: int) -> Iterator[KeyValue | None]:
         first, last = self._bounds(self._keys, key, end)
-        limit = 0 if request.count_only else request.limit or last - first
-        found: list[KeyValue] = []
-        count = 0
         histories = self._histories
-        for each in self._keys.islice(first, last) if first < last else ():
-            kv = histories[each].at(revision)
-            if kv is not None:
-                count += 1
-                if count <= limit:
-                    found.append(kv)
-        return found, count
+        return (histories[each].at(revision) for each in self._keys.islice(first, last))
+
+    def _count_at(self, key: bytes, end: bytes, revision: int) -> int:
+        """Count the keys of an old revision, from the keys or from the changes since: the fewer.
+
+        Each page of a list counts all keys behind it; walking them would make a list quadratic.
+        """
+        first, last = self._bounds(self._live, key, end)
+        count = last - first
+        if self.revision - revision > count:
+            return sum(kv is not None for kv in self._versions_at(key, end, revision))
+        for events in chain(self.kept_events(revision, self.revision), (self._pending,)):
+            for event in events:
+                if (event.deleted or event.prev is None) and covers(key, end, event.kv.key):
+                    count += 1 if event.deleted else -1
+        return count
 
     def events(self, after: int, upto: int) -> Iterator[tuple[Event, ...]]:
         """Return the events of each revision in (after, upto], one tuple a revision.

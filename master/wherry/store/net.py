@@ -25,6 +25,8 @@ from wherry.store.peer_trust import PeerTrust
 log = logging.getLogger(__name__)
 
 MAX_FRAME_BYTES: Final = 24 << 20
+"""What a listener accepts. The side that dialled takes any answer: all that one revision deleted
+(`etcdctl del --prefix`, the Events of one lease) reaches a watcher in one frame."""
 _HIGH_WATER_BYTES: Final = 1 << 20
 _USER_TIMEOUT_MS: Final = 5000  # unacknowledged for so long: the other machine is gone
 
@@ -122,8 +124,11 @@ class Network(Protocol):
 class _Stream(asyncio.Protocol):
     """`Connection` on an asyncio transport."""
 
-    def __init__(self, accept: Accept, trust: PeerTrust | None = None) -> None:
+    def __init__(
+        self, accept: Accept, trust: PeerTrust | None = None, *, dialled: bool = False
+    ) -> None:
         self._accept = accept
+        self._dialled = dialled
         self._trust = trust
         self.refused = False
         self._loop = asyncio.get_running_loop()
@@ -163,7 +168,7 @@ class _Stream(asyncio.Protocol):
         position, end = 0, len(buffer)
         while end - position >= 4:
             length = int.from_bytes(buffer[position : position + 4], "big")
-            if length > MAX_FRAME_BYTES:
+            if length > MAX_FRAME_BYTES and not self._dialled:
                 log.warning("frame too large", extra={"bytes": length})
                 self._abort()
                 return
@@ -279,7 +284,7 @@ class Sockets:
     async def dial(self, endpoint: str, handler: Handler) -> Connection:
         """See `Network`."""
         loop = asyncio.get_running_loop()
-        stream = _Stream(lambda _: handler, self.trust)
+        stream = _Stream(lambda _: handler, self.trust, dialled=True)
         path = unix_path(endpoint)
         if path is not None:
             await loop.create_unix_connection(lambda: stream, path)

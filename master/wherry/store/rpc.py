@@ -20,7 +20,7 @@ class Propose(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Read(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Answer: `Found`."""
+    """Answer: `Found`, which may end before the limit (`paging.py`)."""
 
     id: int
     range: RangeOp

@@ -19,6 +19,7 @@ from wherry.store.kv import CompactedError, FutureRevisionError, WatchBatch
 from wherry.store.members import members_answer
 from wherry.store.membership import ReplaceMember
 from wherry.store.net import Connection, Handler, Identity, Listener, Network
+from wherry.store.paging import PAGE_BYTES
 from wherry.store.purge import purge
 from wherry.store.question import lease_answer
 from wherry.store.raft.machine import Lost
@@ -254,7 +255,7 @@ class Client:
             self._end(rpc.Failed(number, rpc.RETRY, index.value))
             return
         try:
-            self._end(rpc.Found(number, self._replica.state.range(request.range)))
+            self._end(rpc.Found(number, self._replica.state.range(request.range, PAGE_BYTES)))
         except CompactedError as error:
             self._end(rpc.Failed(number, rpc.COMPACTED, str(error), error.compact_revision))
         except FutureRevisionError as error:

@@ -21,6 +21,11 @@ _SHARED_REVISIONS = 64  # who is further behind reads for himself: nobody else n
 _Where = tuple[bytes, bytes | None, int]  # key, end, position
 
 
+def _size(event: Event) -> int:
+    """Return the bytes of an event's values; a deletion carries the whole previous one."""
+    return len(event.kv.value) + (len(event.prev.value) if event.prev else 0)
+
+
 class Watcher:
     """Changes of [key, end) after a revision. Use `WatchHub.watch` to make one."""
 
@@ -72,7 +77,7 @@ class Watcher:
             matched = self.match(events)
             if matched:
                 found += matched
-                size += sum(len(event.kv.value) for event in matched)
+                size += sum(map(_size, matched))
                 if len(found) >= MAX_BATCH_EVENTS or size >= MAX_BATCH_BYTES:
                     break
         else:

@@ -28,16 +28,15 @@ from wherry.store.kv import (
     Event,
     FutureRevisionError,
     KeyValue,
-    Range,
     Store,
     WatchBatch,
     prefix_end,
 )
+from wherry.store.paging import pages
 
 _LOG = logging.getLogger(__name__)
 _ALL = b"\0"
 """As key and end of a range: every key there is."""
-_PAGE = 5_000
 
 
 class Follower(Protocol):
@@ -191,13 +190,9 @@ class Feed:
         """Read one follower's keys at `revision` (0: the current one, which is returned)."""
         kvs: list[KeyValue] = []
         start, end = follower.prefix, prefix_end(follower.prefix)
-        while True:
-            page = await self._store.range(Range(start, end, limit=_PAGE, revision=revision))
-            revision = revision or page.revision
+        async for page in pages(self._store.range, start, end, revision):
             kvs += [kv for kv in page.kvs if follower.owns(kv.key)]
-            if not page.more:
-                return kvs, revision
-            start = page.kvs[-1].key + b"\0"
+        return kvs, page.revision
 
     def _apply(self, batch: WatchBatch) -> None:
         concerned: dict[Follower, list[Event]] = {}

@@ -11,6 +11,7 @@ from mmap import mmap
 from typing import Final
 
 import orjson
+from msgspec.structs import replace
 
 from wherry.api.errors import ConfigError, StatusError
 from wherry.api.kinds import Kind
@@ -19,9 +20,9 @@ from wherry.apiserver.encryption.config import REGISTRY, Encryption, resource_at
 from wherry.apiserver.encryption.providers import ENCRYPTED, describe, prefix_of
 from wherry.apiserver.encryption.store import COMPRESSED, decode
 from wherry.client.api import Api
-from wherry.store.kv import KeyValue, Range, Store, prefix_end
+from wherry.store.kv import KeyValue, Range, RangeResult, Store, prefix_end
+from wherry.store.paging import pages
 
-_PAGE: Final = 100
 _BEFORE_VALUE: Final = re.compile(rb"(?:\xa5value)?(?:\xc4.|\xc5..|\xc6....)", re.DOTALL)
 """What msgpack puts between a key and its value: the field's name in a snapshot, and a length."""
 
@@ -33,15 +34,15 @@ def _is_stale(encryption: Encryption, key: bytes, value: bytes) -> bool:
 
 async def stale_values(store: Store, encryption: Encryption) -> AsyncIterator[KeyValue]:
     """Yield the current values that another provider would write now."""
-    start = REGISTRY
-    while True:
-        page = await store.range(Range(start, prefix_end(REGISTRY), limit=_PAGE))
+
+    async def as_now(request: Range) -> RangeResult:
+        """Read each page at the current revision: a rewrite may outlast a compaction."""
+        return await store.range(replace(request, revision=0))
+
+    async for page in pages(as_now, REGISTRY, prefix_end(REGISTRY)):
         for kv in page.kvs:
             if _is_stale(encryption, kv.key, kv.value):
                 yield kv
-        if not page.more:
-            return
-        start = page.kvs[-1].key + b"\0"
 
 
 async def rewrite(store: Store, api: Api, encryption: Encryption) -> int:

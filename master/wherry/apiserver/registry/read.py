@@ -20,7 +20,8 @@ state at N is refused where N is not reached.
 import asyncio
 import base64
 import binascii
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
+from contextlib import aclosing
 from itertools import islice
 
 import msgspec
@@ -53,8 +54,8 @@ from wherry.store.kv import (
     Store,
     prefix_end,
 )
+from wherry.store.paging import pages
 
-_PAGE = 1_000
 _PAGE_TOO_OLD = (
     "The provided continue parameter is too old to display a consistent list result. You can "
     "start a new list without the continue parameter, or use the continue token in this "
@@ -128,7 +129,7 @@ class Reader:
         try:
             return await self._store.range(request)
         except UnavailableError as error:
-            raise ServiceUnavailableError(f"the store is away: {error}", retry_after_s=1) from error
+            raise _away(error) from error
 
     async def find(self, key: bytes) -> KeyValue | None:
         """Return what the store has at `key` now."""
@@ -199,7 +200,7 @@ class Reader:
         try:
             return await self._revisions.current()
         except UnavailableError as error:
-            raise ServiceUnavailableError(f"the store is away: {error}", retry_after_s=1) from error
+            raise _away(error) from error
 
     async def catch_up_to_now(self) -> None:
         """Wait until the caches contain every write acknowledged before the call."""
@@ -229,24 +230,27 @@ class Reader:
             return _cached(cache, selection, revision, limit, start)
         end = prefix_end(cache.resource.prefix(selection.namespace))
         found: list[Entry] = []
-        remaining: int | None = None
-        while True:
-            page = await self._range_at(start, end, revision, limit)
-            kvs = [kv for kv in page.kvs if cache.resource.owns(kv.key)]
-            entries = (cache.codec.entry(kv.key, kv.value, kv.mod_revision) for kv in kvs)
-            found += [e for e in entries if selection.matches(e)]
-            if not page.more or (limit and len(found) > limit):
-                break
-            start = page.kvs[-1].key + b"\0"
-        if selection.everything and limit and len(found) > limit:
-            remaining = page.count - limit
+        unread = 0
+        async with aclosing(self._pages_at(start, end, revision)) as stored:
+            async for page in stored:
+                kvs = [kv for kv in page.kvs if cache.resource.owns(kv.key)]
+                entries = (cache.codec.entry(kv.key, kv.value, kv.mod_revision) for kv in kvs)
+                found += [e for e in entries if selection.matches(e)]
+                unread = page.count - len(page.kvs)
+                if limit and len(found) > limit:
+                    break
+        remaining = len(found) + unread - limit if selection.everything else None
         return _page(found, selection, revision, limit, remaining)
 
-    async def _range_at(self, start: bytes, end: bytes, revision: int, limit: int) -> RangeResult:
+    async def _pages_at(
+        self, start: bytes, end: bytes, revision: int
+    ) -> AsyncGenerator[RangeResult, None]:
         try:
-            return await self.range(
-                Range(start, end, limit=limit + 1 if limit else _PAGE, revision=revision)
-            )
+            async with aclosing(pages(self._store.range, start, end, revision)) as stored:
+                async for page in stored:
+                    yield page
+        except UnavailableError as error:
+            raise _away(error) from error
         except CompactedError as error:
             raise ExpiredError(_REVISION_TOO_OLD) from error
         except FutureRevisionError as error:
@@ -285,6 +289,10 @@ class Reader:
 
     def _cache(self, resource: Resource) -> WatchCache:
         return self._caches[resource]
+
+
+def _away(error: UnavailableError) -> ServiceUnavailableError:
+    return ServiceUnavailableError(f"the store is away: {error}", retry_after_s=1)
 
 
 def _open(cache: WatchCache, selection: Selection, since: int, options: WatchOptions) -> Watcher:
