@@ -125,7 +125,8 @@ class ListOptions:
     """Selectors as text, and Kubernetes' resourceVersion semantics.
 
     `revision` is "" (linearizable), "0" (whatever the cache has) or a number;
-    `revision_match` is "", NotOlderThan or Exact.
+    `revision_match` is "", NotOlderThan or Exact. With `most_bytes` a page also ends, whatever
+    the limit, at the object that reaches so many.
     """
 
     labels: str = ""
@@ -134,6 +135,7 @@ class ListOptions:
     continue_token: str = ""
     revision: str = ""
     revision_match: str = ""
+    most_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)

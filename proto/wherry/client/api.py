@@ -39,7 +39,10 @@ class Api(Protocol):
         continue_token: str = "",
         cached: bool = False,
     ) -> ObjectList:
-        """Return a page of objects; `cached` allows an answer from the server's watch cache (rv=0)."""
+        """Return a page of objects; `cached` allows an answer from the server's watch cache (rv=0).
+
+        A page of large objects may have fewer than `limit`: only an empty token ends a list.
+        """
         ...
 
     def watch(

@@ -44,6 +44,7 @@ from wherry.client.grpc_failure import LostError, translate, was_too_slow
 from wherry.client.servers import Servers
 from wherry.wire.v1 import cluster_pb2 as pb
 
+_PAGE_BYTES = 4 << 20
 _Metadata = tuple[tuple[str, str], ...]
 _EVENT_TYPES = {
     pb.Event.ADDED: EventType.ADDED,
@@ -129,18 +130,24 @@ class GrpcApi:
         continue_token: str = "",
         cached: bool = False,
     ) -> ObjectList:
-        """Return a page of objects."""
+        """Return a page of objects; without a limit all, which arrive in messages of 4 MiB."""
         request = pb.ListRequest(
             resource=_resource(kind),
             namespace=namespace,
             labels=labels,
             fields=fields,
-            limit=limit,
+            limit=0 if cached and not continue_token else limit,  # as the server takes it
             continue_token=continue_token,
             cached=cached,
+            max_bytes=_PAGE_BYTES,
         )
-        reply: pb.ListReply = await self._read("List", request)
-        return ObjectList(list(reply.items), reply.revision, reply.continue_token)
+        items: list[bytes] = []
+        while True:
+            reply: pb.ListReply = await self._read("List", request)
+            items += reply.items
+            if not reply.continue_token or request.limit > 0:
+                return ObjectList(items, reply.revision, reply.continue_token)
+            request.continue_token = reply.continue_token
 
     async def watch(
         self,

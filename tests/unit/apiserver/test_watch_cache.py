@@ -358,3 +358,15 @@ def test_watchers_share_one_event() -> None:
         assert all(e is events[0] for e in events)
 
     asyncio.run(run())
+
+
+def test_a_watcher_that_falls_behind_by_bytes_must_list_again() -> None:
+    cache = WatchCache(CONFIG_MAP)
+    watcher = cache.watch(Selection(cache.codec, "", "", ""), 0)
+    large = [WatchEvent(EventType.MODIFIED, bytes(1 << 20), 1)]
+    assert all(watcher.push(large) for _ in range(64))
+    assert len(asyncio.run(watcher.next_batch())) == 64
+    assert all(watcher.push(large) for _ in range(64))
+    assert not watcher.push(large)
+    with pytest.raises(ExpiredError):
+        asyncio.run(watcher.next_batch())

@@ -8,6 +8,7 @@ once is woken, and empties its queue at its own pace.
 
 import asyncio
 from collections.abc import Sequence
+from typing import Final
 
 from wherry.api.errors import ExpiredError, StatusError
 from wherry.apiserver.cache.selection import Selection
@@ -15,11 +16,14 @@ from wherry.apiserver.verbs import Push
 from wherry.client.api import WatchEvent
 
 
+QUEUE_BYTES: Final = 64 << 20
+
+
 class Watcher:
     """Filled by the cache, emptied by one consumer.
 
-    A consumer that falls `limit` events behind gets `ExpiredError`, so that it cannot fill the
-    server's memory. It lists again, and so catches up in one step.
+    A consumer that falls `limit` events or `QUEUE_BYTES` behind gets `ExpiredError`, so that it
+    cannot fill the server's memory. It lists again, and so catches up in one step.
     """
 
     def __init__(self, selection: Selection, *, bookmarks: bool, limit: int) -> None:
@@ -27,6 +31,7 @@ class Watcher:
         self.bookmarks = bookmarks
         self._limit = limit
         self._pending: list[WatchEvent] = []
+        self._pending_bytes = 0  # of live events; the cache holds the initial ones anyway
         self._ended = False
         self._error: StatusError | None = None
         self._woken = asyncio.Event()
@@ -52,7 +57,8 @@ class Watcher:
             if self._push(events):
                 return True
             self._push = None  # the consumer takes its queue first: order is kept
-        if len(self._pending) + len(events) > self._limit:
+        self._pending_bytes += sum(len(event.object) for event in events)
+        if len(self._pending) + len(events) > self._limit or self._pending_bytes > QUEUE_BYTES:
             self._pending.clear()
             self.end(ExpiredError("the watch fell too far behind: list again"))
             return False
@@ -85,5 +91,5 @@ class Watcher:
                 await self._woken.wait()
             finally:
                 self._push = None
-        batch, self._pending = self._pending, []
+        batch, self._pending, self._pending_bytes = self._pending, [], 0
         return batch

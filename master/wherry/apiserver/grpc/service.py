@@ -117,6 +117,7 @@ class ClusterService(ClusterServicer):
                 limit=max(0, request.limit),  # as over REST
                 continue_token=request.continue_token,
                 revision="0" if request.cached and not request.continue_token else "",
+                most_bytes=max(0, request.max_bytes),
             )
             if action.resource.answered_by == ADAPTER and self._aggregator is not None:
                 page = await list_metric(self._aggregator, ctx, action, options)

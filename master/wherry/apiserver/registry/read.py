@@ -22,7 +22,8 @@ import base64
 import binascii
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
 from contextlib import aclosing
-from itertools import islice
+from dataclasses import replace
+from itertools import accumulate, islice
 
 import msgspec
 
@@ -175,9 +176,9 @@ class Reader:
                 raise BadRequestError(f"{_NOT_VALID}: {start.decode()}")
             if revision == _NOW:
                 await self.catch_up_to_now()
-                return _cached(cache, selection, cache.revision, options.limit, start)
+                return _cached(cache, selection, cache.revision, options, start)
             try:
-                return await self._list_at(cache, selection, revision, start, options.limit)
+                return await self._list_at(cache, selection, revision, start, options)
             except ExpiredError as error:
                 late = ExpiredError(_PAGE_TOO_OLD)
                 late.continue_token = encode_token(_NOW, start)
@@ -187,14 +188,13 @@ class Reader:
             options.revision_match == "Exact" or (options.limit and not options.revision_match)
         ):
             start = resource.prefix(selection.namespace)
-            return await self._list_at(cache, selection, wanted, start, options.limit)
-        limit = options.limit
+            return await self._list_at(cache, selection, wanted, start, options)
         if options.revision == "":
             wanted = await self._current()
         elif not wanted:
-            limit = 0
+            options = replace(options, limit=0)
         await self.catch_up(wanted)
-        return _cached(cache, selection, cache.revision, limit)
+        return _cached(cache, selection, cache.revision, options)
 
     async def _current(self) -> int:
         try:
@@ -223,24 +223,31 @@ class Reader:
         )
 
     async def _list_at(
-        self, cache: WatchCache, selection: Selection, revision: int, start: bytes, limit: int
+        self,
+        cache: WatchCache,
+        selection: Selection,
+        revision: int,
+        start: bytes,
+        options: ListOptions,
     ) -> Page:
         oldest = max(cache.changed, self._compacted.revision)
         if oldest <= revision <= cache.revision and self._feed.synced.is_set():
-            return _cached(cache, selection, revision, limit, start)
+            return _cached(cache, selection, revision, options, start)
         end = prefix_end(cache.resource.prefix(selection.namespace))
         found: list[Entry] = []
-        unread = 0
+        unread = size = 0
         async with aclosing(self._pages_at(start, end, revision)) as stored:
             async for page in stored:
                 kvs = [kv for kv in page.kvs if cache.resource.owns(kv.key)]
                 entries = (cache.codec.entry(kv.key, kv.value, kv.mod_revision) for kv in kvs)
-                found += [e for e in entries if selection.matches(e)]
+                selected = [e for e in entries if selection.matches(e)]
+                found += selected
+                size += sum(len(e.object) for e in selected)
                 unread = page.count - len(page.kvs)
-                if limit and len(found) > limit:
-                    break
-        remaining = len(found) + unread - limit if selection.everything else None
-        return _page(found, selection, revision, limit, remaining)
+                before_last = size - len(found[-1].object) if found else 0
+                if 0 < options.limit < len(found) or 0 < options.most_bytes <= before_last:
+                    break  # the next page has its first key
+        return _page(found, selection, revision, options, len(found) + unread)
 
     async def _pages_at(
         self, start: bytes, end: bytes, revision: int
@@ -314,42 +321,40 @@ def _time_is_up(cache: WatchCache, watcher: Watcher) -> None:
 
 
 def _cached(
-    cache: WatchCache, selection: Selection, revision: int, limit: int, start: bytes = b""
+    cache: WatchCache, selection: Selection, revision: int, options: ListOptions, start: bytes = b""
 ) -> Page:
     """Cut a page out of what the cache has from `start` on."""
     namespace = selection.namespace
-    if not (limit and selection.everything):
-        return _page(cache.scan(namespace, start), selection, revision, limit)
-    remaining = cache.count(namespace, start) - limit
-    return _page(cache.scan(namespace, start, limit + 1), selection, revision, limit, remaining)
+    most = options.limit + 1 if options.limit and selection.everything else None
+    entries = cache.scan(namespace, start, most)
+    return _page(entries, selection, revision, options, cache.count(namespace, start))
 
 
 def _page(
-    entries: Iterable[Entry],
-    selection: Selection,
-    revision: int,
-    limit: int,
-    remaining: int | None = None,
+    entries: Iterable[Entry], selection: Selection, revision: int, options: ListOptions, count: int
 ) -> Page:
-    """Cut a page out of entries in key order; one more than `limit` tells that there is more.
+    """Cut a page out of entries in key order; one more than fits tells that there is more.
 
     Args:
         entries: Of the selection's namespace, from the beginning of the page on.
         selection: Of the list.
         revision: The state that this is of.
-        limit: How many objects at most; 0 for all.
-        remaining: How many follow the page, where that is known.
+        options: How many objects and bytes at most; 0 for all.
+        count: How many objects the namespace has from the beginning of the page on.
     """
     selected: Iterable[Entry] = entries
     if not selection.everything:
         selected = (e for e in entries if selection.matches(e))
-    if not limit:
-        return Page([e.object for e in selected], revision)
-    found = list(islice(selected, limit + 1))
-    if len(found) <= limit:
+    found = list(islice(selected, options.limit + 1 if options.limit else None))
+    fit = options.limit or len(found)
+    if options.most_bytes:
+        sizes = enumerate(accumulate(len(e.object) for e in found), 1)
+        fit = min(fit, next((taken for taken, size in sizes if size >= options.most_bytes), fit))
+    if len(found) <= fit:
         return Page([e.object for e in found], revision)
-    token = encode_token(revision, found[limit].key)
-    return Page([e.object for e in found[:limit]], revision, token, remaining)
+    token = encode_token(revision, found[fit].key)
+    remaining = count - fit if selection.everything else None
+    return Page([e.object for e in found[:fit]], revision, token, remaining)
 
 
 def parse_revision(text: str, said: str = "") -> int:

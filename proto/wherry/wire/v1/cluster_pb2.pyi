@@ -142,6 +142,7 @@ class ListRequest(_message.Message):
     LIMIT_FIELD_NUMBER: _builtins.int
     CONTINUE_TOKEN_FIELD_NUMBER: _builtins.int
     CACHED_FIELD_NUMBER: _builtins.int
+    MAX_BYTES_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     labels: _builtins.str
     fields: _builtins.str
@@ -149,6 +150,8 @@ class ListRequest(_message.Message):
     continue_token: _builtins.str
     cached: _builtins.bool
     """as resourceVersion=0"""
+    max_bytes: _builtins.int
+    """end the page, with a token, at the object that reaches so many"""
     @_builtins.property
     def resource(self) -> Global___Resource: ...
     def __init__(
@@ -161,10 +164,11 @@ class ListRequest(_message.Message):
         limit: _builtins.int = ...,
         continue_token: _builtins.str = ...,
         cached: _builtins.bool = ...,
+        max_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["resource", b"resource"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cached", b"cached", "continue_token", b"continue_token", "fields", b"fields", "labels", b"labels", "limit", b"limit", "namespace", b"namespace", "resource", b"resource"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cached", b"cached", "continue_token", b"continue_token", "fields", b"fields", "labels", b"labels", "limit", b"limit", "max_bytes", b"max_bytes", "namespace", b"namespace", "resource", b"resource"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
