@@ -136,18 +136,19 @@ class GrpcApi:
             namespace=namespace,
             labels=labels,
             fields=fields,
-            limit=0 if cached and not continue_token else limit,  # as the server takes it
+            limit=limit,
             continue_token=continue_token,
             cached=cached,
             max_bytes=_PAGE_BYTES,
         )
+        whole = limit <= 0 or (cached and not continue_token)  # as resourceVersion=0 has no limit
         items: list[bytes] = []
         while True:
             reply: pb.ListReply = await self._read("List", request)
             items += reply.items
-            if not reply.continue_token or request.limit > 0:
+            if not (whole and reply.continue_token):
                 return ObjectList(items, reply.revision, reply.continue_token)
-            request.continue_token = reply.continue_token
+            request.limit, request.continue_token = 0, reply.continue_token
 
     async def watch(
         self,

@@ -15,7 +15,6 @@ from wherry.apiserver.cache.selection import Selection
 from wherry.apiserver.verbs import Push
 from wherry.client.api import WatchEvent
 
-
 QUEUE_BYTES: Final = 64 << 20
 
 
