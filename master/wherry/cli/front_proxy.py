@@ -1,7 +1,7 @@
 """A master's certificate towards aggregated API servers, made when it first starts (ADR 82).
 
 Its authority is the master's own and signs nothing else, so its key is not kept, and the certificate
-lasts as long as the authority.
+is valid as long as the authority.
 """
 
 import logging
@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.cli.pairs import PRIVATE, Pairs
-from wherry.pki.certificates import CA_DAYS, create_ca, issue
+from wherry.pki.certificates import CA_BACKDATE_DAYS, CA_DAYS, create_ca, issue
 from wherry.pki.subject import Subject
 from wherry.process.files import atomic_write
 
@@ -29,7 +29,8 @@ def ensure_front_proxy(pki: Path, *, now_s: float) -> bool:
         if pairs.good(_CLIENT, subject, pairs.read(_CA), now_s=now_s):
             return True
         ca = create_ca(_CA, now_s=now_s)
-        client = issue(ca, subject, now_s=now_s, days=CA_DAYS)
+        begin_s = now_s - CA_BACKDATE_DAYS * 86_400
+        client = issue(ca, subject, now_s=begin_s, days=CA_BACKDATE_DAYS + CA_DAYS)
         atomic_write(pairs.path(_CA, "crt"), ca.certificate)
         atomic_write(pairs.path(_CLIENT, "key"), client.key, mode=PRIVATE)
         atomic_write(pairs.path(_CLIENT, "crt"), client.certificate)

@@ -7,7 +7,7 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Annotated, Final
 
-from wherry.process.files import atomic_write
+from wherry.cli.lists import write_changed
 
 REPOSITORY: Final = "wherry/ingress"
 FILE_NAME: Final = "wherry-ingress.yaml"
@@ -35,6 +35,6 @@ class IngressFlags:
             text = (files("wherry.ingress") / "manifests/controller.yaml").read_text()
             image = json.dumps(self.ingress_image or default_image())
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            atomic_write(path, text.replace("$image", image).encode())
+            write_changed(path, text.replace("$image", image).encode())
         elif path.exists():
-            atomic_write(path, _NOTHING.encode())
+            write_changed(path, _NOTHING.encode())

@@ -1,30 +1,44 @@
 """`wherry init`: make the authority, certificates, tokens and kubeconfig of a cluster.
 
 Run again it keeps what is there and adds what is missing, so that a node can be added and a
-run that was killed can be repeated. A certificate is issued anew when it no longer names
-what it should (a master was added) or is about to expire; the authority and the tokens are
-never overwritten. The API server's certificate keeps the names that it has, as k3s' does, so
+run that was killed can be repeated. A certificate is issued anew when it no longer names what it
+should (a master was added), is about to expire, is not valid yet, or lacks its key; the keys of the
+authority and of ServiceAccount tokens are never overwritten, nor is a line of `tokens.csv`.
+The API server's certificate keeps the names that it has, as k3s' does, so
 that `--tls-san` is given once; without `pki/apiserver.crt` the next run starts from none.
 """
 
 import ipaddress
 import re
 import secrets
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 
 from wherry.api.errors import ConfigError
 from wherry.api.families import parse_ranges
-from wherry.cli.join_token import ca_fingerprint
+from wherry.cli import lock, token_files
+from wherry.cli.dates import SET_CLOCK, mismatch
 from wherry.cli.kubeconfig import Access, Kubeconfig, follow
 from wherry.cli.layout import Host, identities
+from wherry.cli.lists import read_masters
+from wherry.cli.pairs import Pairs
 from wherry.cli.ranges import SERVICE_CIDR, SERVICE_HELP
-from wherry.pki.certificates import create_ca, create_signing_key, hosts, issue, names
+from wherry.pki.certificates import (
+    create_ca,
+    create_signing_key,
+    has_key,
+    hosts,
+    issue,
+    names,
+    public_key_of,
+)
 from wherry.pki.request import belongs
 from wherry.pki.subject import KeyPair, Subject
+from wherry.pki.trust import Authorities, read
 from wherry.process.clock import SystemClock
 from wherry.process.files import atomic_write
 from wherry.process.text import read_text
@@ -83,7 +97,7 @@ def initialise(cluster: Cluster, *, now_s: float, renew: bool = False) -> list[s
             sans=(*cluster.sans, *_hosts(pki / "apiserver.crt")),
         )
         _leaves(writer, ca, wanted, now_s)
-        writer.once("pki/sa.key", create_signing_key, PRIVATE)
+        _signing_key(writer)
         _bootstrap_token(writer, ca)
         _kubeconfig(writer, cluster, ca)
     except OSError as error:
@@ -97,6 +111,7 @@ class _Writer:
     def __init__(self, directory: Path, *, renew: bool) -> None:
         self.directory = directory
         self.renew = renew
+        self.pairs = Pairs(directory / "pki")
         self.written: list[str] = []
 
     def missing(self, name: str) -> bool:
@@ -106,20 +121,28 @@ class _Writer:
         atomic_write(self.directory / name, data, mode=mode)
         self.written.append(name)
 
-    def once(self, name: str, make: Callable[[], bytes], mode: int) -> None:
-        if self.missing(name):
-            self.write(name, make(), mode)
-
     def pair(self, name: str, pair: KeyPair) -> None:
-        # The key goes first: a certificate without its key looks finished but is useless.
-        self.write(f"pki/{name}.key", pair.key, PRIVATE)
-        self.write(f"pki/{name}.crt", pair.certificate)
+        # Both are on the disk before either replaces its predecessor: a full disk splits no pair.
+        self.pairs.replace(name, pair)
+        self.written += [f"pki/{name}.key", f"pki/{name}.crt"]
 
 
 def _authority(writer: _Writer, now_s: float) -> KeyPair:
-    if writer.missing("pki/ca.crt"):
-        writer.pair("ca", create_ca("wherry-ca", now_s=now_s))
     pki = writer.directory / "pki"
+    damaged = (
+        f"{pki / 'ca.crt'} and ca.key are damaged or do not belong together: bring them back from "
+        "a backup or from another master"
+    )
+    if writer.missing("pki/ca.crt"):
+        if writer.missing("pki/ca.key"):
+            writer.write("pki/ca.key", create_signing_key(), PRIVATE)
+        key = (pki / "ca.key").read_bytes()
+        if public_key_of(key) is None:
+            raise ConfigError(damaged)
+        try:
+            writer.write("pki/ca.crt", create_ca("wherry-ca", now_s=now_s, key_pem=key).certificate)
+        except ValueError as error:
+            raise ConfigError(damaged) from error
     if writer.missing("pki/ca.key"):
         raise ConfigError(
             f"{pki / 'ca.key'} is missing: without it no certificate can be issued; if 'wherry join' "
@@ -128,35 +151,54 @@ def _authority(writer: _Writer, now_s: float) -> KeyPair:
     ca = KeyPair((pki / "ca.crt").read_bytes(), (pki / "ca.key").read_bytes())
     if not belongs(ca.certificate, ca.key):
         raise ConfigError(
-            f"{pki / 'ca.crt'} and ca.key are damaged or do not belong together: bring them back "
-            "from a backup; or remove the directory, and the next run makes another cluster"
+            f"{damaged}; without ca.crt the next run signs it anew, and without both it makes "
+            "another authority, which all nodes have to join again"
         )
     return ca
 
 
 def _leaves(writer: _Writer, ca: KeyPair, wanted: Mapping[str, Subject], now_s: float) -> None:
+    # With a clock outside the authority's validity, new certificates would be useless now and
+    # invalid when the clock is right: those that are whole stay.
+    dated = not mismatch([ca.certificate], now_s)
     for name, subject in wanted.items():
-        path = writer.directory / "pki" / f"{name}.crt"
-        if writer.renew or not _is_good(path, subject, now_s):
+        writer.pairs.settle(name)
+        certificate = writer.pairs.read(name)
+        try:
+            good = has_key(certificate, writer.pairs.read(name, "key")) and (
+                not dated or _is_current(certificate, subject, ca, now_s)
+            )
+        except ValueError:  # missing, or damaged as after a power cut
+            good = False
+        if writer.renew or not good:
             writer.pair(name, issue(ca, subject, now_s=now_s))
 
 
+def _is_current(certificate: bytes, subject: Subject, ca: KeyPair, now_s: float) -> bool:
+    trusted = Authorities(ca.certificate).until(read(certificate), now_s) is not None
+    return trusted and names(certificate, subject, now_s=now_s)
+
+
+def _signing_key(writer: _Writer) -> None:
+    path = writer.directory / "pki/sa.key"
+    if not path.exists():
+        writer.write("pki/sa.key", create_signing_key(), PRIVATE)
+    elif public_key_of(read_text(path).encode()) is None:
+        raise ConfigError(
+            f"{path} is empty or damaged: bring it back from a backup or from another master; or "
+            "remove it, and the next run makes another key, which voids all ServiceAccount tokens"
+        )
+
+
 def _bootstrap_token(writer: _Writer, ca: KeyPair) -> None:
-    """Make the token that `wherry join` shows, and the file by which API servers know it."""
-    if not writer.missing("tokens.csv") and not writer.missing("join.token"):
-        return
-    token = f"{secrets.token_hex(3)}.{secrets.token_hex(8)}"
-    user = f"system:bootstrap:{token.partition('.')[0]}"
-    row = f'{token},{user},{user},"system:bootstrappers"\n'
-    writer.write("tokens.csv", row.encode(), PRIVATE)
-    writer.write("join.token", f"{token}.{ca_fingerprint(ca.certificate)}\n".encode(), PRIVATE)
-
-
-def _is_good(certificate: Path, subject: Subject, now_s: float) -> bool:
-    try:
-        return names(certificate.read_bytes(), subject, now_s=now_s)
-    except (FileNotFoundError, ValueError):  # or damaged, as after a full disk
-        return False
+    """Make the token that `wherry join` shows, and the line by which API servers know it."""
+    tokens, join = (
+        None if writer.missing(name) else read_text(writer.directory / name)
+        for name in (token_files.TOKENS, token_files.JOIN)
+    )
+    fresh = f"{secrets.token_hex(3)}.{secrets.token_hex(8)}"
+    for name, text in token_files.complete(tokens, join or "", ca.certificate, fresh).items():
+        writer.write(name, text.encode(), PRIVATE)
 
 
 def _hosts(certificate: Path) -> tuple[str, ...]:
@@ -253,10 +295,29 @@ def command(
     renew: bool,
 ) -> None:
     """Make the authority, certificates, tokens and kubeconfig of a cluster."""
-    masters = tuple(map(parse_host, master or ("master-1=127.0.0.1",)))
+    running = lock.holder(directory)
+    if running is not None and running.pid and not running.name:
+        raise ConfigError(lock.in_use(directory, running))
+    masters = tuple(map(parse_host, master))
+    # A master's own directory: the defaults would point its kubeconfig at another server.
+    known = read_masters(directory)
+    if known.masters:
+        own = running.name if running else ""
+        masters = masters or tuple(sorted(known.masters, key=lambda each: each.name != own))
+        source = click.get_current_context().get_parameter_source
+        if source("port") is ParameterSource.DEFAULT:
+            port = known.ports["secure"]
+        if source("service_cidr") is ParameterSource.DEFAULT:
+            service_cidr = str(known.flags.get("service-cidr", service_cidr))
+    masters = masters or (Host("master-1", "127.0.0.1"),)
     nodes, sans = tuple(map(parse_host, node)), parse_sans(tls_san)
     cluster = Cluster(directory, masters, nodes, service_cidr, port, hollow, sans)
-    written = initialise(cluster, now_s=SystemClock().now(), renew=renew)
+    now_s = SystemClock().now()
+    written = initialise(cluster, now_s=now_s, renew=renew)
+    if why := mismatch([Pairs(directory / "pki").read("ca")], now_s):
+        raise ConfigError(
+            f"{why}; {SET_CLOCK}; if it is right, remove pki/ca.crt and run this again"
+        )
     for name in written:
         click.echo(f"wrote {directory / name}")
     if not written:

@@ -30,6 +30,7 @@ from wherry.api.errors import (
     UnauthorizedError,
 )
 from wherry.api.kinds import ENDPOINTS, NETWORK_CONFIG, SERVICE_CIDR
+from wherry.cli import lock
 from wherry.cli.cluster_info import Server, cluster_info
 from wherry.cli.join_token import JoinToken, parse_token, pinned
 from wherry.cli.layout import Host
@@ -286,6 +287,11 @@ def command(
             directory, reach, parsed, clock=SystemClock(), rng=SystemRandom(), timeout_s=timeout_s
         )
         _join_node(directory, join, *wanted)
+        if have and not as_now:
+            click.echo(
+                f"it was the node {have.host.name}, which stays in the cluster with its pods and "
+                f"local volumes until: kubectl delete node {have.host.name}"
+            )
     if proxy_mode:
         _set_proxy_mode(directory / FILE_NAME, proxy_mode)
 
@@ -302,6 +308,12 @@ def _join_node(directory: Path, join: Join, name: str, address: str) -> None:
     if join.complete(name, address):
         click.echo(f"{directory} is complete; nothing to do")
         return
+    _refuse_in_use(directory, name)
+    if any((directory / "store").glob("*.wal")):
+        raise ConfigError(
+            f"{directory} holds a master's store, which would no longer be started: choose another "
+            "--dir, or remove the master first and then its store directory (docs/masters.md)"
+        )
     host = _run(join.run(name or _host_name(), address), directory).host
     click.echo(f"{host.name} is a node now; start it: wherry up --data-dir {directory}")
 
@@ -325,11 +337,19 @@ def _join_master(
     if join.complete(roles, name, address):
         click.echo(f"{directory} is complete; nothing to do")
         return
+    _refuse_in_use(directory, name)
     host = _run(join.run(roles, name or _host_name(), address), directory).host
     click.echo(
         f"{host.name} can be a master now; start it: wherry up --data-dir {directory}\n"
         "its store gets everything first, and votes then"
     )
+
+
+def _refuse_in_use(directory: Path, name: str) -> None:
+    """Only a node may join again while it runs, under its name: it reloads its certificates."""
+    running = lock.holder(directory)
+    if running and ("master" in running.roles or running.name != (name or _host_name())):
+        raise ConfigError(lock.in_use(directory, running))
 
 
 def _host_name() -> str:

@@ -21,7 +21,7 @@ def read_masters(directory: Path) -> ClusterFile:
 
 def write_masters(directory: Path, cluster: ClusterFile) -> None:
     """Write `cluster.yaml`."""
-    _write(directory / cluster_file.FILE_NAME, format_cluster(cluster))
+    write_changed(directory / cluster_file.FILE_NAME, format_cluster(cluster))
 
 
 def write_lists(machine: Machine, learned: Sequence[str] = ()) -> None:
@@ -32,9 +32,9 @@ def write_lists(machine: Machine, learned: Sequence[str] = ()) -> None:
         learned: API servers that are to stand before those.
     """
     doors = tuple(dict.fromkeys((*learned, *machine.doors)))
-    _write(machine.api_servers, format_endpoints(doors))
+    write_changed(machine.api_servers, format_endpoints(doors))
     if "master" in machine.roles and not machine.ephemeral:
-        _write(machine.stores_file, format_endpoints(machine.other_stores))
+        write_changed(machine.stores_file, format_endpoints(machine.other_stores))
 
 
 def read_api_servers(machine: Machine) -> list[str]:
@@ -49,7 +49,8 @@ def _read(path: Path) -> bytes:
         return b""
 
 
-def _write(path: Path, data: bytes) -> None:
+def write_changed(path: Path, data: bytes) -> None:
+    """Write a file unless it has this content, so that a start needs no room on the disk."""
     if not path.exists() or _read(path) != data:
         path.parent.mkdir(parents=True, exist_ok=True)
         atomic_write(path, data)

@@ -104,11 +104,12 @@ def locked(directory: Path, command: str, *, wait_s: float = LEFTOVERS_S) -> Ite
         ) from error
     lock = Lock(directory, descriptor)
     try:
-        until_s = time.monotonic() + wait_s
+        looks = round(wait_s / _LOOK_S)
         while not _try(descriptor, fcntl.LOCK_EX):
             other = _living(directory)
-            if other is not None or time.monotonic() >= until_s:
+            if other is not None or looks <= 0:
                 raise ConfigError(in_use(directory, other or Holder()))
+            looks -= 1
             time.sleep(_LOOK_S)
         if _store_answers(directory):
             raise ConfigError(in_use(directory, Holder()))

@@ -14,7 +14,7 @@ from enum import Enum
 
 from wherry.cli.layout import Host
 from wherry.cli.plan import at
-from wherry.store.membership import AddMember, MemberInfo, PromoteMember
+from wherry.store.membership import AddMember, MemberInfo, PromoteMember, UpdateMember
 
 
 class Standing(Enum):
@@ -42,8 +42,10 @@ def known_masters(given: Sequence[Host], remembered: Sequence[Host]) -> Known:
     """
     if {master.name for master in remembered} <= {master.name for master in given}:
         return Known(tuple(given), joins=False)
-    moved = {master.name: master for master in given}  # addresses may have changed meanwhile
-    return Known(tuple(moved.get(m.name, m) for m in remembered), joins=True)
+    if len(given) == len(remembered) == 1:  # a lone master, restored under another name
+        return Known(tuple(given), joins=False)
+    named = {master.name: master for master in given}  # addresses may have changed meanwhile
+    return Known(tuple(named.get(m.name, m) for m in remembered), joins=True)
 
 
 def masters_of(members: Sequence[MemberInfo]) -> tuple[Host, ...]:
@@ -69,6 +71,18 @@ def next_step(
         wanted = AddMember(host.name, at(host.address, peer_port), learner=True)
         return wanted if new_disk else Standing.REMOVED
     return PromoteMember(own.id) if own.learner else Standing.VOTER
+
+
+def moved(members: Sequence[MemberInfo], host: Host, peer_port: int) -> UpdateMember | None:
+    """Return the change that gives this machine's member its present address, if it has another."""
+    own = next((m for m in members if m.name == host.name), None)
+    if own is None or not own.peer or _host(own.peer) == host.address:
+        return None
+    try:
+        ipaddress.ip_address(_host(own.peer))
+    except ValueError:
+        return None  # a DNS name, which may well lead here
+    return UpdateMember(own.id, at(host.address, peer_port))
 
 
 def why_not_join(members: Sequence[MemberInfo], host: Host) -> str:

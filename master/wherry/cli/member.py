@@ -14,7 +14,7 @@ from typing import Final, Protocol
 
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.cli.layout import Host
-from wherry.cli.masters import Standing, masters_of, next_step
+from wherry.cli.masters import Standing, masters_of, moved, next_step
 from wherry.client.backoff import Backoff
 from wherry.store.membership import NOT_IN_SYNC, Change, MemberError, MemberInfo
 
@@ -73,6 +73,7 @@ class Member:
         self._backoff = Backoff(rng, first_s=0.3, most_s=LOOK_S)
         self._missing = 0
         self._said = ""
+        self.problem: str | None = None
 
     async def run(self) -> None:
         """Run until cancelled.
@@ -95,6 +96,7 @@ class Member:
         """Read the members, take one step, and return how long to wait."""
         try:
             members = await store.members(serializable=True)
+            await self._follow_address(store, members)
             step = self._next(members)
             if step is not Standing.VOTER:  # the local store may be behind
                 members = await store.members()
@@ -119,11 +121,27 @@ class Member:
             log.info("changed the masters", extra={"change": str(step)})
         return self._backoff.next_s()
 
+    async def _follow_address(self, store: Store, members: Sequence[MemberInfo]) -> None:
+        """Give a lone member its new address; among several that is the administrator's decision."""
+        change = moved(members, self._host, self._peer_port)
+        self.problem = None
+        if change is not None and len(members) == 1:
+            await store.change_members(change)
+        elif change is not None:
+            was = next(member.peer for member in members if member.id == change.id)
+            self.problem = (
+                f"the other masters look for {self._host.name} at {was}, but it listens at "
+                f"{change.peer}; start it with its former --address, or run on another master: "
+                f"wherry store member update {change.id:x} --peer-addr {change.peer} "
+                "--socket DATA-DIR/store.sock"
+            )
+
     def _next(self, members: Sequence[MemberInfo]) -> Change | Standing:
         return next_step(members, self._host, self._peer_port, new_disk=self._new_disk())
 
     def _settle(self, members: Sequence[MemberInfo]) -> None:
-        masters = masters_of(members)
+        # The processes of this machine reach it where it listens, whatever the members say.
+        masters = tuple(self._host if m.name == self._host.name else m for m in masters_of(members))
         if masters != self._masters:
             log.info("the masters are %s", ", ".join(m.name for m in masters))
             self._masters = masters

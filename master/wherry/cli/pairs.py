@@ -14,7 +14,7 @@ from typing import Protocol
 
 from wherry.pki.certificates import create_key, names
 from wherry.pki.request import belongs, signed_by
-from wherry.pki.subject import Subject
+from wherry.pki.subject import KeyPair, Subject
 from wherry.process.files import atomic_write, sync_directory
 
 PRIVATE = 0o600
@@ -81,6 +81,11 @@ class Pairs:
         """Put the certificate that came for `next_key` in place, with its key."""
         self._write(self.path(name, "crt.next"), certificate)
         self.settle(name)
+
+    def replace(self, name: str, pair: KeyPair) -> None:
+        """Put a certificate that was issued here in place, with its key."""
+        self._write(self.path(name, "key.next"), pair.key, mode=PRIVATE)
+        self.install(name, pair.certificate)
 
     def settle(self, name: str) -> None:
         """Finish an interrupted `install`; do nothing where there was none."""

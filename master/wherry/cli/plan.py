@@ -85,6 +85,8 @@ class Machine:
     """Further names and addresses of the API server, of a lone master."""
     snapshots: tuple[str, ...] = ()
     """Flags of the store about the snapshots that it saves."""
+    quota_backend_bytes: int | None = None
+    """None: the store's default."""
     apiserver_flags: tuple[str, ...] = ()
     """Further flags of the API server; they come last, so they win."""
     manager_flags: tuple[str, ...] = ()
@@ -181,6 +183,7 @@ def _client(machine: Machine, identity: str) -> list[str | Path]:
 def _store(machine: Machine) -> Planned:
     ports, name = machine.ports, machine.host.name
     address = machine.host.address
+    quota = machine.quota_backend_bytes
     cluster = ",".join(f"{m.name}={at(m.address, ports['peer'])}" for m in machine.masters)
     return _planned(
         machine,
@@ -195,6 +198,7 @@ def _store(machine: Machine) -> Planned:
             *("--listen-client-rpc", f"{address}:{ports['store-rpc']}"),
             *("--listen-etcd", f"{address}:{ports['etcd']}"),
             *machine.snapshots,
+            *(() if quota is None else (f"--quota-backend-bytes={quota}",)),
             *_tls(machine, f"store-{name}"),
         ],
     )

@@ -5,20 +5,19 @@ import logging
 import os
 import socket
 from ipaddress import IPv6Address
+from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
+from wherry.cli import cluster_file, machine_file
 from wherry.cli.layout import Host
 from wherry.cli.lists import read_masters
+from wherry.cli.machine_file import parse_machine
 from wherry.cli.plan import Machine, listeners
 from wherry.cli.ranges import CLUSTER_CIDR, Ranges
 
 log = logging.getLogger(__name__)
 _OTHER_PORTS: Final = "choose other ports with --ports-from"
-_WAYS_OUT: Final = {
-    errno.EADDRINUSE: f"is another cluster running here? {_OTHER_PORTS}",
-    errno.EADDRNOTAVAIL: "this machine does not have that address: choose another --address",
-}
 _CONNECT_S: Final = 2.0
 
 
@@ -33,6 +32,8 @@ def check(machine: Machine) -> None:
             f"{machine.pki / 'ca.crt'} is missing: this machine is no node of a cluster yet; "
             "run 'wherry join TOKEN --server https://MASTER:6443' first"
         )
+    if "master" in machine.roles and not machine.ephemeral:
+        check_master_files(machine)
     check_ranges(machine)
     check_ports(machine)
     if "node" in machine.roles and machine.runtime == "cri":
@@ -44,6 +45,56 @@ def check(machine: Machine) -> None:
         if why := why_no_runtime(machine.runtime_endpoint):
             # No refusal: after a boot it may come later, and a master does not need it.
             log.warning("%s", why)
+
+
+def check_master_files(machine: Machine) -> None:
+    """Refuse to make anew what a master shares with others: it would begin a cluster of its own.
+
+    Raises:
+        ConfigError: names the file and where to get it.
+    """
+    directory = machine.directory
+    masters = read_masters(directory).masters
+    has_store = any((directory / "store").glob("*.wal"))
+    lost = [path for name in ("ca.crt", "sa.key") if not (path := machine.pki / name).exists()]
+    if len(masters) > 1 and lost:
+        raise ConfigError(f"{lost[0]} is missing: copy it from another master")
+    joined = parse_machine(_read(directory / machine_file.FILE_NAME))
+    if joined and "master" in joined.roles and not masters and not has_store and not lost:
+        raise ConfigError(
+            f"{directory / cluster_file.FILE_NAME} and the store are missing or empty: copy that "
+            "file from another master; a lone master needs its backup (docs/backup.md)"
+        )
+    if len(masters) == 1 and not has_store:
+        log.warning(
+            "%s holds no store, so the cluster starts empty; if it had objects, stop it and "
+            "restore them (docs/backup.md)",
+            directory,
+        )
+
+
+def _read(path: Path) -> bytes:
+    return path.read_bytes() if path.exists() else b""
+
+
+def why_no_address(machine: Machine) -> str | None:
+    """Return the problem of a machine that no longer has its address, None if it has it."""
+    with socket.socket() as attempt:
+        try:
+            attempt.bind((machine.host.address, 0))
+        except OSError as error:
+            if error.errno == errno.EADDRNOTAVAIL:
+                return f"{machine.host.address} is gone; {_other_address(machine)}"
+    return None
+
+
+def _other_address(machine: Machine) -> str:
+    change = (
+        "run 'wherry join' again with the new --address, and restart"
+        if machine.is_worker
+        else "start it with the new --address (docs/machines.md)"
+    )
+    return f"this machine does not have that address: give it back, or {change}"
 
 
 def check_ranges(machine: Machine) -> None:
@@ -98,6 +149,10 @@ def check_ports(machine: Machine) -> None:
     Raises:
         ConfigError: names the port, the process that would need it, and the way out.
     """
+    ways_out = {
+        errno.EADDRINUSE: f"is another cluster running here? {_OTHER_PORTS}",
+        errno.EADDRNOTAVAIL: _other_address(machine),
+    }
     for name, address, port in listeners(machine):
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         with socket.socket(family) as attempt:
@@ -107,7 +162,7 @@ def check_ports(machine: Machine) -> None:
             except OSError as error:
                 raise ConfigError(
                     f"cannot listen on {address}:{port} ({name}): {error.strerror}; "
-                    f"{_WAYS_OUT.get(error.errno or 0, _OTHER_PORTS)}"
+                    f"{ways_out.get(error.errno or 0, _OTHER_PORTS)}"
                 ) from error
 
 

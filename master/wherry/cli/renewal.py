@@ -1,4 +1,4 @@
-"""Renews a node's certificates before they expire (a master's: `up.keep_issued`).
+"""Renews a node's certificates before they expire (a master's: `certificate_watch.py`).
 
 The node requests them with its present certificate, at a random time when 70 to 90 % of their life
 are over (the kubelet's numbers), so that nodes that joined together do not renew together. The
@@ -14,6 +14,7 @@ from typing import Final
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, StatusError, UnavailableError
+from wherry.cli.dates import span
 from wherry.cli.obtain import obtain
 from wherry.cli.pairs import Pairs
 from wherry.cli.rest import Objects
@@ -79,20 +80,20 @@ class Renewal:
         """Renew what is due, again and again, until cancelled."""
         while True:
             failed = [name for name in self._subjects if not await self._keep(name)]
-            if failed:
+            wait_s = min(map(self._left_s, self._subjects))
+            if failed or wait_s <= 0:  # a new one is due at once where the clock is far ahead
                 wait_s = self._backoff.next_s()
             else:
                 self._backoff.reset()
-                wait_s = min(map(self._left_s, self._subjects))
             await asyncio.sleep(min(max(wait_s, _LEAST_S), LOOK_S))
 
     async def _keep(self, name: str) -> bool:
         """Renew a certificate if it is due; False if that failed."""
-        self._pairs.settle(name)
-        if self._left_s(name) > 0:
-            return True
         subject = self._subjects[name]
         try:
+            self._pairs.settle(name)
+            if self._left_s(name) > 0:
+                return True
             certificate = await obtain(
                 self._api,
                 subject,
@@ -110,8 +111,7 @@ class Renewal:
 
     def _hint(self, name: str) -> str:
         """Return what to do if the certificate has expired: the node must join again."""
-        certificate = self._pairs.read(name)
-        late = bool(certificate) and validity(certificate)[1] <= self._clock.now()
+        late = span([self._pairs.read(name)])[1] <= self._clock.now()
         return ", which has expired (run 'wherry join' again)" if late else ""
 
     def _left_s(self, name: str) -> float:

@@ -20,6 +20,8 @@ from wherry.api.kinds import Kind
 
 TIMEOUT_S: Final = 10.0
 DEFAULT_PORT: Final = 6443
+_OUT_OF_DATE: Final = (9, 10)
+"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
 _BODY_BYTES: Final = 4 << 20
 
 
@@ -130,6 +132,11 @@ class RestServer:
             response = connection.getresponse()
             status, answer = response.status, response.read(_BODY_BYTES)
         except ssl.SSLCertVerificationError as error:
+            if error.verify_code in _OUT_OF_DATE:
+                raise ConfigError(
+                    f"{self.address.url}: {error.verify_message}; the clock of this machine or of "
+                    "that one is wrong: compare 'date -u' on both, and set it ('timedatectl')"
+                ) from error
             raise ConfigError(
                 f"{self.address.url} shows a certificate that is not for this name, or not of "
                 f"this cluster: {error.verify_message}"

@@ -150,7 +150,7 @@ def _files(flags: Flags, encryption: Encryption) -> Iterator[tuple[str, Counter[
     try:
         for path in sorted(f for d in stores | saved if d.is_dir() for f in d.iterdir()):
             counts = _search(path, encryption)
-            if counts and delete and path.parent in saved:
+            if counts and delete and path.parent in saved and ".snap" in path.suffixes:
                 path.unlink()
                 click.echo(f"Deleted {path}.")
             else:

@@ -14,7 +14,7 @@ import os
 import shlex
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -23,15 +23,16 @@ from typing import Annotated, Final, Literal
 
 import click
 
-from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import ENDPOINTS
 from wherry.cli import preflight
+from wherry.cli.certificate_watch import Peers, issue, keep_issued, why_not_valid
 from wherry.cli.cluster_file import ClusterFile
 from wherry.cli.directory import default_directory
+from wherry.cli.disk import LatestWrite, is_accident, when_writable, why_unwritable
 from wherry.cli.front_proxy import ensure_front_proxy
 from wherry.cli.ingress import IngressFlags
-from wherry.cli.init import SAN_HELP, Cluster, initialise, parse_host, parse_sans
+from wherry.cli.init import SAN_HELP, Cluster, parse_host, parse_sans
 from wherry.cli.kubeconfig_command import add_context, file_to_change, remove_context, user_files
 from wherry.cli.layout import Host
 from wherry.cli.lists import (
@@ -41,9 +42,11 @@ from wherry.cli.lists import (
     write_lists,
     write_masters,
 )
+from wherry.cli.lock import Holder, Lock, locked
 from wherry.cli.machine_file import FILE_NAME, doors
 from wherry.cli.masters import known_masters
 from wherry.cli.member import Member
+from wherry.cli.own_name import own_name
 from wherry.cli.pairs import Pairs
 from wherry.cli.plan import (
     PORTS,
@@ -53,13 +56,14 @@ from wherry.cli.plan import (
     plan,
     ports_from,
 )
+from wherry.cli.problems import Problems
 from wherry.cli.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
 from wherry.cli.renewal import Renewal
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.informer import Informer
 from wherry.controllers.views import Endpoints
+from wherry.pki.certificates import has_key, hosts
 from wherry.pki.node import node_pairs
-from wherry.pki.subject import Subject
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.command import process_command, read_flags
 from wherry.process.flags import DIRECTORY, Flag, with_flags
@@ -71,8 +75,9 @@ from wherry.store.net import Sockets
 from wherry.store.snapshot_flags import SnapshotFlags
 
 log = logging.getLogger(__name__)
-ISSUE_S: Final = 86_400.0
-"""How often a lone master looks at its certificates; they are issued anew a month before their end."""
+_DISPENSABLE: Final = ("overlay", "dns")
+"""Processes that take no flag from the user: whatever stops them lies in the machine or in the
+cluster, and may need the API server and the agent to be mended."""
 
 
 def _read_machine(
@@ -131,6 +136,11 @@ class Flags:
     cluster_signing_duration: Annotated[
         str, "How long certificates of nodes that join last; nodes renew them in time."
     ] = "8760h0m0s"
+    quota_backend_bytes: Annotated[
+        int | None,
+        "Size of the store's data above which it refuses writes; negative: no bound.  "
+        "[default: that of 'wherry store']",
+    ] = None
     snapshots: SnapshotFlags
     addons: IngressFlags
     kube_apiserver_arg: Annotated[
@@ -200,6 +210,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         ipv6_address=ipv6,
         signing_duration=flags.cluster_signing_duration,
         snapshots=flags.snapshots.arguments(),
+        quota_backend_bytes=flags.quota_backend_bytes,
         apiserver_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kube_apiserver_arg),
         manager_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kube_controller_manager_arg),
         agent_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kubelet_arg),
@@ -213,7 +224,8 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     # The supervisor bounds the time itself; what is left is for our own tasks.
     process = replace(process, drain_s=STOP_ALL_S + 10)
     try:
-        run(lambda given: _up(machine, flags.addons, given), process)
+        with locked(machine.directory, "wherry up") as lock:
+            run(lambda given: _up(machine, flags, lock, given), process)
     finally:
         if scratch:
             _discard(machine.directory)
@@ -246,12 +258,70 @@ def _host(name: str, address: str) -> Host:
         raise ConfigError(f"{error}; choose another --name") from error
 
 
-async def _up(machine: Machine, addons: IngressFlags, runtime: Runtime) -> None:
+async def _up(machine: Machine, flags: Flags, lock: Lock, runtime: Runtime) -> None:
+    machine, cluster = await when_writable(
+        machine.directory, partial(_prepare, machine, flags, runtime)
+    )
+    planned = plan(machine)
+    supervisor = Supervisor([_child(machine, p, lock) for p in planned], rng=runtime.rng)
+    lists = LatestWrite()
+    stores = "master" in machine.roles and not machine.ephemeral
+    member = _member(machine, lists, runtime) if stores else None
+    identity = agent_identity(machine.host) if machine.is_worker else "scheduler"
+    peers = Peers(machine, _tls(machine, identity), runtime.clock)
+    ports = {each.name: each.health_port for each in planned}
+    roles, host = sorted(machine.roles), machine.host
+    holder = Holder("wherry up", os.getpid(), host.name, host.address, roles, ports)
+
+    def own_problems() -> dict[str, str]:
+        lists.retry()
+        clock = why_not_valid(machine, runtime.clock.now(), issues=cluster is not None)
+        found = {
+            "disk": why_unwritable(machine.directory),
+            "clock": clock,
+            "masters": None if clock else peers.problem,
+            "address": preflight.why_no_address(machine) or _why_not_certified(machine),
+            "member": member.problem if member else None,
+            **supervisor.failures(),
+        }
+        standing = {name: why for name, why in found.items() if why}
+        lock.describe(replace(holder, problems=standing))
+        return standing
+
+    lock.describe(holder)
+    problems = Problems(ports, own_problems)
+    with _in_kubeconfig(machine):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(supervisor.run())
+            group.create_task(problems.run())
+            group.create_task(peers.run())
+            if cluster is not None:
+                group.create_task(keep_issued(cluster, runtime.clock))
+            if machine.is_worker:
+                group.create_task(_keep_node(machine, lists, runtime))
+            if member is not None:
+                group.create_task(member.run())
+            await supervisor.ready(unless_failing=_DISPENSABLE)
+            await problems.look()
+            _greet(machine)
+
+
+def _prepare(machine: Machine, flags: Flags, runtime: Runtime) -> tuple[Machine, Cluster | None]:
+    """Check the machine and write the files that its processes need; may be repeated.
+
+    Returns:
+        The machine as it is to run, and the arguments of `initialise` if it issues certificates.
+    """
     if (machine.directory / UNFINISHED).exists():
         raise ConfigError(
             f"'wherry join' did not come to its end in {machine.directory}: run it again, or remove "
             "the directory"
         )
+    if (machine.directory / "restore.unfinished").exists():
+        raise ConfigError(
+            f"'wherry restore' did not come to its end in {machine.directory}: run it again"
+        )
+    machine = _with_own_name(machine, flags.name)
     preflight.check(machine)
     cluster = None
     if "master" in machine.roles and machine.masters == (machine.host,):
@@ -264,32 +334,52 @@ async def _up(machine: Machine, addons: IngressFlags, runtime: Runtime) -> None:
             hollow="node" in machine.roles and machine.runtime == "hollow",
             sans=machine.sans,
         )
-        initialise(cluster, now_s=runtime.clock.now())
+        issue(cluster, runtime.clock.now())
     elif machine.sans:
         raise ConfigError(
             "--tls-san: the certificate is not made here; give it to 'wherry init', which makes "
             "the certificates of several masters"
         )
     machine = replace(_with_masters(machine), signs=(machine.pki / "ca.key").exists())
-    subjects = _settled(machine) if machine.is_worker else {}
+    if machine.is_worker:
+        _settled(machine)
     if "master" in machine.roles:
         machine.manifests.mkdir(mode=0o700, parents=True, exist_ok=True)
-        addons.write_manifest(machine.manifests)
+        flags.addons.write_manifest(machine.manifests)
         made = ensure_front_proxy(machine.pki, now_s=runtime.clock.now())
         machine = replace(machine, front_proxy=made)
-    children = [_child(machine, p) for p in plan(machine)]
-    supervisor = Supervisor(children, rng=runtime.rng)
-    with _in_kubeconfig(machine):
-        async with asyncio.TaskGroup() as group:
-            group.create_task(supervisor.run())
-            if cluster is not None:
-                group.create_task(keep_issued(cluster, runtime.clock))
-            if subjects:
-                group.create_task(_keep_node(machine, subjects, runtime))
-            if "master" in machine.roles and not machine.ephemeral:
-                group.create_task(_member(machine, runtime).run())
-            await supervisor.ready()
-            _greet(machine)
+    return machine, cluster
+
+
+def _with_own_name(machine: Machine, given: str) -> Machine:
+    master = "master" in machine.roles
+    if machine.ephemeral or not (master or machine.is_worker):
+        return machine
+    was = machine.host
+    host = replace(
+        was, name=own_name(machine.directory, given, was.name, was.address, master=master)
+    )
+    return replace(
+        machine, host=host, masters=tuple(host if m == was else m for m in machine.masters)
+    )
+
+
+def _why_not_certified(machine: Machine) -> str | None:
+    """Return the problem of a node whose certificate is for another address."""
+    if not machine.is_worker:
+        return None
+    with contextlib.suppress(OSError, ValueError):
+        if machine.host.address not in hosts(Pairs(machine.pki).read(agent_identity(machine.host))):
+            return (
+                f"the node's certificate is not for {machine.host.address}, so 'kubectl logs' and "
+                f"'exec' fail; run 'wherry join' again with --address {machine.host.address}"
+            )
+    return None
+
+
+def _tls(machine: Machine, identity: str) -> TlsFiles:
+    pki = machine.pki
+    return TlsFiles(pki / f"{identity}.crt", pki / f"{identity}.key", pki / "ca.crt")
 
 
 @contextmanager
@@ -336,10 +426,9 @@ def _remember(machine: Machine, masters: Sequence[Host]) -> None:
     write_lists(replace(machine, masters=tuple(masters)))
 
 
-def _member(machine: Machine, runtime: Runtime) -> Member:
+def _member(machine: Machine, lists: LatestWrite, runtime: Runtime) -> Member:
     """Return what makes this machine's store a voter and learns of other masters."""
-    pki = machine.pki
-    tls = TlsFiles(pki / "apiserver.crt", pki / "apiserver.key", pki / "ca.crt")
+    tls = _tls(machine, "apiserver")
 
     def connect(masters: Sequence[Host]) -> StoreClient:
         others = replace(machine, masters=tuple(masters)).other_stores
@@ -353,31 +442,17 @@ def _member(machine: Machine, runtime: Runtime) -> Member:
         machine.ports["peer"],
         machine.masters,
         connect=connect,
-        remember=lambda masters: _remember(machine, masters),
+        remember=lambda masters: lists.do(partial(_remember, machine, masters)),
         new_disk=lambda: not any((machine.directory / "store").glob("*.wal")),
         rng=runtime.rng,
     )
 
 
-async def keep_issued(cluster: Cluster, clock: Clock) -> None:
-    """Issue the certificates of a lone master anew before they end, as each start does.
-
-    Its processes notice that the files changed.
-    """
-    while True:
-        await asyncio.sleep(ISSUE_S)
-        try:
-            for name in initialise(cluster, now_s=clock.now()):
-                log.info("wrote %s", cluster.directory / name)
-        except ConfigError as error:
-            log.warning("cannot keep the certificates valid: %s", error)
-
-
-def _settled(machine: Machine) -> dict[str, Subject]:
-    """Return the subjects of a node's certificates, once what a crash left of a renewal is finished.
+def _settled(machine: Machine) -> None:
+    """Finish what a crash left of the renewal of a node's certificates.
 
     Raises:
-        ConfigError: there are no certificates.
+        ConfigError: there are no certificates, or a pair is damaged.
     """
     pairs, subjects = Pairs(machine.pki), node_pairs(machine.host.name, machine.host.address)
     for name in subjects:
@@ -388,12 +463,25 @@ def _settled(machine: Machine) -> dict[str, Subject]:
             f"{missing[0]} is missing: this machine is no node of a cluster yet; "
             "run 'wherry join TOKEN --server https://MASTER:6443' first"
         )
-    return subjects
+    for name in subjects:
+        if not _is_pair(pairs.read(name), pairs.read(name, "key")):
+            raise ConfigError(
+                f"{pairs.path(name, 'crt')} and {name}.key are damaged or do not belong together: "
+                "run 'wherry join' again, which gets new ones"
+            )
 
 
-async def _keep_node(machine: Machine, subjects: Mapping[str, Subject], runtime: Runtime) -> None:
+def _is_pair(certificate: bytes, key: bytes) -> bool:
+    try:
+        return has_key(certificate, key)
+    except ValueError:
+        return False
+
+
+async def _keep_node(machine: Machine, lists: LatestWrite, runtime: Runtime) -> None:
     """Keep a node's certificates valid and its list of API servers current, as that node."""
     pairs, agent = Pairs(machine.pki), agent_identity(machine.host)
+    subjects = node_pairs(machine.host.name, machine.host.address)
     api = GrpcApi(
         [f"file://{machine.api_servers}"],
         ca=pairs.path("ca", "crt"),
@@ -426,7 +514,7 @@ async def _keep_node(machine: Machine, subjects: Mapping[str, Subject], runtime:
         subsets = new.subsets if new is not None else ()
         addresses = sorted({address.ip for subset in subsets for address in subset.addresses})
         if addresses:  # a master on loopback publishes none
-            write_lists(machine, doors(addresses, port, first=addresses[0]))
+            lists.do(partial(write_lists, machine, doors(addresses, port, first=addresses[0])))
 
     masters.add_listener(changed)
     try:
@@ -437,7 +525,7 @@ async def _keep_node(machine: Machine, subjects: Mapping[str, Subject], runtime:
         await api.close()
 
 
-def _child(machine: Machine, planned: Planned) -> Child:
+def _child(machine: Machine, planned: Planned, lock: Lock) -> Child:
     return Child(
         planned.name,
         [sys.executable, "-m", "wherry.cli", *planned.arguments],
@@ -445,6 +533,8 @@ def _child(machine: Machine, planned: Planned) -> Child:
         partial(not_ready, planned.health_port),
         planned.after,
         planned.uses,
+        retried=lambda said: planned.name in _DISPENSABLE or is_accident(said),
+        inherits=(lock.descriptor,),
     )
 
 
@@ -456,4 +546,5 @@ def _greet(machine: Machine) -> None:
         lines.append(
             f"export KUBECONFIG={shlex.quote(str(machine.directory / 'admin.kubeconfig'))}"
         )
-    click.echo("\n".join(lines))
+    with contextlib.suppress(OSError):  # our own output may be a file on a full disk
+        click.echo("\n".join(lines))

@@ -6,6 +6,7 @@ the node, and a name resolves as long as the node stands.
 """
 
 import asyncio
+import errno
 import logging
 import socket
 import struct
@@ -129,9 +130,15 @@ class SocketListener:
         try:
             return await self._host.call(_bind, address)
         except OSError as error:
+            remedy = (
+                f"another DNS server has the port ('ss -lnup sport = :{address[1]}' names it): make "
+                "it listen on its own addresses instead of 0.0.0.0 (dnsmasq: bind-interfaces, "
+                "listen-address), or stop it"
+                if error.errno == errno.EADDRINUSE
+                else "run it as root, on an address that --listen can add to the host"
+            )
             raise ConfigError(
-                f"cannot listen on {address[0]}:{address[1]}: {error.strerror}; is another DNS "
-                "server running there? choose another address by --listen"
+                f"cannot listen on {address[0]}:{address[1]}: {error.strerror}; {remedy}"
             ) from error
 
     async def _serve_udp(self, bound: socket.socket, handler: Handler, at_once: AtOnce) -> None:

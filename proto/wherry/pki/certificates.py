@@ -10,6 +10,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
@@ -21,17 +22,26 @@ LEAF_DAYS: Final = 365
 RENEW_DAYS: Final = 30
 BACKDATE_S: Final = 300
 """A new certificate is valid from this much earlier, for hosts whose clocks are behind."""
+CA_BACKDATE_DAYS: Final = 730
+"""The same for an authority, which outlasts a clock that was ahead at a cluster's first start."""
 
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519PublicKey
 """Types of public keys that can be certified; Wherry's own keys are EC P-256."""
 
 
-def create_ca(common_name: str, *, now_s: float) -> KeyPair:
-    """Create a self-signed certificate authority."""
-    key = ec.generate_private_key(ec.SECP256R1())
+def create_ca(common_name: str, *, now_s: float, key_pem: bytes | None = None) -> KeyPair:
+    """Create a self-signed certificate authority; with `key_pem`, what that key signed stays valid.
+
+    Raises:
+        ValueError: `key_pem` is no EC key.
+    """
+    key = serialization.load_pem_private_key(key_pem or create_key(), password=None)
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise ValueError("the CA key is not an EC key")  # noqa: TRY004  # of the file
+    begin_s = now_s - CA_BACKDATE_DAYS * 86_400
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     builder = (
-        _builder(name, name, key.public_key(), now_s, CA_DAYS)
+        _builder(name, name, key.public_key(), begin_s, CA_BACKDATE_DAYS + CA_DAYS)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_usage(sign=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -83,6 +93,23 @@ def create_key() -> bytes:
 def create_signing_key() -> bytes:
     """Create the key that signs ServiceAccount tokens (ES256), PEM."""
     return create_key()
+
+
+def public_key_of(key: bytes) -> object | None:
+    """Return the public half of a private key (PEM) of any type, None if it is none."""
+    try:
+        return serialization.load_pem_private_key(key, password=None).public_key()
+    except (TypeError, UnsupportedAlgorithm, ValueError):
+        return None
+
+
+def has_key(certificate: bytes, key: bytes) -> bool:
+    """Tell whether a private key of any type is that of a certificate, both PEM.
+
+    Raises:
+        ValueError: the certificate is none.
+    """
+    return x509.load_pem_x509_certificate(certificate).public_key() == public_key_of(key)
 
 
 def identity(certificate: bytes) -> tuple[str, tuple[str, ...]]:

@@ -96,6 +96,7 @@ def _load(context: ssl.SSLContext, files: TlsFiles) -> None:
         context.load_cert_chain(files.cert, files.key)
         context.load_verify_locations(files.ca)
     except ssl.SSLError as error:
+        why = error.reason or "one of them is empty, damaged or not PEM"
         raise ConfigError(
-            f"{files.cert}, {files.key} and {files.ca} do not belong together: {error.reason}"
+            f"{files.cert}, {files.key} and {files.ca} do not belong together: {why}"
         ) from error

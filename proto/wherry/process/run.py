@@ -16,7 +16,9 @@ import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from random import Random, SystemRandom
 from typing import Final
 
@@ -63,10 +65,20 @@ class Runtime:
 def run(main: Callable[[Runtime], Awaitable[None]], options: ProcessOptions) -> None:
     """Run `main` until it ends or the process is asked to stop; exits the interpreter."""
     _set_up_logs(options.log_level, options.log_format)
+    _keep_descriptors()
     gc.set_threshold(*_GC_THRESHOLDS)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         code = runner.run(_supervise(main, options))
     sys.exit(code)
+
+
+def _keep_descriptors() -> None:
+    """Pass no inherited descriptor on: a mount helper must not keep the data directory's lock."""
+    with suppress(OSError):
+        for path in list(Path("/proc/self/fd").iterdir()):
+            if int(path.name) > 2:
+                with suppress(OSError):  # that of the listing is closed again
+                    os.set_inheritable(int(path.name), False)  # noqa: FBT003  # positional only
 
 
 async def _supervise(main: Callable[[Runtime], Awaitable[None]], options: ProcessOptions) -> int:

@@ -4,8 +4,10 @@
     any --stop asked--> STOPPED
 
 A child that ends with code 2 before it ever served was configured wrongly: that ends the
-supervisor too, with the child's last line. A child that lived for `HEALTHY_S` has earned a fresh
-back-off. Each child writes to a log file of its own, or to where the supervisor writes.
+supervisor too, with the child's last line, unless the child may outlast that cause (`retried`).
+A child that keeps ending is listed by `failures` while the others run. One that lived for
+`HEALTHY_S` has earned a fresh back-off. Each child has a log file of its own (`log_file.py`), or
+writes to where the supervisor writes.
 
 Stopping begins with the children that no other one uses, all together, and goes on as soon as
 they have ended: clients, API server, store. Nothing is started from then on, also when a child
@@ -20,17 +22,18 @@ import asyncio
 import ctypes
 import logging
 import signal
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from enum import StrEnum
 from graphlib import TopologicalSorter
 from pathlib import Path
 from random import Random
-from typing import IO, Any, Final
+from typing import Any, Final
 
 from wherry.api.errors import ConfigError
 from wherry.client.backoff import Backoff
+from wherry.process.log_file import LogFile
 
 log = logging.getLogger(__name__)
 HEALTHY_S: Final = 10.0
@@ -44,6 +47,8 @@ PROBE_FIRST_S: Final = 0.05
 PROBE_MOST_S: Final = 1.0
 CONFIG_CODE: Final = 2
 """Exit code of a process whose configuration cannot work (`wherry.process.run`)."""
+_FAILING: Final = 3
+"""So many short lives in a row make a child a failing one; with `CONFIG_CODE` one does."""
 _PR_SET_PDEATHSIG: Final = 1
 
 
@@ -71,14 +76,23 @@ class Child:
     uses: Sequence[str] = ()
     """Names of further children that must not be stopped before this one has ended."""
     env: Mapping[str, str] | None = None
+    retried: Callable[[str], bool] | None = None
+    """Tells by its last line that a refusal at the first start does not end the supervisor."""
+    inherits: Sequence[int] = ()
+    """Descriptors that stay open as long as it lives."""
 
 
 @dataclass(slots=True)
 class _Life:
+    log: LogFile | None
     state: State = State.STARTING
     pid: int = 0
     restarts: int = 0
+    short_lives: int = 0
+    failure: str = ""
     ready_once: asyncio.Event = field(default_factory=asyncio.Event)
+    tried: asyncio.Event = field(default_factory=asyncio.Event)
+    """It has been ready, or it is failing."""
     stop: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -115,6 +129,7 @@ class Supervisor:
         rng: Jitter of the back-off.
         stop_s: How long one child may take to end before it is killed.
         stop_all_s: How long all may take together.
+        healthy_s: How long a child must live for its earlier ends to be forgotten.
     """
 
     def __init__(
@@ -124,12 +139,14 @@ class Supervisor:
         rng: Random,
         stop_s: float = STOP_S,
         stop_all_s: float = STOP_ALL_S,
+        healthy_s: float = HEALTHY_S,
     ) -> None:
         self._children = children
         self._rng = rng
         self._stop_s = stop_s
         self._stop_all_s = stop_all_s
-        self._lives = {child.name: _Life() for child in children}
+        self._healthy_s = healthy_s
+        self._lives = {c.name: _Life(LogFile(c.log_file) if c.log_file else None) for c in children}
         self._stopping = asyncio.Event()
         self._stopped_by_s = float("inf")
 
@@ -137,10 +154,14 @@ class Supervisor:
         """Return (state, pid, restarts) of each child."""
         return {name: (life.state, life.pid, life.restarts) for name, life in self._lives.items()}
 
-    async def ready(self) -> None:
-        """Wait until every child has been ready once."""
-        for life in self._lives.values():
-            await life.ready_once.wait()
+    def failures(self) -> dict[str, str]:
+        """Return a sentence for each child that keeps ending, by its name."""
+        return {name: life.failure for name, life in self._lives.items() if life.failure}
+
+    async def ready(self, *, unless_failing: Collection[str] = ()) -> None:
+        """Wait until every child has been ready once; those that are named may fail instead."""
+        for name, life in self._lives.items():
+            await (life.tried if name in unless_failing else life.ready_once).wait()
 
     async def run(self) -> None:
         """Start everything, keep it running, and on cancellation stop it.
@@ -178,21 +199,18 @@ class Supervisor:
                 code = await self._run_once(child, life)
                 if self._stopping.is_set():
                     break
-                if code == CONFIG_CODE and not life.ready_once.is_set():
+                said = life.log.last_line if life.log else "see above"
+                first_refusal = code == CONFIG_CODE and not life.ready_once.is_set()
+                if first_refusal and not (child.retried and child.retried(said)):
                     if not misconfigured.done():
-                        misconfigured.set_exception(ConfigError(_last_line(child.log_file)))
+                        misconfigured.set_exception(ConfigError(said))
                     break
-                if loop.time() - began_s > HEALTHY_S:
+                if loop.time() - began_s > self._healthy_s:
                     backoff.reset()
                 delay_s = backoff.next_s()
                 life.restarts += 1
                 life.state = State.WAITING
-                values = {"child": child.name, "code": code, "in_s": round(delay_s, 1)}
-                if (
-                    code > 0 and child.log_file is not None
-                ):  # below 0: a signal, of which it said nothing
-                    values |= {"log": str(child.log_file), "said": _last_line(child.log_file)}
-                log.warning("process ended; starting it again", extra=values)
+                _note_end(child, life, code, said)
                 await _first(stopping, asyncio.sleep(delay_s))
         finally:
             life.state = State.STOPPED
@@ -203,16 +221,20 @@ class Supervisor:
             await self._lives[name].ready_once.wait()
 
     async def _run_once(self, child: Child, life: _Life) -> int:
-        with _output(child.log_file) as output:
+        with life.log.pipe() if life.log else nullcontext() as output:
             process = await asyncio.create_subprocess_exec(
                 *child.argv,
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
                 env=child.env,
+                pass_fds=child.inherits,
                 preexec_fn=_die_with_parent,
                 start_new_session=True,  # Ctrl-C is for the supervisor alone
             )
+            return await self._wait(child, life, process)
+
+    async def _wait(self, child: Child, life: _Life, process: asyncio.subprocess.Process) -> int:
         life.pid = process.pid
         probe = asyncio.ensure_future(self._probe(child, life))
         exited = asyncio.ensure_future(process.wait())
@@ -242,21 +264,32 @@ class Supervisor:
             await asyncio.sleep(probe_delay_s(elapsed_s))
         life.state = State.RUNNING
         life.ready_once.set()
-        log.info("running", extra={"child": child.name, "pid": life.pid})
+        life.tried.set()
+        if not life.failure:
+            log.info("running", extra={"child": child.name, "pid": life.pid})
+        await asyncio.sleep(max(0, began_s + self._healthy_s - loop.time()))
+        life.short_lives, life.failure = 0, ""
 
 
-def _output(path: Path | None) -> AbstractContextManager[IO[bytes] | None]:
-    if path is None:
-        return nullcontext()
-    path.parent.mkdir(parents=True, exist_ok=True)
-    return path.open("ab")
-
-
-def _last_line(path: Path | None) -> str:
-    if path is None:
-        return "see above"
-    lines = path.read_text(errors="replace").strip().splitlines()
-    return lines[-1] if lines else f"see {path}"
+def _note_end(child: Child, life: _Life, code: int, said: str) -> None:
+    """Log the first ends of a child; from then on it is failing, which is reported once."""
+    life.short_lives += 1
+    has_said = code > 0 and child.log_file is not None  # below 0: a signal, which it cannot report
+    if has_said and (code == CONFIG_CODE or life.short_lives >= _FAILING):
+        why = said.removeprefix(f"wherry {child.name}: ")
+        life.failure = f"{child.name} keeps failing: {why}; it is retried (log: {child.log_file})"
+    elif child.log_file is not None and life.short_lives >= _FAILING:
+        life.failure = (
+            f"{child.name} keeps ending with code {code}; it is retried (log: {child.log_file}; "
+            "'dmesg' shows whether the kernel kills it for lack of memory)"
+        )
+    else:
+        values: dict[str, object] = {"child": child.name, "code": code}
+        if has_said:
+            values |= {"log": str(child.log_file), "said": said}
+        log.warning("process ended; starting it again", extra=values)
+    if life.failure:
+        life.tried.set()
 
 
 async def _first(task: "asyncio.Task[Any]", other: Coroutine[Any, Any, object]) -> None:

@@ -1,0 +1,93 @@
+"""A data directory that is full or read-only: `wherry up` says so, waits, and writes again."""
+
+import asyncio
+import errno
+import logging
+import os
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, TypeVar
+
+from wherry.api.errors import ConfigError
+
+log = logging.getLogger(__name__)
+RETRY_S: Final = 2.0
+_PROBE_BYTES: Final = 64 << 10
+_REMEDIES: Final = {
+    errno.ENOSPC: "free space on its disk ('df -h' and 'df -i' show it)",
+    errno.EDQUOT: "raise the disk quota of its owner, or free space",
+    errno.EROFS: "look for disk errors with 'dmesg', and mount it read-write again",
+}
+T = TypeVar("T")
+
+
+def is_accident(message: str) -> bool:
+    """Tell whether an error message is about a full or read-only disk, which may pass."""
+    return any(os.strerror(number) in message for number in _REMEDIES)
+
+
+def why_unwritable(directory: Path) -> str | None:
+    """Return why nothing can be written into a directory, None if it can; leaves no file."""
+    try:
+        with tempfile.TemporaryFile(dir=directory) as probe:
+            probe.write(bytes(_PROBE_BYTES))
+    except OSError as error:
+        return _explain(directory, error)
+    return None
+
+
+def _explain(directory: Path, error: OSError) -> str:
+    remedy = _REMEDIES.get(error.errno or 0, "check its owner, its permissions and its disk")
+    return f"cannot write {directory}: {error.strerror}; {remedy}"
+
+
+async def when_writable(directory: Path, write: Callable[[], T]) -> T:
+    """Call `write` again and again while the disk is full or read-only, and say so once.
+
+    Raises:
+        ConfigError: it fails for another reason.
+    """
+    said = ""
+    while True:
+        try:
+            result = write()
+        except (OSError, ConfigError) as error:
+            cause = error if isinstance(error, OSError) else error.__cause__
+            if not isinstance(cause, OSError) or cause.errno not in _REMEDIES:
+                if isinstance(error, ConfigError):
+                    raise
+                raise ConfigError(
+                    f"cannot use {error.filename or directory}: {error.strerror}"
+                ) from error
+            if (why := _explain(directory, cause)) != said:
+                said = why
+                log.warning("%s; the start goes on then", why)
+            await asyncio.sleep(RETRY_S)
+        else:
+            if said:
+                log.warning("resolved: %s", said.partition(";")[0])
+            return result
+
+
+class LatestWrite:
+    """Writes files that follow the cluster; the newest write is repeated until it succeeds."""
+
+    def __init__(self) -> None:
+        self._pending: Callable[[], None] | None = None
+
+    def do(self, write: Callable[[], None]) -> None:
+        """Write now, or at a later `retry`."""
+        self._pending = write
+        self.retry()
+
+    def retry(self) -> None:
+        """Repeat the newest write if it has failed."""
+        if self._pending is None:
+            return
+        try:
+            self._pending()
+        except OSError as error:
+            log.debug("cannot write yet: %s", error)
+        else:
+            self._pending = None

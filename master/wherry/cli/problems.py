@@ -1,0 +1,74 @@
+"""Prints each problem of a machine once, and its end.
+
+A problem is a sentence with cause and remedy under a name. Those of the processes come from their
+`/problems`; `wherry up` has its own about the disk, the clock, the address and processes that keep
+failing, and writes these into the lock file for `wherry status`.
+"""
+
+import asyncio
+import logging
+import re
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from wherry.process import health
+
+log = logging.getLogger(__name__)
+LOOK_S: Final = 5.0
+
+
+def news(before: Mapping[str, str], now: Mapping[str, str]) -> tuple[list[str], list[str]]:
+    """Return the sentences that are to be printed as new, and those whose problems have ended.
+
+    A sentence in which only figures changed, as a time or a size, is not new, and neither is one
+    that another process has reported.
+    """
+    said, standing = ({_without_figures(s): s for s in one.values()} for one in (before, now))
+    ended = {_without_figures(s): s for name, s in before.items() if name not in now}
+    return (
+        [sentence for key, sentence in standing.items() if key not in said],
+        [sentence for key, sentence in ended.items() if key not in standing],
+    )
+
+
+def _without_figures(sentence: str) -> str:
+    return re.sub(r"[0-9]+", "", sentence)
+
+
+class Problems:
+    """See the module.
+
+    Args:
+        health_ports: Of the processes, by name.
+        own: Returns the problems of `wherry up` itself, by name.
+    """
+
+    def __init__(
+        self, health_ports: Mapping[str, int], own: Callable[[], Mapping[str, str]]
+    ) -> None:
+        self._health_ports = health_ports
+        self._own = own
+        self._of_processes: dict[str, dict[str, str]] = {}
+        self._printed: dict[str, str] = {}
+
+    async def run(self) -> None:
+        """Look again and again, until cancelled."""
+        while True:
+            await self.look()
+            await asyncio.sleep(LOOK_S)
+
+    async def look(self) -> None:
+        """Print what has changed; a process that does not answer keeps the problems that it had."""
+        answers = await asyncio.gather(*map(health.problems, self._health_ports.values()))
+        for process, found in zip(self._health_ports, answers, strict=True):
+            if found is not None:
+                self._of_processes[process] = {f"{process}/{k}": str(v) for k, v in found.items()}
+        now = dict(self._own())
+        for found in self._of_processes.values():
+            now |= found
+        begun, ended = news(self._printed, now)
+        self._printed = now
+        for sentence in ended:
+            log.warning("resolved: %s", sentence.partition(";")[0])
+        for sentence in begun:
+            log.warning("%s", sentence)
