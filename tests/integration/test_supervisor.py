@@ -170,3 +170,30 @@ def test_a_wrong_configuration_ends_all_and_says_why(tmp_path: Path) -> None:
 
 async def never() -> str:
     return "it waits"
+
+
+async def run_until_ended(one: Child) -> Supervisor:
+    supervisor = Supervisor([one], rng=Random(1))
+    task = asyncio.ensure_future(supervisor.run())
+    await until(supervisor, one.name, State.WAITING)
+    task.cancel()
+    await asyncio.wait([task], timeout=DEADLINE_S)
+    return supervisor
+
+
+def test_a_log_is_rotated(tmp_path: Path) -> None:
+    talker = "for _ in range(45_000): print('x' * 999)\nprint('the end')"
+    asyncio.run(run_until_ended(child(tmp_path, "a", talker)))
+    sizes = {path.name: path.stat().st_size for path in tmp_path.iterdir()}
+    assert set(sizes) == {"a.log", "a.log.1"}
+    assert max(sizes.values()) <= 11 << 20
+    assert b"the end\n" in (tmp_path / "a.log").read_bytes()
+
+
+def test_a_full_disk_neither_stops_a_child_nor_hides_its_message(tmp_path: Path) -> None:
+    (tmp_path / "a.log").symlink_to("/dev/full")
+    program = "import sys; print('x' * 5_000_000); print('wherry a: no room'); sys.exit(2)"
+    one = child(tmp_path, "a", program, not_ready=never, retried=lambda said: "room" in said)
+    assert (
+        asyncio.run(run_until_ended(one)).failures()["a"].startswith("a keeps failing: no room; ")
+    )

@@ -5,14 +5,12 @@ import logging
 import os
 import socket
 from ipaddress import IPv6Address
-from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.cli import cluster_file, machine_file
 from wherry.cli.layout import Host
 from wherry.cli.lists import read_masters
-from wherry.cli.machine_file import parse_machine
 from wherry.cli.plan import Machine, listeners
 from wherry.cli.ranges import CLUSTER_CIDR, Ranges
 
@@ -59,11 +57,12 @@ def check_master_files(machine: Machine) -> None:
     lost = [path for name in ("ca.crt", "sa.key") if not (path := machine.pki / name).exists()]
     if len(masters) > 1 and lost:
         raise ConfigError(f"{lost[0]} is missing: copy it from another master")
-    joined = parse_machine(_read(directory / machine_file.FILE_NAME))
-    if joined and "master" in joined.roles and not masters and not has_store and not lost:
+    defaults = directory / machine_file.FILE_NAME
+    joined = defaults.exists() and defaults.read_bytes().startswith(b"# Written by 'wherry join'")
+    if joined and not masters and not has_store:
         raise ConfigError(
             f"{directory / cluster_file.FILE_NAME} and the store are missing or empty: copy that "
-            "file from another master; a lone master needs its backup (docs/backup.md)"
+            "file from another master; a machine that joined as a node is started with --role node"
         )
     if len(masters) == 1 and not has_store:
         log.warning(
@@ -71,10 +70,6 @@ def check_master_files(machine: Machine) -> None:
             "restore them (docs/backup.md)",
             directory,
         )
-
-
-def _read(path: Path) -> bytes:
-    return path.read_bytes() if path.exists() else b""
 
 
 def why_no_address(machine: Machine) -> str | None:

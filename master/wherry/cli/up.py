@@ -25,7 +25,7 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import ENDPOINTS
-from wherry.cli import preflight
+from wherry.cli import backup_contents, preflight
 from wherry.cli.certificate_watch import Peers, issue, keep_issued, why_not_valid
 from wherry.cli.cluster_file import ClusterFile
 from wherry.cli.directory import default_directory
@@ -34,6 +34,7 @@ from wherry.cli.front_proxy import ensure_front_proxy
 from wherry.cli.ingress import IngressFlags
 from wherry.cli.init import SAN_HELP, Cluster, parse_host, parse_sans
 from wherry.cli.kubeconfig_command import add_context, file_to_change, remove_context, user_files
+from wherry.cli.last_start import write_last_start
 from wherry.cli.layout import Host
 from wherry.cli.lists import (
     UNFINISHED,
@@ -288,7 +289,12 @@ async def _up(machine: Machine, flags: Flags, lock: Lock, runtime: Runtime) -> N
         lock.describe(replace(holder, problems=standing))
         return standing
 
+    def record(*, ready: bool) -> None:
+        if not machine.ephemeral:
+            write_last_start(machine.directory, host, ready=ready)
+
     lock.describe(holder)
+    record(ready=False)
     problems = Problems(ports, own_problems)
     with _in_kubeconfig(machine):
         async with asyncio.TaskGroup() as group:
@@ -303,6 +309,7 @@ async def _up(machine: Machine, flags: Flags, lock: Lock, runtime: Runtime) -> N
                 group.create_task(member.run())
             await supervisor.ready(unless_failing=_DISPENSABLE)
             await problems.look()
+            record(ready=True)
             _greet(machine)
 
 
@@ -317,7 +324,7 @@ def _prepare(machine: Machine, flags: Flags, runtime: Runtime) -> tuple[Machine,
             f"'wherry join' did not come to its end in {machine.directory}: run it again, or remove "
             "the directory"
         )
-    if (machine.directory / "restore.unfinished").exists():
+    if (machine.directory / backup_contents.UNFINISHED).exists():
         raise ConfigError(
             f"'wherry restore' did not come to its end in {machine.directory}: run it again"
         )

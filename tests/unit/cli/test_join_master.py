@@ -46,7 +46,7 @@ def shared(cluster: JoinCluster) -> dict[str, bytes]:
     return {
         "pki/ca.crt": cluster.ca.certificate,
         "pki/ca.key": cluster.ca.key,
-        "pki/sa.key": b"signs accounts",
+        "pki/sa.key": cluster.ca.key,
         "tokens.csv": b"tokens",
         "join.token": b"a node's",
         "cluster.yaml": format_cluster(ClusterFile((M1,), FLAGS)),

@@ -29,6 +29,7 @@ from wherry.store.membership import (
     MemberError,
     MemberInfo,
     PromoteMember,
+    UpdateMember,
 )
 
 M1, M2, M3 = (Host(f"m{n}", f"10.0.0.{n}") for n in (1, 2, 3))
@@ -148,6 +149,11 @@ class Cluster:
                     MemberInfo(m.id, m.name, m.peer, m.learner and m.id != number)
                     for m in self.shown
                 ]
+            case UpdateMember(number, peer, _):
+                self.shown = [
+                    MemberInfo(m.id, m.name, peer if m.id == number else m.peer, m.learner)
+                    for m in self.shown
+                ]
         return tuple(self.shown)
 
     async def close(self) -> None:
@@ -202,5 +208,26 @@ def test_who_was_removed_is_told_but_not_for_a_moment_without_a_place() -> None:
         with pytest.raises(ConfigError, match="m2 was removed from the masters"):
             await task
         assert not cluster.asked
+
+    virtual_loop.run(main())
+
+
+@pytest.mark.parametrize("others", [(), (ONE,)])
+def test_a_master_with_a_new_address(others: tuple[MemberInfo, ...]) -> None:
+    async def main() -> None:
+        cluster, told = Cluster(*others, MemberInfo(2, "m2", "10.9.9.9:2380")), []
+        own = member(cluster, told, new_disk=False)
+        task = asyncio.ensure_future(own.run())
+        await asyncio.sleep(60)
+        assert told == [(M1, M2) if others else (M2,)], "its processes find it where it listens"
+        if others:
+            assert cluster.asked == []
+            assert "store member update 2 --peer-addr 10.0.0.2:2380" in str(own.problem)
+            await cluster.change_members(UpdateMember(2, "10.0.0.2:2380"))
+            await asyncio.sleep(60)
+        assert cluster.asked == [UpdateMember(2, "10.0.0.2:2380")]
+        assert own.problem is None
+        task.cancel()
+        await asyncio.wait([task])
 
     virtual_loop.run(main())

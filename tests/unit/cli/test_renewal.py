@@ -128,3 +128,20 @@ def test_a_certificate_for_another_key_is_not_installed(tmp_path: Path) -> None:
         assert not list(tmp_path.glob("*.next"))
 
     virtual_loop.run(main())
+
+
+def test_a_clock_that_is_far_ahead_does_not_flood_the_masters(tmp_path: Path) -> None:
+    async def main() -> None:
+        cluster, ahead = JoinCluster(VirtualClock(), most_s=DAY_S), VirtualClock()
+        joined(cluster, tmp_path)
+        ahead.skew_s = 0.95 * DAY_S
+        api = Client(cluster, lambda: WHO)
+        keeping = Renewal(
+            Pairs(tmp_path), SUBJECTS, api, requester=WHO[0], clock=ahead, rng=Random(1)
+        )
+        task = asyncio.ensure_future(keeping.run())
+        await asyncio.sleep(120)
+        task.cancel()
+        assert 0 < cluster.made <= 8 * len(SUBJECTS)
+
+    virtual_loop.run(main())

@@ -1,0 +1,150 @@
+"""`wherry init` and each start of a master, after files were lost or the clock was wrong."""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from wherry.api.errors import ConfigError
+from wherry.apiserver.access.authn import read_token_file
+from wherry.cli.cluster_file import ClusterFile
+from wherry.cli.init import Cluster, command, initialise
+from wherry.cli.join_token import parse_token, pinned
+from wherry.cli.layout import Host
+from wherry.cli.lists import write_masters
+from wherry.pki.request import belongs
+from wherry.pki.trust import Authorities, read
+
+NOW_S = 1_790_000_000.0
+DAY_S = 86_400.0
+ONE = Host("m1", "10.0.0.1")
+
+
+def start(directory: Path, now_s: float = NOW_S) -> list[str]:
+    return initialise(Cluster(directory, (ONE,), (ONE,)), now_s=now_s)
+
+
+def files(directory: Path) -> Mapping[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def all_work(directory: Path, now_s: float = NOW_S) -> bool:
+    authorities = Authorities((directory / "pki/ca.crt").read_bytes())
+    return all(
+        authorities.until(read(path.read_bytes()), now_s)
+        and belongs(path.read_bytes(), path.with_suffix(".key").read_bytes())
+        for path in directory.glob("pki/*.crt")
+    )
+
+
+def join_token_works(directory: Path) -> bool:
+    token = parse_token((directory / "join.token").read_text().strip())
+    pinned((directory / "pki/ca.crt").read_bytes(), token.ca_hash)
+    text = (directory / "tokens.csv").read_text()
+    groups = {user.name: user.groups for user in read_token_file(text).values()}
+    return token.bearer in text and "system:bootstrappers" in groups[token.user]
+
+
+@pytest.mark.parametrize(
+    "wrong_days", [[1 / 12], [400], [0, 400], [0, -1 / 12], [0, -400], [0, -1100], [0, 4000]]
+)
+def test_a_start_with_the_right_time_mends_those_with_a_wrong_one(
+    tmp_path: Path, wrong_days: list[float]
+) -> None:
+    for days in wrong_days:
+        start(tmp_path, NOW_S + days * DAY_S)
+    start(tmp_path)
+    assert all_work(tmp_path)
+
+
+@pytest.mark.parametrize("days", [-1100, 4000])
+def test_a_clock_outside_the_authority_changes_nothing(tmp_path: Path, days: int) -> None:
+    start(tmp_path)
+    assert start(tmp_path, NOW_S + days * DAY_S) == []
+
+
+@pytest.mark.parametrize("content", [None, b"", b"-----BEGIN PRIVATE KEY-----\nMII", "admin.key"])
+def test_a_leaf_without_its_key_is_issued_anew(tmp_path: Path, content: bytes | str | None) -> None:
+    start(tmp_path)
+    key = tmp_path / "pki/apiserver.key"
+    key.unlink()
+    if content is not None:
+        key.write_bytes(
+            key.with_name(content).read_bytes() if isinstance(content, str) else content
+        )
+    assert start(tmp_path) == ["pki/apiserver.key", "pki/apiserver.crt"]
+    assert all_work(tmp_path)
+
+
+def test_a_certificate_that_cannot_be_written_leaves_the_old_pair(tmp_path: Path) -> None:
+    start(tmp_path)
+    pki = tmp_path / "pki"
+    before = (pki / "apiserver.key").read_bytes()
+    (pki / "apiserver.crt.next").mkdir()
+    with pytest.raises(ConfigError, match="cannot write"):
+        start(tmp_path, NOW_S + 340 * DAY_S)
+    assert (pki / "apiserver.key").read_bytes() == before
+
+
+def test_the_key_of_the_authority_outlives_its_certificate(tmp_path: Path) -> None:
+    start(tmp_path)
+    (tmp_path / "pki/ca.crt").unlink()
+    assert start(tmp_path) == ["pki/ca.crt", "join.token", "admin.kubeconfig"]
+    assert all_work(tmp_path)
+    assert join_token_works(tmp_path)
+
+
+def test_a_new_authority_gets_new_leaves(tmp_path: Path) -> None:
+    start(tmp_path)
+    for name in ("ca.crt", "ca.key"):
+        (tmp_path / "pki" / name).unlink()
+    start(tmp_path)
+    assert all_work(tmp_path)
+
+
+def test_an_empty_signing_key_is_named_and_kept(tmp_path: Path) -> None:
+    start(tmp_path)
+    (tmp_path / "pki/sa.key").write_bytes(b"")
+    with pytest.raises(ConfigError, match=r"pki/sa\.key is empty or damaged: bring it back"):
+        start(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("name", "empty"), [("join.token", 0), ("join.token", 1), ("tokens.csv", 0)]
+)
+def test_one_token_file_is_made_again_from_the_other(tmp_path: Path, name: str, empty: int) -> None:
+    start(tmp_path)
+    if name != "tokens.csv":
+        with (tmp_path / "tokens.csv").open("a") as file:
+            file.write("of-ann,ann,ann\n")
+    before = files(tmp_path)
+    (tmp_path / name).unlink()
+    if empty:
+        (tmp_path / name).touch()
+    assert start(tmp_path) == [name]
+    assert files(tmp_path) == before
+
+
+@pytest.mark.parametrize("text", ["of-ann,ann,ann", "# users, ours\nof-ann;ann;ann\n"])
+def test_a_join_token_is_added_to_the_tokens_of_users(tmp_path: Path, text: str) -> None:
+    (tmp_path / "tokens.csv").write_text(text)
+    start(tmp_path)
+    assert (tmp_path / "tokens.csv").read_text().startswith(text)
+    assert join_token_works(tmp_path)
+
+
+@pytest.mark.parametrize("left", ["", "of-ann,ann,ann\n"])
+def test_a_revoked_join_token_stays_revoked(tmp_path: Path, left: str) -> None:
+    start(tmp_path)
+    revoked = parse_token((tmp_path / "join.token").read_text().strip()).bearer
+    (tmp_path / "tokens.csv").write_text(left)
+    start(tmp_path)
+    assert revoked not in (tmp_path / "tokens.csv").read_text()
+    assert left or join_token_works(tmp_path)
+
+
+def test_init_on_a_master_takes_its_defaults_from_the_cluster(tmp_path: Path) -> None:
+    write_masters(tmp_path, ClusterFile((ONE,), {"ports-from": 27000}))
+    assert CliRunner().invoke(command, ["--dir", str(tmp_path), "--renew"]).exit_code == 0
+    assert "server: https://10.0.0.1:27000" in (tmp_path / "admin.kubeconfig").read_text()

@@ -1,0 +1,219 @@
+"""What `wherry up` says and does about the disk, the clock, its name and its lock."""
+
+import asyncio
+import errno
+import os
+import socket
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from virtual_loop import VirtualClock, run
+
+from wherry.api.errors import ConfigError
+from wherry.cli import join
+from wherry.cli.certificate_watch import keep_issued, why_not_valid
+from wherry.cli.cluster_file import ClusterFile
+from wherry.cli.disk import LatestWrite, when_writable
+from wherry.cli.init import Cluster, initialise
+from wherry.cli.layout import Host
+from wherry.cli.lists import write_masters
+from wherry.cli.lock import Holder, holder, locked
+from wherry.cli.machine_file import JoinedMachine, format_machine
+from wherry.cli.own_name import own_name
+from wherry.cli.plan import PORTS, Machine, plan
+from wherry.cli.preflight import check_master_files, why_no_address
+from wherry.cli.problems import news
+from wherry.pki.request import validity
+
+NOW_S = 1_790_000_000.0
+DAY_S = 86_400.0
+M1, M2 = Host("m1", "10.0.0.1"), Host("m2", "10.0.0.2")
+
+
+def master(directory: Path) -> Machine:
+    return Machine(M1, directory, dict(PORTS), frozenset({"master"}), masters=(M1,))
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "begun", "ended"),
+    [
+        ({}, {"a": "full"}, ["full"], []),
+        ({"a": "full"}, {"a": "full"}, [], []),
+        ({"a": "at 81 %"}, {"a": "at 82 %"}, [], []),
+        ({"a": "at 81 %"}, {"a": "full"}, ["full"], []),
+        ({}, {"a": "full", "b": "full"}, ["full"], []),
+        ({"a": "full", "b": "full"}, {"b": "full"}, [], []),
+        ({"a": "full", "b": "full"}, {}, [], ["full"]),
+    ],
+)
+def test_a_problem_is_printed_once_and_so_is_its_end(
+    before: dict[str, str], now: dict[str, str], begun: list[str], ended: list[str]
+) -> None:
+    assert news(before, now) == (begun, ended)
+
+
+@pytest.mark.parametrize(("days", "words"), [(400, "ended at"), (-1 / 12, "begin at")])
+def test_a_master_follows_a_jump_of_its_clock_within_a_minute(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, days: float, words: str
+) -> None:
+    async def main() -> None:
+        clock, cluster = VirtualClock(), Cluster(tmp_path, (M1,), ())
+        initialise(cluster, now_s=clock.now())
+        keeping = asyncio.ensure_future(keep_issued(cluster, clock))
+        await asyncio.sleep(100)
+        clock.skew_s = days * DAY_S
+        await asyncio.sleep(60)
+        for path in tmp_path.glob("pki/*.crt"):
+            begin_s, end_s = validity(path.read_bytes())
+            assert begin_s < clock.now() < end_s
+        await asyncio.sleep(600)
+        keeping.cancel()
+
+    run(main())
+    (said,) = [r.getMessage() for r in caplog.records if r.levelname == "WARNING"]
+    assert said.startswith("the clock shows")
+    assert words in said
+
+
+@pytest.mark.parametrize(
+    ("role", "issues", "days", "words"),
+    [
+        ("master", True, 400, None),
+        (
+            "master",
+            True,
+            -1100,
+            ("2023-09-17T14:13:20Z, the certificates begin at 2024-", "remove"),
+        ),
+        ("master", False, 1, None),
+        ("master", False, -1, ("begin at", "wherry init --renew")),
+        ("node", False, -1, ("begin at", "'wherry join' again")),
+        ("node", False, 400, ("ended at", "'wherry join' again")),
+    ],
+)
+def test_a_clock_that_no_new_certificate_mends_is_named(
+    tmp_path: Path, role: str, issues: bool, days: int, words: tuple[str, ...] | None
+) -> None:
+    initialise(Cluster(tmp_path, (M1,), (M1, M2)), now_s=NOW_S - 500 * DAY_S)
+    initialise(Cluster(tmp_path, (M1,), (M1,)), now_s=NOW_S)  # that of m2 has expired, unused
+    (tmp_path / "pki/ca.crt").unlink()
+    initialise(Cluster(tmp_path, (M1,), (M1,)), now_s=NOW_S)
+    machine = replace(master(tmp_path), roles=frozenset({role}), runtime="cri")
+    why = why_not_valid(machine, NOW_S + days * DAY_S, issues=issues)
+    assert why is None if words is None else all(word in str(why) for word in words), why
+
+
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EROFS])
+def test_a_start_waits_for_the_disk(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, number: int
+) -> None:
+    refusals = [OSError(number, os.strerror(number))] * 5
+
+    def write() -> str:
+        if refusals:
+            raise refusals.pop()
+        return "written"
+
+    assert run(when_writable(tmp_path, write)) == "written"
+    problem, end = caplog.messages
+    assert problem.startswith(f"cannot write {tmp_path}: {os.strerror(number)}; ")
+    assert end == f"resolved: cannot write {tmp_path}: {os.strerror(number)}"
+
+
+def test_other_errors_of_files_end_the_start_with_a_sentence(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=f"cannot use {tmp_path}: Is a directory"):
+        run(when_writable(tmp_path, tmp_path.read_bytes))
+
+
+def test_a_list_that_could_not_be_written_is_written_later(tmp_path: Path) -> None:
+    lists, path = LatestWrite(), tmp_path / "later/list"
+    lists.do(path.touch)
+    path.parent.mkdir()
+    lists.retry()
+    assert path.exists()
+
+
+@pytest.mark.parametrize(
+    ("masters", "address", "name"),
+    [((), "10.0.0.9", "new"), ((M1,), "10.0.0.9", "m1"), ((M1, M2), M2.address, "m2")],
+)
+def test_a_master_keeps_its_name_under_another_host_name(
+    tmp_path: Path, masters: tuple[Host, ...], address: str, name: str
+) -> None:
+    write_masters(tmp_path, ClusterFile(masters))
+    assert own_name(tmp_path, "", "new", address, master=True) == name
+
+
+def test_a_node_keeps_its_name(tmp_path: Path) -> None:
+    initialise(Cluster(tmp_path, (M1,), (M2,)), now_s=NOW_S)
+    assert own_name(tmp_path, "", "new", M2.address, master=False) == "m2"
+    with pytest.raises(ConfigError, match="belongs to the machine m2, not to new: start it with"):
+        own_name(tmp_path, "new", "new", M2.address, master=False)
+
+
+def test_an_address_that_is_gone_is_named(tmp_path: Path) -> None:
+    assert "192.0.2.1 is gone" in str(
+        why_no_address(replace(master(tmp_path), host=Host("m", "192.0.2.1")))
+    )
+    assert why_no_address(replace(master(tmp_path), host=Host("m", "127.0.0.1"))) is None
+
+
+def test_a_master_of_several_begins_no_cluster_of_its_own(tmp_path: Path) -> None:
+    (tmp_path / "machine.yaml").write_bytes(format_machine(JoinedMachine(M1, (), ("master",))))
+    with pytest.raises(ConfigError, match=r"cluster\.yaml and the store are missing or empty"):
+        check_master_files(master(tmp_path))
+    write_masters(tmp_path, ClusterFile((M1, M2)))
+    with pytest.raises(ConfigError, match=r"ca\.crt is missing: copy it from another master"):
+        check_master_files(master(tmp_path))
+
+
+def test_the_quota_is_passed_only_if_given(tmp_path: Path) -> None:
+    def passed(quota: int | None) -> list[str]:
+        store = plan(replace(master(tmp_path), quota_backend_bytes=quota))[0]
+        return [word for word in store.arguments if word.startswith("--quota")]
+
+    assert (passed(None), passed(-1)) == ([], ["--quota-backend-bytes=-1"])
+
+
+def test_children_keep_the_lock_of_a_holder_that_is_gone(tmp_path: Path) -> None:
+    with locked(tmp_path, "wherry up") as lock:
+        assert holder(tmp_path) == Holder("wherry up", os.getpid())
+        child = subprocess.Popen(
+            [sys.executable, "-c", "input()"], stdin=subprocess.PIPE, pass_fds=[lock.descriptor]
+        )
+    with child:
+        assert holder(tmp_path) == Holder()
+        with (
+            pytest.raises(ConfigError, match="in use by another Wherry process"),
+            locked(tmp_path, "wherry up", wait_s=0),
+        ):
+            pass
+        child.communicate(b"\n")
+    assert holder(tmp_path) is None
+
+
+def test_a_store_without_the_lock_counts_as_a_holder(tmp_path: Path) -> None:
+    with socket.socket(socket.AF_UNIX) as store:
+        store.bind(str(tmp_path / "store.sock"))
+        assert holder(tmp_path) is None
+        store.listen()
+        with pytest.raises(ConfigError, match="is in use"), locked(tmp_path, "wherry up"):
+            pass
+    assert [path.name for path in tmp_path.iterdir()] == ["store.sock"]
+
+
+def test_join_makes_no_node_of_a_master(tmp_path: Path) -> None:
+    token = f"abcdef.{'0' * 16}.{'0' * 64}"
+    words = [token, "--server", "https://127.0.0.1:1", "--dir", str(tmp_path), "--name", "m1"]
+    with locked(tmp_path, "wherry up") as lock:
+        lock.describe(Holder("wherry up", 7, "m1", roles=("master",)))
+        assert "in use by 'wherry up' (pid 7)" in str(
+            CliRunner().invoke(join.command, words).exception
+        )
+    (tmp_path / "store").mkdir()
+    (tmp_path / "store/1.wal").touch()
+    assert "holds a master's store" in str(CliRunner().invoke(join.command, words).exception)
