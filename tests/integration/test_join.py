@@ -24,7 +24,7 @@ from wherry.cli.machine_file import parse_machine
 from wherry.cli.pairs import Pairs
 from wherry.cli.renewal import Renewal
 from wherry.client.grpc_api import GrpcApi
-from wherry.pki.certificates import create_key, identity
+from wherry.pki.certificates import create_key, hosts, identity
 from wherry.pki.node import API_CLIENT, node_pairs
 from wherry.pki.request import belongs, create_request, signed_by, validity
 from wherry.pki.subject import Subject
@@ -104,6 +104,18 @@ def test_a_machine_becomes_a_node(cluster: HollowCluster, tmp_path: Path) -> Non
         await proxy.close()
 
     asyncio.run(main())
+
+
+def test_no_node_gets_a_host_of_the_api_server(cluster: HollowCluster, tmp_path: Path) -> None:
+    theirs = hosts(cluster.pki("apiserver.crt").read_bytes())
+    name = next(
+        h for h in theirs if h[0].isalpha() and not h.startswith(("kubernetes", "localhost"))
+    )
+    refused = join([*arguments(cluster, tmp_path / "same"), "--name", name])
+    assert refused.returncode == 2
+    assert f"may not serve at {name}: clients expect an API server" in refused.stderr
+    assert join(arguments(cluster, tmp_path)).returncode == 0
+    assert hosts((tmp_path / "pki/agent-n1.crt").read_bytes()) == ("n1",)
 
 
 def test_the_node_runs_with_what_it_got(cluster: HollowCluster, tmp_path: Path) -> None:

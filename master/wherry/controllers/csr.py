@@ -12,8 +12,13 @@ Who may ask for a node's certificates:
                                  and addresses), any of a node's helpers
     system:node:NAME             the same node, any of a node's helpers
 
-A node's certificate serves too, so it must not name what clients take for somebody else:
-the API servers, or a Service. Of all other requesters a person decides.
+Of all other requesters a person decides. Whoever approves, two rules hold (ADR 105):
+
+* No certificate has a subject that the store trusts.
+* A node's certificate serves too, so it has no host at which clients expect an API server or a
+  Service. Such a request is denied. Two kinds of hosts are left out of the certificate instead:
+  `localhost` and 127.0.0.1, which every node asks for, and the name and addresses of a registered
+  Node that renews. It would otherwise drop out of the cluster a year after a new `--tls-san`.
 """
 
 import ipaddress
@@ -28,12 +33,14 @@ from wherry.pki.node import (
     BOOTSTRAPPERS,
     HELPERS,
     LOCAL_NAMES,
+    MASTERS,
     NODE_PREFIX,
     NODES,
     SIGNER,
     why_no_node_name,
 )
 from wherry.pki.request import Request, parse_request
+from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE, TRUSTED_USERS, is_reserved
 from wherry.pki.subject import Subject
 
 APPROVED: Final = "Approved"
@@ -43,6 +50,11 @@ LEAST_S: Final = 600.0
 """No certificate is shorter than this (`expirationSeconds` has the same bound)."""
 _CLIENT_USAGES: Final = frozenset({"client auth", "digital signature", "key encipherment"})
 _NODE_USAGES: Final = _CLIENT_USAGES | {"server auth"}
+_OF_SERVICES: Final = (".svc", ".svc.cluster.local")
+_REMEDY: Final = (
+    "clients expect an API server or a Service there; choose another --name or --address, or remove "
+    f"a former master's key from the ConfigMap {NAMES_NAMESPACE}/{NAMES_CONFIG_MAP}"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,19 +80,26 @@ def has(csr: SigningRequest, *types: str) -> bool:
     return any(c.type in types for c in csr.status.conditions)
 
 
-def judge(csr: SigningRequest, reserved: frozenset[str]) -> Verdict | None:
+def asking_node(csr: SigningRequest) -> str:
+    """Return the name of the node that has made the request, "" if another user has."""
+    spec = csr.spec
+    from_node = NODES in spec.groups and spec.username.startswith(NODE_PREFIX)
+    return spec.username.removeprefix(NODE_PREFIX) if from_node else ""
+
+
+def judge(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()) -> Verdict | None:
     """Approve or deny a request for a node's certificate; None leaves it to others.
 
     Args:
         csr: The request.
-        reserved: Addresses that no node may serve: those of the API servers and of Services.
+        reserved: Canonical hosts that no node may serve: those of the API servers and of Services.
+        own: Name and addresses of the Node that asks, if it is registered.
     """
-    spec = csr.spec
-    from_node = NODES in spec.groups and spec.username.startswith(NODE_PREFIX)
+    spec, from_node = csr.spec, asking_node(csr)
     joining = BOOTSTRAPPERS in spec.groups
     if spec.signer_name != SIGNER or not (from_node or joining):
         return None
-    why = why_not(csr, reserved)
+    why = why_not(csr, reserved, own)
     if not why and from_node and not joining:
         user = parse_request(spec.request).user
         if user not in (spec.username, *(helper.user for helper in HELPERS.values())):
@@ -92,7 +111,7 @@ def judge(csr: SigningRequest, reserved: frozenset[str]) -> Verdict | None:
     return Verdict(APPROVED, "AutoApproved", message)
 
 
-def why_not(csr: SigningRequest, reserved: frozenset[str]) -> str:
+def why_not(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str]) -> str:
     """Say why a request cannot be signed by its signer, whoever asks and approves; "" if it can."""
     try:
         request = parse_request(csr.spec.request)
@@ -100,27 +119,27 @@ def why_not(csr: SigningRequest, reserved: frozenset[str]) -> str:
         return str(error)
     usages = frozenset(csr.spec.usages)
     if csr.spec.signer_name == API_CLIENT:
-        return _usages(usages, _CLIENT_USAGES)
+        return _client(request) or _usages(usages, _CLIENT_USAGES)
     if request.other:
         return f"names {', '.join(request.other)}: only DNS names and IP addresses are possible"
     if request.user.startswith(NODE_PREFIX):
-        return _node(request, reserved) or _usages(usages, _NODE_USAGES)
+        return _node(request, reserved, own) or _usages(usages, _NODE_USAGES)
     for helper in HELPERS.values():
         if request.user == helper.user:
             return _helper(request, helper) or _usages(usages, _CLIENT_USAGES)
     return f"{request.user or 'its subject'!r} is neither a node nor a process of one"
 
 
-def order(csr: SigningRequest, reserved: frozenset[str]) -> Order | str:
+def order(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()) -> Order | str:
     """Return what to issue for an approved request, or why nothing can be."""
-    why = why_not(csr, reserved)
+    why = why_not(csr, reserved, own)
     if why:
         return why
     request = parse_request(csr.spec.request)
     subject = Subject(
         request.user,
         request.groups,
-        hosts=(*request.dns, *request.ips),
+        hosts=tuple(h for h in (*request.dns, *request.ips) if not _is_taken(h, reserved)),
         server="server auth" in csr.spec.usages,
     )
     return Order(subject, request.public_key, csr.spec.expiration_seconds)
@@ -138,7 +157,15 @@ def lifetime_s(wanted_s: float | None, most_s: float, ca_left_s: float) -> float
     return min(asked_s, ca_left_s)
 
 
-def _node(request: Request, reserved: frozenset[str]) -> str:
+def _client(request: Request) -> str:
+    if not request.user:
+        return "the subject must have exactly one common name"
+    if request.user in TRUSTED_USERS:
+        return f"the user {request.user} is reserved for the masters' own certificates"
+    return f"the group {MASTERS} is not allowed" if MASTERS in request.groups else ""
+
+
+def _node(request: Request, reserved: frozenset[str], own: Sequence[str]) -> str:
     name = request.user.removeprefix(NODE_PREFIX)
     if why := why_no_node_name(name):
         return why
@@ -147,10 +174,18 @@ def _node(request: Request, reserved: frozenset[str]) -> str:
     foreign = [n for n in request.dns if n not in (name, *LOCAL_NAMES)]
     if foreign:
         return f"node {name!r} may not serve as {_list(foreign)}"
-    taken = [ip for ip in request.ips if ip in reserved or _is_nobodys(ip)]
-    if taken:
-        return f"node {name!r} may not serve at {_list(taken)}: it is not a node's address"
-    return ""
+    if nobodys := [ip for ip in request.ips if _is_nobodys(ip)]:
+        return f"node {name!r} may not serve at {_list(nobodys)}: it is not a node's address"
+    taken = [
+        host
+        for host in (*request.dns, *request.ips)
+        if _is_taken(host, reserved) and host not in (*LOCAL_NAMES, *own)
+    ]
+    return f"node {name!r} may not serve at {_list(taken)}: {_REMEDY}" if taken else ""
+
+
+def _is_taken(host: str, reserved: frozenset[str]) -> bool:
+    return is_reserved(host, reserved) or host.endswith(_OF_SERVICES)
 
 
 def _is_nobodys(ip: str) -> bool:

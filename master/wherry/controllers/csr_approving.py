@@ -3,11 +3,14 @@
 Pure. Source: kubernetes `pkg/controller/certificates/approver`.
 """
 
-from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, ENDPOINTS, SERVICE
+from contextlib import suppress
+
+from wherry.api.errors import NotFoundError
+from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, ENDPOINTS, NODE, SERVICE
 from wherry.api.objects import Condition
 from wherry.api.times import format_time
 from wherry.controllers.conditions import to_json
-from wherry.controllers.csr import APPROVED, DENIED, has, judge
+from wherry.controllers.csr import APPROVED, DENIED, asking_node, has, judge
 from wherry.controllers.framework import (
     NOTHING,
     Caches,
@@ -18,19 +21,44 @@ from wherry.controllers.framework import (
 )
 from wherry.controllers.on_demand import CSR_SOURCES
 from wherry.controllers.views import SigningRequest
+from wherry.pki.node import SIGNER
+from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE, canonical_host
 
 _MASTERS = "default/kubernetes"
 
 
-def reserved_addresses(caches: Caches) -> frozenset[str]:
-    """Return the addresses at which clients expect an API server or a Service."""
+async def reserved_hosts(csr: SigningRequest, env: Environment) -> frozenset[str]:
+    """Return the hosts at which clients expect an API server or a Service, for a node's request.
+
+    A certificate cannot be revoked, so the API servers' names are read past the cache.
+
+    Raises:
+        NotFoundError: no API server has published its names yet; the request waits for that.
+    """
+    if csr.spec.signer_name != SIGNER:
+        return frozenset()
+    published = await env.fetch_object(CONFIG_MAP, NAMES_CONFIG_MAP, NAMES_NAMESPACE)
+    names = [host for text in published.get("data", {}).values() for host in text.split()]
+    return frozenset(map(canonical_host, (*names, *_addresses(env.caches))))
+
+
+async def own_hosts(csr: SigningRequest, env: Environment) -> list[str]:
+    """Return the name and the addresses of the Node that has made a request, if there is one."""
+    if name := asking_node(csr):
+        with suppress(NotFoundError):
+            status = (await env.fetch_object(NODE, name, "")).get("status", {})
+            return [name, *(each.get("address", "") for each in status.get("addresses", ()))]
+    return []
+
+
+def _addresses(caches: Caches) -> set[str]:
     found = {
         ip for s in caches[SERVICE].values() for ip in (s.spec.cluster_ip, *s.spec.cluster_ips)
     }
     masters = caches[ENDPOINTS].get(_MASTERS)
     if masters is not None:
         found |= {a.ip for subset in masters.subsets for a in subset.addresses}
-    return frozenset(found)
+    return found
 
 
 def condition(type_: str, reason: str, message: str, now: float) -> Condition:
@@ -72,7 +100,7 @@ class CSRApprovingController:
         csr: SigningRequest | None = env.caches[CERTIFICATE_SIGNING_REQUEST].get(key)
         if csr is None or csr.status.certificate or has(csr, APPROVED, DENIED):
             return NOTHING
-        verdict = judge(csr, reserved_addresses(env.caches))
+        verdict = judge(csr, await reserved_hosts(csr, env), await own_hosts(csr, env))
         if verdict is None:
             return NOTHING
         new = condition(verdict.type_, verdict.reason, verdict.message, env.now)

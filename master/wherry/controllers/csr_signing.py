@@ -22,7 +22,8 @@ from wherry.controllers.csr import (
 from wherry.controllers.csr_approving import (
     add_condition,
     condition,
-    reserved_addresses,
+    own_hosts,
+    reserved_hosts,
 )
 from wherry.controllers.framework import (
     NOTHING,
@@ -70,7 +71,7 @@ class CSRSigningController:
             return NOTHING
         if not has(csr, APPROVED) or has(csr, DENIED, FAILED) or csr.status.certificate:
             return NOTHING
-        wanted = order(csr, reserved_addresses(env.caches))
+        wanted = order(csr, await reserved_hosts(csr, env), await own_hosts(csr, env))
         left_s = self._ca_until_s - env.now
         if isinstance(wanted, str):
             return self._failed(csr, "SignerValidationFailure", wanted, env.now)

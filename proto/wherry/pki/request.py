@@ -7,6 +7,7 @@ import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from ipaddress import IPv4Address, IPv6Address
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -76,10 +77,8 @@ def parse_request(pem: bytes) -> Request:
         user=users[0] if len(users) == 1 else "",
         groups=_values(request.subject, NameOID.ORGANIZATION_NAME),
         dns=tuple(n.value for n in names if isinstance(n, x509.DNSName)),
-        ips=tuple(str(n.value) for n in names if isinstance(n, x509.IPAddress)),
-        other=tuple(
-            str(n.value) for n in names if not isinstance(n, x509.DNSName | x509.IPAddress)
-        ),
+        ips=tuple(str(n.value) for n in names if isinstance(n, x509.IPAddress) and _is_host(n)),
+        other=tuple(str(n.value) for n in names if not _is_host(n)),
         public_key=key,
     )
 
@@ -147,6 +146,11 @@ def _alternative_names(request: x509.CertificateSigningRequest) -> Sequence[x509
     except x509.ExtensionNotFound:
         return ()
     return list(found.value)
+
+
+def _is_host(name: x509.GeneralName) -> bool:
+    """Select DNS names and IP addresses; `x509.IPAddress` may also hold a range."""
+    return isinstance(name, x509.DNSName) or isinstance(name.value, IPv4Address | IPv6Address)
 
 
 def _values(name: x509.Name, oid: x509.ObjectIdentifier) -> tuple[str, ...]:

@@ -3,8 +3,10 @@
 import asyncio
 import base64
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from ipaddress import ip_network
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -20,19 +22,24 @@ from virtual_loop import EPOCH_S
 from workload_objects import NOW, meta
 
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
-from wherry.api.kinds import ENDPOINTS, SERVICE
+from wherry.api.kinds import ENDPOINTS, NAMESPACE, NODE, SERVICE
 from wherry.api.times import format_time
+from wherry.apiserver.serving.names import keep_names
 from wherry.apiserver.verbs import Action, Context, User
+from wherry.cli.layout import Host, identities
 from wherry.controllers import csr_cleaner
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.csr import Order, judge, lifetime_s, order
 from wherry.controllers.views import SigningRequest
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.pki.certificates import create_ca, create_key, identity
+from wherry.pki.certificates import create_ca, create_key, identity, issue
+from wherry.pki.certificates import hosts as hosts_of
 from wherry.pki.node import API_CLIENT, HELPERS, SIGNER, node_subject, usages
 from wherry.pki.request import belongs, create_request, signed_by, validity
 from wherry.pki.subject import Subject
+from wherry.store.net import Identity
+from wherry.store.server import may_use
 
 KEY = create_key()
 JOINING = User("system:bootstrap:abcdef", ("system:bootstrappers", "system:authenticated"))
@@ -41,7 +48,7 @@ ADMIN = User("kubernetes-admin", ("system:masters", "system:authenticated"))
 JOE = User("joe", ("devs", "system:authenticated"))
 SUBJECT = node_subject("n1", "10.0.0.11")
 PROXY = HELPERS["proxy"]
-RESERVED = frozenset({"10.0.0.1", "10.96.0.1", ""})
+RESERVED = frozenset({"10.0.0.1", "10.96.0.1", "", "m1", "*.lb.example.org"})
 
 
 def request(
@@ -70,15 +77,15 @@ def seen(obj: dict[str, Any]) -> SigningRequest:
     return msgspec.json.decode(orjson.dumps(obj), type=SigningRequest)
 
 
-def with_email() -> bytes:
+def with_name(other: x509.GeneralName, node: str = "n1") -> bytes:
     name = x509.Name(
         [
             x509.NameAttribute(x509.NameOID.ORGANIZATION_NAME, "system:nodes"),
-            x509.NameAttribute(x509.NameOID.COMMON_NAME, "system:node:n1"),
+            x509.NameAttribute(x509.NameOID.COMMON_NAME, f"system:node:{node}"),
         ]
     )
     key = ec.generate_private_key(ec.SECP256R1())
-    names = x509.SubjectAlternativeName([x509.RFC822Name("a@b.c")])
+    names = x509.SubjectAlternativeName([other])
     builder = x509.CertificateSigningRequestBuilder().subject_name(name)
     return (
         builder.add_extension(names, critical=False)
@@ -147,7 +154,22 @@ def hosts(*more: str, name: str = "n1") -> Subject:
         (JOINING, hosts("10.0.0.11", "10.96.0.1"), {}, "may not serve at 10.96.0.1"),
         (JOINING, hosts("224.0.0.1"), {}, "may not serve at 224.0.0.1"),
         (JOINING, replace(PROXY, hosts=("n1",)), {}, "system:kube-proxy serves nobody"),
-        (JOINING, SUBJECT, {"pem": with_email()}, "only DNS names and IP addresses"),
+        (JOINING, SUBJECT, {"pem": with_name(x509.RFC822Name("a@b.c"))}, "only DNS names and IP"),
+        (
+            JOINING,
+            SUBJECT,
+            {"pem": with_name(x509.IPAddress(ip_network("10.0.0.0/8")))},
+            "only DNS",
+        ),
+        # The API servers' names, however they are written.
+        (JOINING, hosts("m1", name="m1"), {}, "may not serve at m1: clients expect an API server"),
+        (JOINING, hosts("a.lb.example.org", name="a.lb.example.org"), {}, "may not serve at a.lb"),
+        (JOINING, hosts("a.b.lb.example.org", name="a.b.lb.example.org"), {}, "Approved"),
+        (JOINING, hosts("lb.example.org", name="lb.example.org"), {}, "Approved"),
+        (JOINING, hosts("::ffff:10.0.0.1"), {}, "may not serve at ::ffff:"),
+        (JOINING, hosts("hook.a.svc", name="hook.a.svc"), {}, "may not serve at hook.a.svc"),
+        (JOINING, SUBJECT, {"pem": with_name(x509.DNSName("10.0.0.1"), "10.0.0.1")}, "at 10.0.0.1"),
+        (N1, hosts("10.0.0.1"), {}, "may not serve at 10.0.0.1"),
         # Wrong usages.
         (JOINING, SUBJECT, {"usages": ["client auth", "cert sign"]}, "usages cert sign are not"),
         (JOINING, SUBJECT, {"usages": ["server auth"]}, "usages must include 'client auth'"),
@@ -199,6 +221,23 @@ def test_an_approval_makes_no_request_another_signers(
         assert answer.subject.server == subject.server
 
 
+def test_wherry_init_gives_no_worker_a_host_of_the_api_servers() -> None:
+    m1, n1 = Host("m1", "10.0.0.1"), Host("n1.example.org", "10.0.0.11")
+    made = identities([m1], [m1, n1], service_ip="10.96.0.1", sans=["*.example.org"])
+    assert made["agent-n1.example.org"].hosts == ("10.0.0.11",)
+    assert made["agent-m1"] == node_subject("m1", "10.0.0.1")
+
+
+@pytest.mark.parametrize("signer", [API_CLIENT, SIGNER])
+def test_no_signer_gives_out_a_subject_that_the_store_trusts(signer: str) -> None:
+    subjects = identities([Host("m1", "10.0.0.1")], [], service_ip="10.96.0.1").values()
+    parts = [Subject(s.user) for s in subjects] + [Subject("jane", s.groups) for s in subjects]
+    trusted = [s for s in parts if may_use(Identity(s.user, s.groups))]
+    assert {"system:apiserver", "system:store", "jane"} == {s.user for s in trusted}
+    for subject in trusted:
+        assert isinstance(order(seen(request(ADMIN, subject, signer=signer)), RESERVED), str)
+
+
 @pytest.mark.parametrize(
     ("wanted", "most", "ca_left", "expected"),
     [
@@ -237,7 +276,10 @@ CA = create_ca("ca", now_s=EPOCH_S)
 
 
 @asynccontextmanager
-async def managed(w: World, *, signing: bool = True) -> AsyncIterator[None]:
+async def managed(w: World, *, signing: bool = True, named: bool = True) -> AsyncIterator[None]:
+    await w.create(NAMESPACE, name="kube-system")
+    if named:
+        await serve(w, "10.0.0.1", None)
     config = ControllerManagerConfig(
         "m", leader_elect=False, signing_ca=CA if signing else None, signing_s=86_400
     )
@@ -248,6 +290,19 @@ async def managed(w: World, *, signing: bool = True) -> AsyncIterator[None]:
             yield
         finally:
             running.cancel()
+
+
+async def serve(w: World, address: str, certificate: Path | None) -> None:
+    """Run an API server with this certificate for a while."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(10):
+            await keep_names(w.registry, address, 6443, certificate)
+
+
+def master(directory: Path, host: Host, *sans: str) -> Path:
+    subject = identities([host], [], service_ip="10.96.0.1", sans=sans)["apiserver"]
+    (directory / host.name).write_bytes(issue(CA, subject, now_s=EPOCH_S).certificate)
+    return directory / host.name
 
 
 async def ask(w: World, user: User, subject: Subject, **more: Any) -> None:
@@ -307,6 +362,49 @@ def test_no_node_serves_at_a_masters_address() -> None:
             await w.api.create(ENDPOINTS, orjson.dumps(body), "default")
             await asyncio.sleep(1)
             assert types(await answer(w, JOINING, SUBJECT)) == ["Denied"]
+
+    in_world(run)
+
+
+@pytest.mark.parametrize(
+    ("user", "subject", "served"),
+    [
+        (JOINING, node_subject("m1", "10.0.0.11"), None),
+        (JOINING, node_subject("m2", "10.0.0.11"), None),
+        (JOINING, node_subject("k8s.example.org", "10.0.0.11"), None),
+        (JOINING, node_subject("n2", "10.0.0.2"), None),
+        (JOINING, node_subject("n1", "192.0.2.7"), None),
+        (JOINING, SUBJECT, ("n1", "10.0.0.11")),
+        (JOINING, node_subject("n1", "127.0.0.1"), ("n1",)),
+        (N1, node_subject("n1", "10.0.0.2"), None),
+        (N1, node_subject("n1", "192.0.2.7"), ("n1",)),  # its address has become a --tls-san
+    ],
+)
+def test_no_node_gets_a_host_of_any_master_also_of_a_stopped_one(
+    tmp_path: Path, user: User, subject: Subject, served: tuple[str, ...] | None
+) -> None:
+    first = master(tmp_path, Host("m1", "10.0.0.1"), "K8s.example.org.")
+    second = master(tmp_path, Host("m2", "10.0.0.2"), "192.0.2.7")
+
+    async def run(w: World) -> None:
+        addresses = [{"type": "InternalIP", "address": "192.0.2.7"}]
+        await w.create(NODE, name="n1", status={"addresses": addresses})
+        async with managed(w):
+            await serve(w, "10.0.0.1", first)
+            await serve(w, "10.0.0.2", second)
+            status = await answer(w, user, subject)
+            assert types(status) == ["Denied" if served is None else "Approved"]
+            assert served is None or hosts_of(base64.b64decode(status["certificate"])) == served
+
+    in_world(run)
+
+
+def test_a_request_waits_until_the_api_servers_names_are_known() -> None:
+    async def run(w: World) -> None:
+        async with managed(w, named=False):
+            assert await answer(w, JOINING, SUBJECT) == {}
+            await serve(w, "10.0.0.1", None)
+            assert "certificate" in (await w.get(CSR, "x"))["status"]
 
     in_world(run)
 

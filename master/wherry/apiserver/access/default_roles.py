@@ -14,6 +14,7 @@ import orjson
 
 from wherry.apiserver.access.rule import Rule
 from wherry.pki.node import BOOTSTRAPPERS, HELPERS, HOLLOW_NODES, MASTERS, NODES, SIGNER
+from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE
 
 Object = dict[str, Any]
 GROUP: Final = "rbac.authorization.k8s.io"
@@ -81,7 +82,10 @@ _OTHER_BINDINGS: Final = (
 )
 
 _CONTROLLERS_ALSO: Final = {
-    "certificate-controller": [_rule("approve sign", "signers.certificates.k8s.io", SIGNER)],
+    "certificate-controller": [
+        _rule("approve sign", "signers.certificates.k8s.io", SIGNER),
+        _rule("get", "nodes"),
+    ],
     # Reads a node's Lease past the cache before it declares the node lost.
     "node-controller": [_rule("get", "leases.coordination.k8s.io")],
     # After a create without an answer, a controller lists to see whether it happened.
@@ -155,6 +159,10 @@ _OWN_ROLES: Final = {
     "kube-system/wherry:impersonate-controllers": (
         [_MANAGER],
         [_rule("impersonate", "serviceaccounts")],
+    ),
+    f"{NAMES_NAMESPACE}/wherry:apiserver-names": (
+        [_account("certificate-controller")],
+        [_rule("get", "configmaps", NAMES_CONFIG_MAP)],
     ),
     # A node follows the addresses of the masters.
     "default/wherry:apiserver-endpoints": (

@@ -7,8 +7,10 @@ from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
 from wherry.apiserver.verbs import Attributes
-from wherry.kinds.certificate import requested_groups
+from wherry.kinds.certificate import decode
 from wherry.pki.node import API_CLIENT, MASTERS
+from wherry.pki.request import parse_request
+from wherry.pki.reserved import TRUSTED_USERS
 
 
 class CertificateRequests(Plugin):
@@ -34,16 +36,22 @@ class CertificateRequests(Plugin):
 
 
 class CertificateSubjectRestriction(Plugin):
-    """Refuses client certificates of system:masters, whose rights cannot be taken away."""
+    """Refuses subjects whose rights no role can take away; the signer checks them again.
+
+    As upstream, other signers may have the group system:masters: they may sign for another cluster.
+    """
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
         """Select new requests."""
         return (operation, kind, subresource) == (Operation.CREATE, CSR, "")
 
     async def validate(self, request: Request, view: View) -> None:
-        """Check the requested groups."""
+        """Check the requested user and groups."""
         spec = request.object["spec"]
-        if spec["signerName"] == API_CLIENT and MASTERS in requested_groups(spec["request"]):
+        signer, asked = spec["signerName"], parse_request(decode(spec["request"]))
+        if asked.user in TRUSTED_USERS:
+            raise request.forbidden(f"use of {signer} signer with {asked.user} user is not allowed")
+        if signer == API_CLIENT and MASTERS in asked.groups:
             raise request.forbidden(
                 f"use of {API_CLIENT} signer with {MASTERS} group is not allowed"
             )

@@ -17,6 +17,7 @@ import logging
 import random
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Final
 
 import orjson
@@ -31,6 +32,7 @@ from wherry.api.errors import (
 from wherry.api.kinds import Kind
 from wherry.apiserver.registry.allocator import first_address
 from wherry.apiserver.rest.render import to_yaml
+from wherry.apiserver.serving.names import keep_names
 from wherry.apiserver.verbs import Action, Context, DeleteOptions, ListOptions, User, Verbs
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
@@ -68,6 +70,7 @@ class BootstrapConfig:
         dns_ip: The address of the cluster's DNS.
         network: flannel's configuration.
         ca: The cluster's authority, PEM, told to everybody (`cluster-info`); "" tells nobody.
+        certificate: Its serving certificate, whose hosts are reserved: see `names.py`.
     """
 
     advertise_address: str
@@ -77,6 +80,7 @@ class BootstrapConfig:
     dns_ip: str = "10.96.0.10"
     network: Object = field(default_factory=lambda: {"Network": "10.244.0.0/16"})
     ca: str = ""
+    certificate: Path | None = None
 
 
 def first_objects(config: BootstrapConfig) -> list[tuple[Kind, str, Object]]:
@@ -229,11 +233,17 @@ class Bootstrap:
 
     async def run(self) -> None:
         """Run until cancelled; then take this master's address out."""
+        me = self._me
         try:
-            while True:
-                await self._until_done(self._create_missing)
-                await self._until_done(self.reconcile)
-                await asyncio.sleep(RENEW_S)
+            await self._until_done(self._create_missing)
+            async with asyncio.TaskGroup() as tasks:
+                # Apart, so that a webhook that holds up ConfigMaps costs no master its lease.
+                names = keep_names(self._verbs, me.address, me.port, self._config.certificate)
+                tasks.create_task(names)
+                while True:
+                    await self._until_done(self.reconcile)
+                    await asyncio.sleep(RENEW_S)
+                    await self._until_done(self._create_missing)
         finally:
             await self._leave()
 
