@@ -17,6 +17,7 @@ from wherry.apiserver.verbs import Action, Context
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.names import validate_metadata, validate_metadata_update
+from wherry.kinds.rules.ratchet import ratcheted
 from wherry.kinds.schema import Refuse, normalize
 from wherry.kinds.strategy import keep
 
@@ -289,7 +290,7 @@ def finish_update(action: Action, new: Object, old: Object) -> None:
         lambda: _metadata_causes(action, new),
         *(checks if strategy.step_first else reversed(checks)),
     )
-    if causes:
+    if causes := ratcheted(causes, lambda: strategy.validate(old)):
         raise refusal.invalid(action.resource, action.name, _unique(causes))
     _count_generation(action, new, old)
 
@@ -311,7 +312,7 @@ def update_containers(
     new = {**old, "metadata": dict(old["metadata"]), "spec": spec}
     action.resource.strategy.default(new)
     wrong = fields.collect(lambda: action.resource.strategy.validate(new), lambda: causes(new))
-    if wrong:
+    if wrong := ratcheted(wrong, lambda: action.resource.strategy.validate(old)):
         raise refusal.invalid(action.resource, action.name, _unique(wrong))
     _count_generation(action, new, old)
     return new
@@ -357,8 +358,8 @@ def check_status(
     if out["metadata"] != old["metadata"]:
         checks.append(lambda: validate_metadata_update(out["metadata"], old["metadata"]))
         checks.append(lambda: _metadata_causes(action, out))
-    causes = fields.collect(*checks)
-    if causes:
+    of_old = (lambda: action.resource.strategy.validate(old), lambda: validate(old, old))
+    if causes := ratcheted(fields.collect(*checks), *of_old):
         raise refusal.invalid(action.resource, action.name, _unique(causes))
 
 

@@ -76,17 +76,27 @@ class PodStrategy(Strategy):
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Check that only what may change has changed."""
-        now, was = (obj.get("metadata", {}).get("annotations", {}) for obj in (new, old))
+        now, was = _annotations(new), _annotations(old)
         wrong = validate_annotations_update(now, was) if now != was else []
         return wrong + update.validate_update(new["spec"], old.get("spec", {}))
 
     def validate_status(self, new: Object, old: Object) -> list[Cause]:
-        """Check what agents and the scheduler report."""
-        return status.validate_status(new, old)
+        """Check what agents and the scheduler report, and the annotations that come with it."""
+        now, was = _annotations(new), _annotations(old)
+        wrong: list[Cause] = []
+        if now != was:
+            wrong += validate_annotations_update(now, was)
+            wrong += validate_annotations("metadata.annotations", now, new.get("spec", {}))
+        return wrong + status.validate_status(new, old)
 
     def warnings(self, obj: Object) -> list[str]:
         """Warn of what is old, repeated or matches nothing."""
         return warn_of_pod(obj)
+
+
+def _annotations(pod: Object) -> dict[str, str]:
+    found: dict[str, str] = pod.get("metadata", {}).get("annotations", {})
+    return found
 
 
 _STREAM = ("create", "get")

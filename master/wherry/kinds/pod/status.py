@@ -28,7 +28,7 @@ def validate_status(new: Object, old: Object) -> list[Cause]:
             wrong += names.check(at, kind, names.qualified_name)
     nominated = status.get("nominatedNodeName")
     if nominated and nominated != was.get("nominatedNodeName"):
-        wrong += names.check("status.nominatedNodeName", nominated, names.dns1123_subdomain)
+        wrong += _nominated("status.nominatedNodeName", nominated, old.get("spec", {}))
     if was.get("qosClass") and status.get("qosClass") != was["qosClass"]:
         wrong.append(fields.invalid("status.qosClass", status.get("qosClass"), fields.IMMUTABLE))
     policy = new.get("spec", {}).get("restartPolicy", "")
@@ -64,6 +64,14 @@ def keep_generations(status: Object, was: Object) -> None:
         generation = before.pop(0) if before else 0
         if generation and not condition.get("observedGeneration"):
             condition["observedGeneration"] = generation
+
+
+def _nominated(path: str, node: str, spec: Object) -> list[Cause]:
+    wrong = names.check(path, node, names.dns1123_subdomain)
+    if spec.get("nodeName"):
+        detail = "may not be set on pods that are already bound to a node"
+        wrong.append(fields.forbidden(path, detail))
+    return wrong
 
 
 def _addresses(path: str, addresses: list[Object]) -> list[Cause]:

@@ -6,11 +6,18 @@ other form of an address, a field of a new kind only the canonical one. All of t
 `names.check`.
 """
 
-import ipaddress
 import re
 from collections.abc import Sequence
 
-from wherry.kinds.rules.formats import CIDR_TEXT, IP_TEXT, parse_cidr, parse_ip
+from wherry.kinds.rules.formats import (
+    CIDR_TEXT,
+    IP_TEXT,
+    MAPPED_CIDR,
+    MAPPED_IP,
+    is_mapped,
+    parse_cidr,
+    parse_ip,
+)
 
 _ZEROS = re.compile(r"(?<![0-9a-fA-F:])0+(?=[0-9])")
 _ZEROS_OF_PREFIX = re.compile(r"(?<=/)0+(?=[0-9])")
@@ -23,7 +30,7 @@ def strict_ip(text: str) -> Sequence[str]:
         return (IP_TEXT,)
     if plain != text:
         return ("must not have leading 0s",)
-    return ("must not be an IPv4-mapped IPv6 address",) if _is_mapped(parse_ip(text)) else ()
+    return (MAPPED_IP,) if is_mapped(parse_ip(text)) else ()
 
 
 def canonical_ip(text: str) -> Sequence[str]:
@@ -39,8 +46,8 @@ def strict_cidr(text: str) -> Sequence[str]:
         return (CIDR_TEXT,)
     if plain != text:
         return ("must not have leading 0s in IP or prefix length",)
-    if _is_mapped(address):
-        return ("must not have an IPv4-mapped IPv6 address",)
+    if is_mapped(address):
+        return (MAPPED_CIDR,)
     if address != network.network_address:
         return ("must not have bits set beyond the prefix length",)
     return ()
@@ -57,7 +64,3 @@ def _canonical(text: str, form: str) -> Sequence[str]:
 
 def _without_zeros(text: str) -> str:
     return (_ZEROS_OF_PREFIX if ":" in text else _ZEROS).sub("", text)
-
-
-def _is_mapped(address: ipaddress.IPv4Address | ipaddress.IPv6Address | None) -> bool:
-    return isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None

@@ -26,6 +26,8 @@ PORT_RANGE: Final = "must be between 1 and 65535, inclusive"
 _MOST_INT32: Final = (1 << 31) - 1
 IP_TEXT: Final = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
 CIDR_TEXT: Final = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)"
+MAPPED_IP: Final = "must not be an IPv4-mapped IPv6 address"
+MAPPED_CIDR: Final = "must not have an IPv4-mapped IPv6 address"
 _ID_TEXT: Final = f"must be between 0 and {_MOST_INT32}, inclusive"
 _LEAST_TOKEN_S: Final = 600
 _MOST_TOKEN_S: Final = 1 << 32
@@ -153,9 +155,17 @@ def parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
         return None
 
 
+def is_mapped(address: ipaddress.IPv4Address | ipaddress.IPv6Address | None) -> bool:
+    """Tell whether it is an IPv4 address written as IPv6, which would pass checks of either."""
+    return isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None
+
+
 def check_ip(path: str, text: str) -> list[Cause]:
     """Check an IP address."""
-    return [fields.invalid(path, text, IP_TEXT)] if parse_ip(text) is None else []
+    address = parse_ip(text)
+    if address is None:
+        return [fields.invalid(path, text, IP_TEXT)]
+    return [fields.invalid(path, text, MAPPED_IP)] if is_mapped(address) else []
 
 
 def check_no_ip(path: str, host: str) -> list[Cause]:
@@ -170,8 +180,8 @@ def check_endpoint_ip(path: str, text: str) -> list[Cause]:
     if _USUAL_ENDPOINT.fullmatch(text):
         return []
     address = parse_ip(text)
-    if address is None:
-        return [fields.invalid(path, text, IP_TEXT)]
+    if address is None or is_mapped(address):
+        return check_ip(path, text)
     reasons = [
         (address.is_unspecified, f"may not be unspecified ({text})"),
         (address.is_loopback, "may not be in the loopback range (127.0.0.0/8, ::1/128)"),
@@ -196,7 +206,10 @@ def parse_cidr(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | Non
 
 def check_cidr(path: str, text: str) -> list[Cause]:
     """Check an address range."""
-    return [fields.invalid(path, text, CIDR_TEXT)] if parse_cidr(text) is None else []
+    if parse_cidr(text) is None:
+        return [fields.invalid(path, text, CIDR_TEXT)]
+    mapped = is_mapped(parse_ip(text.rpartition("/")[0]))
+    return [fields.invalid(path, text, MAPPED_CIDR)] if mapped else []
 
 
 def check_families(path: str, texts: Sequence[str], shown: Sequence[Any], what: str) -> list[Cause]:

@@ -1,0 +1,40 @@
+"""Lets an update keep a fault that the stored object has already. Pure.
+
+An earlier release may have stored what a rule refuses. If every update of such an object were
+refused, no controller could remove its finalizer, and it could never be deleted. As in Kubernetes
+(validation ratcheting), the value may stay, also at another place of its list; no other may come.
+
+Only the rules in `_is_ratcheted` take part. Their messages quote the value, so two equal causes
+are about the same value.
+"""
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from wherry.api.errors import Cause
+from wherry.kinds.rules import fields
+from wherry.kinds.rules.formats import MAPPED_CIDR, MAPPED_IP
+
+_INDEX: Final = re.compile(r"\[\d+\]")
+
+
+def ratcheted(causes: list[Cause], *of_old: Callable[[], list[Cause]]) -> list[Cause]:
+    """Return the causes of an update without those that the checks find in the stored object."""
+    # After `MOST` causes the checks have ended, and the rest of the object was not looked at.
+    if len(causes) >= fields.MOST or not any(map(_is_ratcheted, causes)):
+        return causes
+    stored = {_unordered(cause) for cause in fields.collect(*of_old) if _is_ratcheted(cause)}
+    return [cause for cause in causes if _unordered(cause) not in stored]
+
+
+def _is_ratcheted(cause: Cause) -> bool:
+    """Select IPv4-mapped addresses, and annotations, which a pod may have got by its status."""
+    annotation = cause.field.startswith("metadata.annotations[")
+    return cause.reason == "FieldValueInvalid" and (
+        annotation or cause.message.endswith((MAPPED_IP, MAPPED_CIDR))
+    )
+
+
+def _unordered(cause: Cause) -> tuple[str, str]:
+    return _INDEX.sub("[]", cause.field), cause.message
