@@ -123,7 +123,7 @@ class Authenticator:
         self._oidc = oidc
         self._static = dict(static or {})
         self._certificates = Certificates(clock, authorities)
-        self._accounts: Recent[tuple[Identity, User]] = Recent()
+        self._accounts: Recent[tuple[Identity, User]] = Recent(clock.monotonic)
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
         """Return who presents this certificate (verified by TLS) or token.

@@ -46,7 +46,7 @@ class Certificates:
     def __init__(self, clock: Clock, authorities: Authorities | None = None) -> None:
         self._clock = clock
         self._authorities = authorities
-        self._known: Recent[Certified] = Recent()
+        self._known: Recent[Certified] = Recent(clock.monotonic)
         self._given: WeakSet[Certified] = WeakSet()
 
     def trust(self, authorities: Authorities) -> None:

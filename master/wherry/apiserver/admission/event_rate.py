@@ -3,6 +3,7 @@
 Source: kubernetes `plugin/pkg/admission/eventratelimit`.
 """
 
+import hashlib
 from collections import OrderedDict
 from typing import Annotated, Final, Literal
 
@@ -39,14 +40,15 @@ class _Buckets:
 
     def __init__(self, limit: _Limit) -> None:
         self._limit = limit
-        self._levels: OrderedDict[str, tuple[float, float]] = OrderedDict()
+        self._levels: OrderedDict[bytes, tuple[float, float]] = OrderedDict()
 
     def take(self, request: Request, now: float) -> str:
         """Take a token; return why there is none, or ""."""
         limit, key = self._limit, self._key(request)
-        tokens, counted_at = self._levels.pop(key, (limit.burst, now))
+        digest = hashlib.sha256(key.encode()).digest()  # an Event's fields may be megabytes long
+        tokens, counted_at = self._levels.pop(digest, (limit.burst, now))
         tokens = min(limit.burst, tokens + (now - counted_at) * limit.qps)
-        self._levels[key] = (tokens - 1 if tokens >= 1 else tokens, now)
+        self._levels[digest] = (tokens - 1 if tokens >= 1 else tokens, now)
         if len(self._levels) > (limit.cache_size or _CACHE_SIZE):
             self._levels.popitem(last=False)
         return "" if tokens >= 1 else f"limit reached on type {limit.type} for key {key}"
