@@ -24,6 +24,7 @@ from wherry.kinds.rules import fields
 Push = Callable[[Sequence[WatchEvent]], bool]
 """Takes a batch of live events and must not wait; False: it cannot now, they are to be yielded."""
 FIELD_VALIDATION = ("", "Ignore", "Strict", "Warn")
+PRECONDITIONS = ("uid", "resourceVersion")
 _PROPAGATION = ("Foreground", "Background", "Orphan")
 _MAX_MANAGER_BYTES = 128
 
@@ -156,12 +157,17 @@ class WatchOptions:
 
 @dataclass(frozen=True, slots=True)
 class DeleteOptions:
-    """`metav1.DeleteOptions`, decoded."""
+    """`metav1.DeleteOptions`, decoded.
+
+    `uid` and `revision` are preconditions, "" for none. `empty` names those that a body has with an
+    empty value (`uid`, `resourceVersion`): no object meets them.
+    """
 
     grace_s: int | None = None
     propagation: str = ""
     uid: str = ""
     revision: str = ""
+    empty: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,6 +313,30 @@ def dry_run_causes(dry_run: Sequence[str]) -> list[Cause]:
     return [fields.unsupported("dryRun", list(dry_run), ["All"])]
 
 
+def decode_delete_options(given: Mapping[str, Any]) -> tuple[DeleteOptions, bool]:
+    """Return DeleteOptions whose fields have their types, and whether they ask for a dry run.
+
+    Raises:
+        InvalidError: the propagation policy or dryRun is unknown.
+    """
+    policy, orphan = given.get("propagationPolicy"), given.get("orphanDependents")
+    dry_run = given.get("dryRun") or []
+    wrong = [_unknown_policy("")] if policy == "" else []
+    wrong += [*propagation_causes(policy or "", orphan=orphan), *dry_run_causes(dry_run)]
+    check_options("DeleteOptions", wrong)
+    if orphan is not None:
+        policy = "Orphan" if orphan else "Background"
+    conditions = given.get("preconditions") or {}
+    options = DeleteOptions(
+        grace_s=given.get("gracePeriodSeconds"),
+        propagation=policy or "",
+        uid=conditions.get("uid") or "",
+        revision=conditions.get("resourceVersion") or "",
+        empty=tuple(name for name in PRECONDITIONS if conditions.get(name) == ""),
+    )
+    return options, bool(dry_run)
+
+
 def propagation_causes(policy: str, *, orphan: bool | None = None) -> list[Cause]:
     """Return what is wrong with how a deletion is to go on; `orphan` is the old way to say it."""
     wrong = []
@@ -314,5 +344,9 @@ def propagation_causes(policy: str, *, orphan: bool | None = None) -> list[Cause
         why = "orphanDependents and deletionPropagation cannot be both set"
         wrong.append(fields.invalid("propagationPolicy", policy, why))
     if policy and policy not in _PROPAGATION:
-        wrong.append(fields.unsupported("propagationPolicy", policy, (*_PROPAGATION, "nil")))
+        wrong.append(_unknown_policy(policy))
     return wrong
+
+
+def _unknown_policy(policy: str) -> Cause:
+    return fields.unsupported("propagationPolicy", policy, (*_PROPAGATION, "nil"))

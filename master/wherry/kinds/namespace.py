@@ -3,7 +3,7 @@
 from wherry.api import kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import columns
-from wherry.kinds.resource import STATUS, Resource, Subresource
+from wherry.kinds.resource import ALL_VERBS, STATUS, Resource, Subresource
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.names import check_finalizer
 from wherry.kinds.strategy import Object, Strategy, keep
@@ -64,5 +64,7 @@ ROWS = (
         short_names=("ns",),
         subresources=(STATUS, Subresource("finalize", ("update",))),
         field_selectors=("status.phase",),
+        # An empty $NAME in `DELETE /api/v1/namespaces/$NAME` must not delete them all.
+        verbs=tuple(verb for verb in ALL_VERBS if verb != "deletecollection"),
     ),
 )

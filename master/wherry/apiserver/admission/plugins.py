@@ -20,7 +20,7 @@ from wherry.apiserver.admission.pod_security.plugin import PodSecurity
 from wherry.apiserver.admission.policy.mutating import MutatingAdmissionPolicy
 from wherry.apiserver.admission.policy.params import ParamAccess
 from wherry.apiserver.admission.policy.validating import ValidatingAdmissionPolicy
-from wherry.apiserver.admission.priority import Priority
+from wherry.apiserver.admission.priority import Priority, SystemPriorityClasses
 from wherry.apiserver.admission.pull_images import AlwaysPullImages
 from wherry.apiserver.admission.quota import ResourceQuota
 from wherry.apiserver.admission.runtime_class import RuntimeClass
@@ -56,6 +56,7 @@ ROWS: Final = (
     Row("PrivilegeEscalation", lambda _: PrivilegeEscalation(), "always"),
     Row("PolicyParamAccess", lambda _: ParamAccess(), "always"),
     Row("DeviceAdminAccess", lambda _: DeviceAdminAccess(), "always"),
+    Row("SystemPriorityClasses", lambda _: SystemPriorityClasses(), "always"),
     Row("NamespaceLifecycle", lambda _: NamespaceLifecycle()),
     Row("LimitRanger", lambda _: LimitRanger()),
     Row("ServiceAccount", lambda s: ServiceAccount(s.rng)),

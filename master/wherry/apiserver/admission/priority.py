@@ -1,4 +1,4 @@
-"""Priority: resolves a pod's PriorityClass."""
+"""Priority: resolves a pod's PriorityClass, and keeps the system's classes."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -9,6 +9,7 @@ from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.classes import SYSTEM_CLASSES
 
 _PRIORITY_CLASS = BUILT_IN[kinds.PRIORITY_CLASS]
 _IS_DEFAULT = b'"globalDefault":true'  # inside of a string its quotes would be escaped
@@ -61,6 +62,22 @@ class Priority(Plugin):
         ):
             why = f"PriorityClass {name} is already marked as default. Only one default can exist"
             raise request.forbidden(why)
+
+
+class SystemPriorityClasses(Plugin):
+    """Refuses to delete the classes that the cluster's own pods name.
+
+    Source: kubernetes `pkg/registry/scheduling/priorityclass/storage`.
+    """
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select deletions of classes."""
+        return (operation, kind) == (Operation.DELETE, kinds.PRIORITY_CLASS)
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Check the name."""
+        if request.action.name in SYSTEM_CLASSES:
+            raise request.forbidden("this is a system priority class and cannot be deleted")
 
 
 def default_class(classes: Iterable[bytes]) -> Object | None:

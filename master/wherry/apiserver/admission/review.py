@@ -105,6 +105,7 @@ def _options(request: Request) -> Object | None:
     if deletion.grace_s is not None:
         options["gracePeriodSeconds"] = deletion.grace_s
     preconditions = _set(uid=deletion.uid, resourceVersion=deletion.revision)
+    preconditions |= dict.fromkeys(deletion.empty, "")
     return options | _set(propagationPolicy=deletion.propagation, preconditions=preconditions)
 
 

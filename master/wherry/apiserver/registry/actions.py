@@ -14,7 +14,7 @@ from wherry.apiserver.registry.binding import bound
 from wherry.apiserver.registry.parts import Parts
 from wherry.apiserver.registry.plan import Current, Guard, Plan
 from wherry.apiserver.registry.remove import plan_deletion
-from wherry.apiserver.registry.request import not_served
+from wherry.apiserver.registry.request import eviction_options, not_served
 from wherry.apiserver.verbs import Action, Context, Written
 from wherry.kinds.schema import GVK, normalize
 from wherry.store.kv import Compare, Op, Put, Target
@@ -75,7 +75,7 @@ async def _bind(parts: Parts, ctx: Context, action: Action, body: Object) -> Wri
 
 async def _evict(parts: Parts, ctx: Context, action: Action, body: Object) -> Written:
     """Delete a pod unless its budget forbids it; pod and budget change together or not."""
-    options, dry_run = eviction.eviction_options(action, body)
+    options, dry_run = eviction_options(action, body)
 
     async def transform(current: Current) -> Plan:
         pod, now = current.decode(), parts.clock.now()

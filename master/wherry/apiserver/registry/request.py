@@ -17,7 +17,7 @@ from wherry.api.kinds import Kind
 from wherry.apiserver.bodies.go import go_value
 from wherry.apiserver.bodies.patch import json_patch, merge_patch
 from wherry.apiserver.bodies.strategic import strategic_merge_patch
-from wherry.apiserver.verbs import Action, DeleteOptions
+from wherry.apiserver.verbs import Action, DeleteOptions, decode_delete_options
 from wherry.client.api import PatchType
 from wherry.kinds.rules import fields
 from wherry.kinds.schema import GVK, Problem, Refuse
@@ -29,6 +29,19 @@ VIEWS = ("", "status", "approval", "ephemeralcontainers", "resize")
 _CHANGEABLE = ("status", "scale", "finalize", "approval", "ephemeralcontainers", "resize")
 
 
+def eviction_options(action: Action, body: Object) -> tuple[DeleteOptions, bool]:
+    """Return the delete options in an Eviction, and whether they ask for a dry run.
+
+    Raises:
+        BadRequestError: the eviction is of another pod.
+        InvalidError: as the same options of a DELETE.
+    """
+    name = (body.get("metadata") or {}).get("name", "")
+    if name and name != action.name:
+        raise BadRequestError("name in URL does not match name in Eviction object")
+    return decode_delete_options(body.get("deleteOptions") or {})
+
+
 def check_delete_preconditions(action: Action, old: Object, options: DeleteOptions) -> None:
     """Refuse a delete that was meant for another version or incarnation.
 
@@ -36,10 +49,11 @@ def check_delete_preconditions(action: Action, old: Object, options: DeleteOptio
         ConflictError: uid or resourceVersion is not the stored one's.
     """
     meta = old["metadata"]
-    if options.uid and options.uid != meta["uid"]:
+    if (options.uid or "uid" in options.empty) and options.uid != meta["uid"]:
         gone = "The object might have been deleted and then recreated"
         raise _precondition(action, "UID", options.uid, meta["uid"], gone)
-    if options.revision and options.revision != meta["resourceVersion"]:
+    stated = options.revision or "resourceVersion" in options.empty
+    if stated and options.revision != meta["resourceVersion"]:
         changed = "The object might have been modified"
         raise _precondition(
             action, "ResourceVersion", options.revision, meta["resourceVersion"], changed

@@ -8,14 +8,14 @@ from wherry.api.selectors import parse_fields, parse_labels
 from wherry.apiserver.registry.read import parse_revision
 from wherry.apiserver.rest.accept import TABLE, Form
 from wherry.apiserver.verbs import (
+    PRECONDITIONS,
     Context,
     DeleteOptions,
     ListOptions,
     User,
     WatchOptions,
     check_options,
-    dry_run_causes,
-    propagation_causes,
+    decode_delete_options,
     write_causes,
 )
 from wherry.http.message import Query
@@ -41,7 +41,7 @@ def context(
     """
     manager = query.text("fieldManager")
     validation = query.text("fieldValidation")
-    dry_run = [stage for stage in query.texts("dryRun") if stage]
+    dry_run = query.texts("dryRun")
     force = query.flag("force")
     wrong: list[Cause] = []
     if patch is PatchType.APPLY:
@@ -193,10 +193,13 @@ _DELETE_FIELDS = {
     "dryRun": ("array", "[]string"),
 }
 """What each is in JSON, and in Go."""
+_CONDITION_FIELDS = {"uid": ("string", "types.UID"), "resourceVersion": ("string", "string")}
 
 
 def delete_options(query: Query, body: dict[str, Any]) -> tuple[DeleteOptions, bool]:
     """Merge DeleteOptions from the body with those of the query; the body wins.
+
+    Beside a body, `?resourceVersion=` is no precondition: client-go selects a collection by it.
 
     Returns:
         The options, and whether it is a dry run.
@@ -205,32 +208,32 @@ def delete_options(query: Query, body: dict[str, Any]) -> tuple[DeleteOptions, b
         BadRequestError: a field has the wrong type.
         InvalidError: unknown propagation policy or dryRun.
     """
-    body = {field: value for field, value in body.items() if value is not None}
-    for field, (wanted, go_type) in _DELETE_FIELDS.items():
-        value = body.get(field)
+    given = _typed(body, _DELETE_FIELDS, "DeleteOptions")
+    conditions = _typed(
+        given.get("preconditions", {}), _CONDITION_FIELDS, "Preconditions.preconditions"
+    )
+    for name in ("uid",) if body else PRECONDITIONS:
+        if value := query.text(name):
+            conditions.setdefault(name, value)
+    if "gracePeriodSeconds" not in given:
+        given["gracePeriodSeconds"] = query.number("gracePeriodSeconds")
+    if query.texts("propagationPolicy"):
+        given.setdefault("propagationPolicy", query.text("propagationPolicy"))
+    if query.texts("orphanDependents"):
+        given.setdefault("orphanDependents", query.flag("orphanDependents"))
+    dry_run = given.get("dryRun") or query.texts("dryRun")
+    return decode_delete_options(given | {"preconditions": conditions, "dryRun": dry_run})
+
+
+def _typed(obj: dict[str, Any], types: dict[str, tuple[str, str]], struct: str) -> dict[str, Any]:
+    """Return the fields that are not null, and refuse a wrong type as Go's decoder does."""
+    given = {field: value for field, value in obj.items() if value is not None}
+    for field, (wanted, go_type) in types.items():
+        value = given.get(field)
         found = f"number {value}" if isinstance(value, float) else json_type(value)
-        if field in body and found != wanted:
+        if field in given and found != wanted:
             raise BadRequestError(
                 'DeleteOptions in version "v1" cannot be handled as a DeleteOptions: json: cannot '
-                f"unmarshal {found} into Go struct field DeleteOptions.{field} of type {go_type}"
+                f"unmarshal {found} into Go struct field {struct}.{field} of type {go_type}"
             )
-    grace = body.get("gracePeriodSeconds")
-    if grace is None:
-        grace = query.number("gracePeriodSeconds")
-    policy = body.get("propagationPolicy") or query.text("propagationPolicy")
-    orphan = body.get("orphanDependents")
-    if orphan is None and query.texts("orphanDependents"):
-        orphan = query.flag("orphanDependents")
-    conditions = body.get("preconditions") or {}
-    dry_run = body.get("dryRun") or [stage for stage in query.texts("dryRun") if stage]
-    wrong = [*propagation_causes(policy, orphan=orphan), *dry_run_causes(dry_run)]
-    check_options("DeleteOptions", wrong)
-    if orphan is not None:
-        policy = "Orphan" if orphan else "Background"
-    options = DeleteOptions(
-        grace_s=grace,
-        propagation=policy,
-        uid=str(conditions.get("uid") or ""),
-        revision=str(conditions.get("resourceVersion") or ""),
-    )
-    return options, bool(dry_run)
+    return given
