@@ -11,6 +11,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
+from urllib.parse import parse_qsl
 
 import orjson
 import pytest
@@ -29,8 +30,10 @@ from wherry.api.kinds import (
     CLUSTER_ROLE_BINDING,
     CONFIG_MAP,
     LEASE,
+    NAMESPACE,
     NODE,
     POD,
+    PRIORITY_CLASS,
     ROLE,
     ROLE_BINDING,
     SECRET,
@@ -48,7 +51,7 @@ from wherry.http import HttpServer
 from wherry.http.client import Connection, exchange
 from wherry.http.message import Request, Response
 from wherry.pki.certificates import create_key, create_signing_key
-from wherry.pki.node import API_CLIENT
+from wherry.pki.node import API_CLIENT, SIGNER
 from wherry.pki.request import create_request
 from wherry.pki.subject import Subject
 from wherry.pki.tls import server_context
@@ -72,7 +75,7 @@ class Try(NamedTuple):
     verb: str
     kind: Kind
     target: str
-    """`name` or `name/subresource`; of a list its field selector."""
+    """`name` or `name/subresource`; of a list its field selector; of a delete `name?query`."""
     refusal: str
     body: Object | None = None
 
@@ -117,12 +120,40 @@ def condition(type_: str) -> Object:
     return {"status": {"conditions": [{"type": type_, "status": "True"}]}}
 
 
+def annotated(key: str, value: str = "unconfined") -> Object:
+    return {"metadata": {"annotations": {key: value}}}
+
+
+def mirror(name: str, **spec: Any) -> Object:
+    meta = {"name": name, "annotations": {MIRROR: "x"}}
+    containers = [{"name": "c", "image": "i"}]
+    return {"metadata": meta, "spec": {"nodeName": "n2", "containers": containers, **spec}}
+
+
+def projected(**source: Object) -> list[Object]:
+    return [{"name": "v", "projected": {"sources": [source]}}]
+
+
+def eviction(**options: Any) -> Object:
+    return named("other", deleteOptions=options)
+
+
+def endpoints(ip: str) -> Object:
+    return named("e", subsets=[{"addresses": [{"ip": ip}], "ports": [{"port": 80}]}])
+
+
+MIRROR = "kubernetes.io/config.mirror"
+APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/c"
+SOURCE = {"configSource": {"configMap": {"name": "a", "namespace": "a", "kubeletConfigKey": "a"}}}
+EXTENDED = {"extendedResourceClaimStatus": {"resourceClaimName": "c", "requestMappings": []}}
+UNKNOWN = Kind("example.com", "v1", "Unknown", "unknowns", namespaced=True)
 ANN = [
     rule("get", "pods"),
     rule("create get patch", "roles rolebindings clusterroles clusterrolebindings"),
     rule("bind", "clusterroles", "system:kube-dns"),
     rule("escalate", "roles", "hers"),
     rule("impersonate", "users", "bob"),
+    rule("create", "configmaps namespaces", "hers"),
     rule("create get patch", f"{CSR.plural} */approval */status"),
     rule("approve sign", "signers", "example.com/*"),
 ]
@@ -138,6 +169,10 @@ OBJECTS = [
     (CLUSTER_ROLE, named("reader", rules=[rule("get", "pods")])),
     (CLUSTER_ROLE_BINDING, binding("ann", "ann")),
     (ROLE_BINDING, binding("bob", "reader", "bob")),
+    (CLUSTER_ROLE_BINDING, binding("root", "cluster-admin", "root")),
+    (ROLE_BINDING, binding("owner", "cluster-admin", "owner")),
+    (PRIORITY_CLASS, named("system-node-critical", value=2_000_001_000)),
+    (PRIORITY_CLASS, named("low", value=1)),
     (ROLE_BINDING, binding("robot", "reader", "system:serviceaccount:default:default")),
 ]
 OWNED = {
@@ -169,6 +204,8 @@ TABLE = [
     Try(N1, "patch", NODE, "n2/status", 'to modify node "n2"', {}),
     Try(N1, "create", NODE, "", 'to modify node "n1', {"metadata": {"generateName": "n1"}}),
     Try(N1, "delete", NODE, "n1", "cannot delete"),
+    Try(N1, "patch", NODE, "n1", "to update configSource", {"spec": SOURCE}),
+    Try("system:node:n3", "create", NODE, "", "non-nil configSource", named("n3", spec=SOURCE)),
     Try("system:node:n3", "create", NODE, "", "to set the following labels",
         labelled("node-role.kubernetes.io/control-plane", name="n3")),
     Try("system:node:n3", "create", NODE, "", OK, labelled("node-role.kubernetes.io/a", name="n3")),
@@ -191,6 +228,12 @@ TABLE = [
     Try(N1, "create", LEASE, "", "with the same name as the requesting node", named("n2")),
     Try(N1, "patch", POD, "mine/status", OK, condition("Ready")),
     Try(N1, "patch", POD, "mine/status", "cannot update labels", labelled("app")),
+    Try(N1, "patch", POD, "mine/status", "extended resource claim status", {"status": EXTENDED}),
+    Try(N1, "patch", POD, "mine/status", OK, annotated("example.com/a")),
+    Try(N1, "patch", POD, "mine/status", "422", annotated(MIRROR)),
+    Try(N1, "patch", POD, "mine/status", "422", annotated(APP_ARMOR)),
+    Try(N1, "patch", POD, "mine/status", "422", annotated("controller.kubernetes.io/pod-deletion-cost")),
+    Try(N1, "patch", POD, "mine/status", "422", {"status": {"nominatedNodeName": "n2"}}),
     Try(N1, "patch", POD, "other/status", "can only update pod status for", {}),
     Try(N1, "delete", POD, "other", "can only delete pods with"),
     Try(N1, "create", POD, "other/eviction", "can only evict pods with", named("other")),
@@ -200,7 +243,9 @@ TABLE = [
     Try("ann", "create", ROLE, "", OK, named("r", rules=[rule("get", "pods")])),
     Try("ann", "patch", ROLE, "r", ':\n{APIGroups:["*"], Resources:["pods"], Verbs:["list"]}',
         {"rules": [rule("get list", "pods")]}),
-    Try("ann", "create", ROLE, "", OK, named("hers", rules=[rule("*", "*")])),
+    Try("ann", "create", ROLE, "", NOT_HELD, named("hers", rules=[rule("*", "*")])),
+    Try("ann", "create", ROLE, "", OK, named("hers")),
+    Try("ann", "patch", ROLE, "hers", OK, {"rules": [rule("*", "*")]}),
     Try("ann", "patch", CLUSTER_ROLE, "ann", NOT_HELD, {"rules": [rule("get", "secrets")]}),
     Try("ann", "patch", CLUSTER_ROLE, "cluster-admin", NOT_HELD, labelled("aggregate-to-ann")),
     Try("ann", "patch", CLUSTER_ROLE, "cluster-admin", OK, OWNED),
@@ -232,6 +277,62 @@ TABLE = [
     Try(N1, "create", CSR, "", f"with CN={N1}", csr("c", KUBELET, "system:node:n2")),
     Try(N1, "create", CSR, "", OK, csr("c", KUBELET, N1)),
     Try(N1, "patch", CSR, "c/approval", "cannot patch", condition("Approved")),
+    *(
+        Try("root", "create", CSR, "", "user is not allowed", csr("d", signer, user))
+        for signer in (API_CLIENT, SIGNER, "example.com/hers")
+        for user in ("system:apiserver", "system:store", "front-proxy-client")
+    ),
+    # A create has no name: neither resourceNames nor a binding in that namespace allows it.
+    Try("ann", "create", CONFIG_MAP, "", "cannot create", named("hers")),
+    Try("ann", "create", NAMESPACE, "", "cannot create", named("hers")),
+    Try("owner", "create", NAMESPACE, "", "at the cluster scope", named("default")),
+    Try("owner", "create", CONFIG_MAP, "", OK, named("hers")),
+    # Authorization comes before the answer that a resource or a verb is not served.
+    Try("bob", "get", UNKNOWN, "a", "cannot get"),
+    Try("root", "get", UNKNOWN, "a", "404"),
+    Try("bob", "deletecollection", NAMESPACE, "", "cannot deletecollection"),
+    Try("root", "patch", CONFIG_MAP, "", "405", labelled("a")),
+    # Mirror pods get no Secret and no token, whoever creates them.
+    Try("root", "create", POD, "", "reference secrets", mirror("m", imagePullSecrets=[{"name": "s"}])),
+    Try("root", "create", POD, "", "reference secrets", mirror("m", volumes=projected(secret={"name": "s"}))),
+    Try("root", "create", POD, "", "422",
+        mirror("m", volumes=projected(serviceAccountToken={"path": "t"}))),
+    Try("root", "create", POD, "", OK, mirror("m", volumes=projected(configMap={"name": "s"}))),
+    # Loopback is no endpoint, however it is written.
+    Try("root", "create", kinds.ENDPOINTS, "", "422", endpoints("::ffff:127.0.0.1")),
+    Try("root", "create", kinds.ENDPOINTS, "", OK, endpoints("fd00::1")),
+    # What may not be deleted.
+    Try("root", "deletecollection", NAMESPACE, "", "405"),
+    Try("root", "delete", PRIORITY_CLASS, "system-node-critical", "is a system priority class"),
+    Try("root", "delete", PRIORITY_CLASS, "low", OK),
+    Try("root", "deletecollection", PRIORITY_CLASS, "", "is a system priority class"),
+    # Options that prevent a deletion.
+    Try("root", "delete", CONFIG_MAP, "hers?uid=another", "409"),
+    Try("root", "delete", CONFIG_MAP, "hers?resourceVersion=1", "409"),
+    Try("root", "delete", CONFIG_MAP, "hers?propagationPolicy=orphan", "422"),
+    Try("root", "deletecollection", CONFIG_MAP, "?propagationPolicy=orphan", "422"),
+    Try("root", "delete", CONFIG_MAP, "hers", OK),
+    Try("root", "create", POD, "other/eviction", "409", eviction(preconditions={"uid": "another"})),
+    Try("root", "create", POD, "other/eviction", "409", eviction(preconditions={"uid": ""})),
+    Try("root", "create", POD, "other/eviction", "409", eviction(preconditions={"resourceVersion": ""})),
+    Try("root", "create", POD, "other/eviction", "422", eviction(dryRun=[""])),
+    Try("root", "create", POD, "other/eviction", "422", eviction(propagationPolicy="orphan")),
+    Try("root", "create", POD, "other/eviction", OK, eviction(dryRun=["All"])),
+]
+ONLY_REST = [
+    # gRPC's messages have no way to say these.
+    Try("root", "delete", SECRET, "other", "409", {"preconditions": {"uid": ""}}),
+    Try("root", "delete", SECRET, "other", "409", {"preconditions": {"resourceVersion": ""}}),
+    Try("root", "delete", SECRET, "other", "400", {"preconditions": {"uid": 0}}),
+    Try("root", "delete", SECRET, "other?uid=another", "409", {"kind": "DeleteOptions"}),
+    Try("root", "delete", SECRET, "other?dryRun=", "422"),
+    Try("root", "delete", SECRET, "other?propagationPolicy=", "422"),
+    Try("root", "patch", SECRET, "other?dryRun=", "422", labelled("a")),
+    Try("root", "deletecollection", SECRET, "?uid=another", "409"),
+    Try("root", "deletecollection", SECRET, "?dryRun=", "422"),
+    Try("root", "deletecollection", SECRET, "", "409", {"preconditions": {"uid": ""}}),
+    Try("root", "deletecollection", SECRET, "?resourceVersion=0", OK, {"dryRun": ["All"]}),
+    Try("root", "get", SECRET, "other", OK),
 ]
 # fmt: on
 
@@ -274,7 +375,8 @@ class Client:
             "Authorization": token and f"Bearer {token}",
             "Impersonate-User": other,
         }
-        method = {"list": "GET", "create": "POST"}.get(row.verb, row.verb.upper())
+        methods = {"list": "GET", "create": "POST", "deletecollection": "DELETE"}
+        method = methods.get(row.verb, row.verb.upper())
         port = self._running.server.http.port
         connection = Connection(*await asyncio.open_connection("127.0.0.1", port, ssl=context))
         answer = await exchange(
@@ -295,16 +397,24 @@ class Client:
             rng=Random(1),
             timeout_s=60,
         )
-        name, _, subresource = row.target.partition("/")
+        target, _, query = row.target.partition("?")
+        name, _, subresource = target.partition("/")
+        if row.verb == "create" and not name:  # which only gRPC can say outside of the object
+            name = row.body["metadata"].get("name", "")
+        options = {"uid": "uid", "resourceVersion": "revision", "propagationPolicy": "propagation"}
         given = {
+            **{options[key]: value for key, value in parse_qsl(query)},
             "namespace": namespace_of(row.kind),
             "fields" if row.verb == "list" else "name": name,
             "subresource": subresource,
             "body": row.body is not None and orjson.dumps(row.body),
         }
-        call = getattr(api.acting_as(other) if other else api, row.verb)
+        verb = row.verb.replace("collection", "_collection")
+        call = getattr(api.acting_as(other) if other else api, verb)
         try:
-            await call(row.kind, **{k: v for k, v in given.items() if v})
+            await call(
+                row.kind, **{k: v for k, v in given.items() if v or (k, verb) == ("name", "patch")}
+            )
         except StatusError as error:
             return error.code, error.message
         finally:
@@ -349,7 +459,7 @@ async def cluster(directory: Path, door: str) -> AsyncIterator[tuple[Client, Pro
 def test_requests(tmp_path: Path, door: str) -> None:
     async def main() -> None:
         async with cluster(tmp_path, door) as (client, _):
-            for row in TABLE:
+            for row in TABLE + ONLY_REST * (door == "rest"):
                 await client.check(row)
             await client.admin.delete(POD, "mine", "default", grace_s=0)
             await client.check(Try(N1, "get", SECRET, "mine", UNRELATED))
@@ -373,11 +483,17 @@ async def mirror_pods(client: Client) -> None:
             {"resourceClaims": [{"name": "c", "resourceClaimTemplateName": "t"}]},
             "reference resourceclaims",
         ),
+        (uid, {"volumes": [{"name": "v", "csi": {"driver": "d"}}]}, "reference csidrivers"),
+        (
+            uid,
+            {"volumes": projected(clusterTrustBundle={"name": "b", "path": "b"})},
+            "reference clustertrustbundles",
+        ),
         (uid, {}, OK),
     ):
-        mirror = mirror_of(static, owner)
-        mirror["spec"] |= more
-        await client.check(Try(N1, "create", POD, "", refusal, mirror))
+        sent = mirror_of(static, owner)
+        sent["spec"] |= more
+        await client.check(Try(N1, "create", POD, "", refusal, sent))
 
 
 @pytest.mark.parametrize("door", ["rest", "grpc"])

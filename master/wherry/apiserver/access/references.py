@@ -37,6 +37,15 @@ _NAMED_AT: Final = {
         "status.resourceClaimStatuses.resourceClaimName",
     ),
 }
+_USED_AT: Final = {
+    "clustertrustbundles": ("spec.volumes.projected.sources.clusterTrustBundle",),
+    "csidrivers": ("spec.volumes.csi",),
+    "endpoints": ("spec.volumes.glusterfs",),
+    CLAIMS: ("spec.volumes.ephemeral",),
+    "podcertificates": ("spec.volumes.projected.sources.podCertificate",),
+    "resourceclaims": ("spec.resourceClaims",),
+}
+"""Further fields that need an object of the API, without giving a node a right to it by name."""
 _VOLUME_SECRETS: Final = (
     "spec.*.secretRef",
     "spec.csi.nodePublishSecretRef",
@@ -55,6 +64,19 @@ def of_pod(pod: Object) -> set[Reference]:
         ephemeral = (v["name"] for v in values_at(pod, "spec.volumes") if "ephemeral" in v)
         found |= {(CLAIMS, f"{meta['name']}-{volume}") for volume in ephemeral}
     return {(resource, meta["namespace"], name) for resource, name in found}
+
+
+def used_resources(pod: Object) -> set[str]:
+    """Return the resources of which a pod needs an object; a mirror pod may need none.
+
+    Source: kubernetes `HasAPIObjectReference`.
+    """
+    return {
+        resource
+        for table in (_NAMED_AT, _USED_AT)
+        for resource, paths in table.items()
+        if any(value != "" for path in paths for value in values_at(pod, path))
+    }
 
 
 def of_volume(volume: Object, claim: Reference) -> set[Reference]:

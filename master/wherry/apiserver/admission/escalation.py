@@ -36,7 +36,9 @@ class PrivilegeEscalation(Plugin):
         new, old, action = request.object, request.old or {}, request.action
         if old and _content(new) == _content(old):
             return
-        verb, kind, name = "escalate", action.resource.kind, new["metadata"]["name"]
+        # As in authorization, a create has no name, so no rule with resourceNames applies to it.
+        name = "" if action.verb == "create" else new["metadata"]["name"]
+        verb, kind = "escalate", action.resource.kind
         if (ref := new.get("roleRef")) is not None:
             kind = kinds.ROLE if ref["kind"] == "Role" else kinds.CLUSTER_ROLE
             verb, name = "bind", ref["name"]

@@ -12,7 +12,7 @@ import orjson
 from wherry.api import kinds
 from wherry.apiserver import refusal
 from wherry.apiserver.access.node import OWN_CSI_NODE, OWN_LEASE, node_of
-from wherry.apiserver.access.references import of_pod
+from wherry.apiserver.access.references import used_resources
 from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
 from wherry.apiserver.admission.subnet_lease import mark_lease, why_not_lease
 from wherry.kinds.catalogue import BUILT_IN
@@ -29,6 +29,12 @@ _MASTER_ROLES: Final = (f"{_ROLE}control-plane", f"{_ROLE}master")
 _KUBELET_SIGNERS: Final = (
     "kubernetes.io/kube-apiserver-client-kubelet",
     "kubernetes.io/kubelet-serving",
+)
+_NOT_BY_STATUS: Final = (
+    ("metadata", "labels", "labels through pod status"),
+    ("status", "resourceClaimStatuses", "resource claim statuses"),
+    ("status", "extendedResourceClaimStatus", "extended resource claim status"),
+    ("status", "nodeAllocatableResourceClaimStatuses", "node allocatable resource claim statuses"),
 )
 _KUBELET_LABELS: Final = (
     "beta.kubernetes.io/arch",
@@ -129,10 +135,10 @@ async def _pod(node: str, request: Request, view: View) -> str:
         return f'node "{node}" can only delete and evict pods, and update their status'
     if old["spec"].get("nodeName") != node:
         return f'node "{node}" can only {does or "delete"} pods with spec.nodeName set to itself'
-    if action.subresource == "status" and _differ(new, old, "metadata", "labels"):
-        return f'node "{node}" cannot update labels through pod status'
-    claims = action.subresource == "status" and _differ(new, old, "status", "resourceClaimStatuses")
-    return f'node "{node}" cannot update resource claim statuses' if claims else ""
+    for part, field, what in _NOT_BY_STATUS if action.subresource == "status" else ():
+        if _differ(new, old, part, field):
+            return f'node "{node}" cannot update {what}'
+    return ""
 
 
 async def _mirror_pod(node: str, pod: Object, view: View) -> str:
@@ -146,20 +152,23 @@ async def _mirror_pod(node: str, pod: Object, view: View) -> str:
     own = {"apiVersion": "v1", "kind": "Node", "name": node, "uid": uid, "controller": True}
     if [{k: v for k, v in ref.items() if v} for ref in meta.get("ownerReferences", ())] != [own]:
         return f"{only} pods with a controller owner reference set to itself"
-    used = {ref[0] for ref in of_pod({**pod, "metadata": {"name": "", "namespace": ""}}) if ref[2]}
-    if pod["spec"].get("resourceClaims"):  # a controller would create those from templates
-        used.add("resourceclaims")
+    used = used_resources(pod)
     return f'node "{node}" can not create pods that reference {min(used)}' if used else ""
 
 
 def _new_node(node: str, new: Object) -> str:
     """Check a registration; unlike upstream it may name a role, for `wherry agent --node-role`."""
+    if "configSource" in new.get("spec", {}):
+        return f'node "{node}" is not allowed to create a Node with a non-nil configSource'
     labels = [k for k in _reserved(new, {}) if not k.startswith(_ROLE) or k in _MASTER_ROLES]
     why = f'node "{node}" is not allowed to set the following labels: {", ".join(labels)}'
     return why if labels else ""
 
 
 def _changed_node(node: str, new: Object, old: Object) -> str:
+    source = new.get("spec", {}).get("configSource")
+    if source not in (None, old.get("spec", {}).get("configSource")):
+        return f'node "{node}" is not allowed to update configSource to a new non-nil configSource'
     # With an owner that is gone, a Node would be deleted, and could register without its taints.
     for part, field in (("spec", "taints"), ("metadata", "ownerReferences")):
         if _differ(new, old, part, field):

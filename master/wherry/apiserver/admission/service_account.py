@@ -9,6 +9,7 @@ import orjson
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.api.namespace_content import CA_KEY, DEFAULT_ACCOUNT, ROOT_CA
+from wherry.apiserver.access.references import used_resources
 from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod import MIRROR
@@ -74,7 +75,7 @@ class ServiceAccount(Plugin):
         why = ""
         if spec.get("serviceAccountName"):
             why = "a mirror pod may not reference service accounts"
-        elif any("secret" in volume for volume in spec.get("volumes", ())):
+        elif "secrets" in used_resources(request.object):
             why = "a mirror pod may not reference secrets"
         if why:
             raise request.forbidden(why)

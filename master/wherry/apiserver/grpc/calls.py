@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, TypeVar
 from urllib.parse import quote, unquote, urlencode
 
 import grpc.aio
+from msgspec.structs import replace
 
 from wherry.api.clock import Clock
 from wherry.api.errors import InternalError, NotFoundError, StatusError, TimeoutStatusError
@@ -16,7 +17,14 @@ from wherry.apiserver.audit.event import Record
 from wherry.apiserver.grpc.message import check_asked, manager
 from wherry.apiserver.serving.filters import Filters
 from wherry.apiserver.serving.metrics import NO_RESOURCE, Metrics, address_of
-from wherry.apiserver.verbs import Action, Attributes, Context, check_segment, check_served
+from wherry.apiserver.verbs import (
+    Action,
+    Attributes,
+    Context,
+    check_segment,
+    check_served,
+    not_allowed,
+)
 from wherry.kinds.catalogue import Catalogue
 
 log = logging.getLogger(__name__)
@@ -82,7 +90,7 @@ class Calls:
         """
         began = self._clock.monotonic()
         action = self._action(verb, request)
-        record = Record(_unknown(verb, request) if action is None else action.attributes)
+        record = Record(_unknown(verb, request) if action is None else _attributes(action))
         if self._filters.audited:
             _describe(record, caller)
             record.uri = _uri(record.asked, request)
@@ -91,10 +99,11 @@ class Calls:
         try:
             user = await self._gate.authenticate(caller.certificate, caller.token)
             ctx, seat = await self._filters.enter(record, user, caller.metadata)
-            action = _checked(action, request)
             if verb in _SELECTING:
+                check_asked(request.labels, request.fields, getattr(request, "continue_token", ""))
                 record.asked = selected(record.asked, request.fields)
             self._filters.authorize(ctx, record.asked)
+            action = _checked(action, request)  # as over REST, 403 comes before 404 and 405
             if verb == "watch":
                 record.code = 200
                 self._filters.log(record, "ResponseStarted")
@@ -162,14 +171,26 @@ def _checked(action: Action | None, request: Any) -> Action:
     check_segment("Namespace", request.namespace)
     check_segment("Name", action.name)
     check_served(action)
-    if action.verb in _SELECTING:
-        check_asked(request.labels, request.fields, getattr(request, "continue_token", ""))
+    if action.verb in ("update", "patch") and not action.name:
+        raise not_allowed()
     return action
+
+
+def _attributes(action: Action) -> Attributes:
+    """Return what is authorized. Over REST a create goes to the collection, and has no name.
+
+    With its name, a rule with `resourceNames` would allow it, and for a Namespace a RoleBinding.
+    """
+    if action.verb == "create" and action.name and not action.subresource:
+        return replace(action, name="").attributes
+    return action.attributes
 
 
 def _unknown(verb: str, request: Any) -> Attributes:
     asked = request.resource
-    return Attributes(verb, asked.group, asked.version, asked.plural, namespace=request.namespace)
+    part = getattr(request, "subresource", "")
+    name = getattr(request, "name", "") if part or verb != "create" else ""
+    return Attributes(verb, asked.group, asked.version, asked.plural, part, request.namespace, name)
 
 
 def _describe(record: Record, caller: Caller) -> None:
