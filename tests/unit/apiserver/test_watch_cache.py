@@ -370,3 +370,16 @@ def test_a_watcher_that_falls_behind_by_bytes_must_list_again() -> None:
     assert not watcher.push(large)
     with pytest.raises(ExpiredError):
         asyncio.run(watcher.next_batch())
+
+
+def test_the_history_follows_the_compaction_of_the_store() -> None:
+    async def test(w: World) -> None:
+        made = [await w.create(kinds.CONFIG_MAP, "default", name=f"c{n}") for n in range(150)]
+        revisions = [int(obj["metadata"]["resourceVersion"]) for obj in made]
+        cache = w.registry.caches[CONFIG_MAP]
+        await asyncio.sleep(290)
+        assert cache.floor < revisions[0]
+        await asyncio.sleep(700)
+        assert cache.floor == revisions[49]
+
+    in_world(test)

@@ -35,6 +35,7 @@ from wherry.kinds.resource import Resource
 from wherry.store.kv import prefix_end
 
 _key_of = attrgetter("key")
+_LEAST_CHANGES = 100
 
 
 class Entries:
@@ -229,9 +230,20 @@ class WatchCache:
         self._ring_bytes += change.size
         self.changed = change.revision
         while len(self._ring) > self._ring_events or self._ring_bytes > self._ring_bytes_limit:
-            oldest = self._ring.popleft()
-            self._ring_bytes -= oldest.size
-            self.floor = oldest.revision
+            self._forget_oldest()
+
+    def forget(self, compacted: int) -> None:
+        """Drop the changes that the store has compacted, but for the latest hundred, as upstream.
+
+        Otherwise the history of a quiet kind would grow for days before it reached its bounds.
+        """
+        while len(self._ring) > _LEAST_CHANGES and self._ring[0].revision <= compacted:
+            self._forget_oldest()
+
+    def _forget_oldest(self) -> None:
+        oldest = self._ring.popleft()
+        self._ring_bytes -= oldest.size
+        self.floor = oldest.revision
 
     def _candidates(self, change: Change) -> Iterator[_Group]:
         yield from self._broad.values()

@@ -92,6 +92,7 @@ class Registry:
             compacted,
             fresh_timeout_s=self.config.fresh_timeout_s,
         )
+        self._compacted = compacted
         self._compactor = Compactor(store, interval_s=self.config.compact_s)
         self.authorizer = Authorizer(self.caches)
         self._parts = Parts(
@@ -128,7 +129,7 @@ class Registry:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self.feed.run())
-                tasks.create_task(self._send_bookmarks())
+                tasks.create_task(self._tend_caches())
                 tasks.create_task(self._compactor.run())
                 tasks.create_task(self.outbound.run())
                 tasks.create_task(self._definitions.run())
@@ -137,11 +138,12 @@ class Registry:
             for cache in self.caches.values():
                 cache.end_watches()
 
-    async def _send_bookmarks(self) -> None:
+    async def _tend_caches(self) -> None:
         while True:
             await asyncio.sleep(self._rng.uniform(*self.config.bookmark_s))
             for cache in self.caches.values():
                 cache.send_bookmarks()
+                cache.forget(self._compacted.revision)
 
     # -- reading ----------------------------------------------------------------------------
 
