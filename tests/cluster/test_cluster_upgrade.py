@@ -7,18 +7,16 @@ asks the Service: what it demands stands in `lablib.chaos.upgrade`.
 
 import re
 import secrets
-import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+import released
 from lab_cluster import ROOT, UP_S, Lab, call
 
 pytestmark = pytest.mark.cluster
 
-BEFORE = "487e1b78cd3392b4256a8c36459fede2f9b16a0d"
-"""The last revision whose clusters have to be taken over."""
 TRIES = 2
 """A machine that pauses for seconds breaks what the contract says about seconds and requests."""
 
@@ -26,21 +24,10 @@ TRIES = 2
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A checkout of the old revision with an environment of its own."""
-    git = ["git", "-c", f"safe.directory={ROOT}", "-C", ROOT]
-    known = call([*git, "rev-parse", "--verify", f"{BEFORE}^{{commit}}"])
-    if known.returncode != 0:
-        pytest.skip(f"the history has no revision {BEFORE}: {known.stderr.strip()}")
+    if not released.in_history(released.FIRST):
+        pytest.skip(f"the history has no revision {released.FIRST}")
     directory = tmp_path_factory.mktemp("old")
-    archive = directory / "old.tar"
-    done = call([*git, "archive", f"--output={archive}", BEFORE])
-    assert done.returncode == 0, done.stderr
-    done = call(["tar", "-xf", archive, "-C", directory])
-    assert done.returncode == 0, done.stderr
-    # What its lock file names, installed by today's script: the old one took minutes.
-    for part in ("scripts/env", "requirements/installer.lock"):
-        shutil.copy(ROOT / part, directory / part)
-    done = call([directory / "scripts" / "env", "runtime"], timeout_s=UP_S)
-    assert done.returncode == 0, done.stderr
+    released.checkout(released.FIRST, directory)
     return directory
 
 

@@ -45,9 +45,9 @@ class Machines:
         file = self._directory / f"{name}.log"
         return file.read_text(errors="replace") if file.exists() else ""
 
-    def argv(self, name: str, *words: str) -> list[str]:
+    def argv(self, name: str, *words: str, python: Path | str = sys.executable) -> list[str]:
         prefix = self._hosts.hosts[name].enter
-        return [*prefix, sys.executable, "-m", "wherry.cli", *words]
+        return [*prefix, str(python), "-m", "wherry.cli", *words]
 
     def run(self, name: str, *words: str) -> "subprocess.CompletedProcess[str]":
         argv = self.argv(name, *words)
@@ -61,10 +61,12 @@ class Machines:
 
     # -- what a user types
 
-    def up(self, name: str, *flags: str, ready: bool = True) -> None:
+    def up(
+        self, name: str, *flags: str, ready: bool = True, python: Path | str = sys.executable
+    ) -> None:
         """Start a machine, and wait until all its processes serve."""
         log = self._directory / f"{name}.log"
-        argv = self.argv(name, "up", "--data-dir", str(self.data(name)), *flags)
+        argv = self.argv(name, "up", "--data-dir", str(self.data(name)), *flags, python=python)
         with log.open("wb") as output:
             self.running[name] = process = subprocess.Popen(argv, stdout=output, stderr=output)
         if ready:
