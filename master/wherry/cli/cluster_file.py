@@ -4,15 +4,20 @@
 command line says, and `wherry token create` finds what a further master has to know.
 """
 
+import logging
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from functools import partial
+from typing import Final
 
+import msgspec
 import yaml
 
 from wherry.cli.layout import Host
 from wherry.cli.plan import PORTS, ports_from
+from wherry.process.config_file import parse_config
 
+log = logging.getLogger(__name__)
 FILE_NAME: Final = "cluster.yaml"
 _HEAD = "# Kept by 'wherry up' on a master: the masters, and flags that all of them have.\n"
 
@@ -43,17 +48,17 @@ def format_cluster(cluster: ClusterFile) -> bytes:
     return (_HEAD + yaml.safe_dump(values, sort_keys=False)).encode()
 
 
+class _File(msgspec.Struct):
+    masters: dict[str, str]
+    flags: dict[str, str | int]
+
+
 def parse_cluster_file(data: bytes) -> ClusterFile | None:
-    """Read the file; None where it is not there (b"") or is not ours."""
+    """Read the file; None where it is not there (b"") or is not ours, which is logged."""
     try:
-        values: Any = yaml.safe_load(data)
-    except yaml.YAMLError:
+        file = parse_config(data, _File, partial(log.warning, "%s: %s", FILE_NAME))
+    except ValueError as error:
+        if data:
+            log.warning("%s is ignored: %s", FILE_NAME, error)
         return None
-    if not isinstance(values, dict):
-        return None
-    masters, flags = values.get("masters"), values.get("flags")
-    if not isinstance(masters, dict) or not isinstance(flags, dict):
-        return None
-    hosts = tuple(Host(str(name), str(address)) for name, address in masters.items())
-    kept = {str(k): v if isinstance(v, int) else str(v) for k, v in flags.items()}
-    return ClusterFile(hosts, kept)
+    return ClusterFile(tuple(Host(*master) for master in file.masters.items()), file.flags)

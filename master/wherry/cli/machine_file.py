@@ -3,15 +3,20 @@
 Its keys are flags of `wherry up`. It is written last: where it is, joining was complete.
 """
 
+import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 import yaml
 
+from wherry.api.yaml_text import spell
 from wherry.cli.layout import Host
 from wherry.cli.plan import at
+from wherry.process.config_file import parse_config
 
+log = logging.getLogger(__name__)
 FILE_NAME = "machine.yaml"
 _HEAD = "# Written by 'wherry join': defaults of 'wherry up --data-dir' with this directory.\n"
 
@@ -48,26 +53,31 @@ def format_machine(machine: JoinedMachine) -> bytes:
 
 def with_flag(data: bytes, flag: str, value: str) -> bytes:
     """Return a complete file with one flag set."""
-    return (_HEAD + yaml.safe_dump({**yaml.safe_load(data), flag: value}, sort_keys=False)).encode()
+    return (_HEAD + yaml.safe_dump({**_values(data), flag: value}, sort_keys=False)).encode()
 
 
 def parse_machine(data: bytes) -> JoinedMachine | None:
     """Read the file; None where it is not there (b"") or is not ours."""
     try:
-        values: Any = yaml.safe_load(data)
-    except yaml.YAMLError:
-        return None
-    if not isinstance(values, dict):
+        values = _values(data)
+    except ValueError as error:
+        log.warning("%s is ignored: %s", FILE_NAME, error)
         return None
     doors, roles = values.pop("apiserver", []), values.pop("role", ["node"])
     name, address = values.pop("name", ""), values.pop("address", "")
+    roles = [roles] if isinstance(roles, str) else roles
+    doors = [doors] if isinstance(doors, str) and ":" in doors else doors
     if not name or not address or not isinstance(doors, list) or not isinstance(roles, list):
         return None
     if not doors and "master" not in roles:
         return None
-    flags = {str(k): v for k, v in values.items() if k != "runtime" and isinstance(v, str | int)}
-    host = Host(str(name), str(address))
-    return JoinedMachine(host, tuple(map(str, doors)), tuple(map(str, roles)), flags)
+    flags = {k: v for k, v in values.items() if k != "runtime" and isinstance(v, str | int)}
+    host = Host(spell(name), spell(address))
+    return JoinedMachine(host, tuple(map(spell, doors)), tuple(map(spell, roles)), flags)
+
+
+def _values(data: bytes) -> dict[str, Any]:
+    return parse_config(data, dict[str, Any], partial(log.warning, "%s: %s", FILE_NAME))
 
 
 def doors(addresses: Sequence[str], port: int, *, first: str) -> tuple[str, ...]:

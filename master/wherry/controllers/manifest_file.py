@@ -8,14 +8,22 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-import orjson
-
-from wherry.api.errors import UnreadableError
 from wherry.api.kinds import Kind
-from wherry.api.yaml_text import Document, decode_all
+from wherry.api.yaml_text import Document
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.process.config_file import Warn, documents, is_json, name_repeats
 from wherry.process.text import decode
 
+NO_OBJECTS: Final = "{apiVersion: v1, kind: List, items: []}"
+"""A file that names no object on purpose, which an empty file cannot show."""
+_HOLD_DATA: Final = frozenset(
+    {
+        ("", "Namespace"),
+        ("", "PersistentVolume"),
+        ("", "PersistentVolumeClaim"),
+        ("apiextensions.k8s.io", "CustomResourceDefinition"),
+    }
+)
 _KINDS: Final = {(kind.api_version, kind.kind): kind for kind in BUILT_IN}
 _GROUPS: Final = frozenset(kind.group for kind in BUILT_IN)
 CustomKinds = Callable[[str, str], Kind | None]
@@ -27,7 +35,7 @@ def no_custom_kinds(_api_version: str, _kind: str) -> None:
 
 
 class ManifestError(ValueError):
-    """The file cannot be applied; the message begins with the line."""
+    """The file cannot be applied; the message begins with the line, if there is one."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -41,6 +49,11 @@ class Identity:
     @property
     def _key(self) -> tuple[str, ...]:
         return self.kind.group, self.kind.kind, self.namespace, self.name
+
+    @property
+    def holds_data(self) -> bool:
+        """Tell whether deleting it takes along what no file can bring back."""
+        return (self.kind.group, self.kind.kind) in _HOLD_DATA
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Identity) and self._key == other._key
@@ -63,41 +76,35 @@ class Manifest:
     line: int
 
 
-def parse(data: bytes, custom: CustomKinds = no_custom_kinds) -> list[Manifest]:
+def parse(
+    data: bytes, custom: CustomKinds = no_custom_kinds, warn: Warn = lambda _: None
+) -> list[Manifest]:
     """Return the objects of a YAML or JSON file, Namespaces first.
 
+    A repeated key is an error in YAML. In JSON the later value counts, and `warn` is told.
+
     Raises:
-        ManifestError: the file cannot be read, or a document is no object of a possible kind.
+        ManifestError: the file is empty or cannot be read, or a document is no object of a
+            possible kind.
     """
     try:
-        documents = decode_all(_as_yaml(decode(data)))
-    except UnreadableError as error:
-        raise ManifestError(error.message.removeprefix("yaml: ")) from error
+        text = decode(data)
+        given = documents(text)
+        lenient = is_json(text)
+        for document in given:
+            name_repeats(document, warn if lenient else None)
     except ValueError as error:
         raise ManifestError(str(error)) from error
-    found = [
-        _manifest(obj, document.line, custom)
-        for document in documents
-        if document.value is not None
-        for obj in _objects(document)
-    ]
+    if not given:
+        raise ManifestError(
+            f"the file is empty; remove it to keep its objects, or write {NO_OBJECTS} to delete them"
+        )
+    found = [_manifest(obj, each.line, custom) for each in given for obj in _objects(each)]
     return sorted(found, key=lambda each: each.identity.kind.kind != "Namespace")
-
-
-def _as_yaml(text: str) -> bytes:
-    """Return a text as it is, or JSON in a form that is YAML too: that forbids indentation by tabs."""
-    if text.lstrip().startswith("{"):
-        try:
-            return orjson.dumps(orjson.loads(text))
-        except (ValueError, TypeError):  # it is YAML, or broken: the reader says where
-            pass
-    return text.encode()
 
 
 def _objects(document: Document) -> Iterator[Any]:
     """Yield the document's object, or those of its List."""
-    if document.duplicates:
-        raise ManifestError(document.duplicates[0])
     value = document.value
     if (
         isinstance(value, dict)
@@ -157,8 +164,9 @@ def from_text(text: str, custom: CustomKinds) -> dict[Identity, str]:
     """Read what `to_text` wrote; lines that make no sense are left out."""
     found = {}
     for line in text.splitlines():
-        version, kind_name, path, uid, *_ = [*line.split(" "), "", "", ""]
-        kind = _kind(version, kind_name, custom) if uid else None
+        version, kind_name, rest = [*line.split(" ", 2), "", ""][:3]
+        path, _, uid = rest.rpartition(" ")  # the name of a role may have spaces
+        kind = _kind(version, kind_name, custom) if path and uid else None
         if kind is not None:
             namespace, _, name = path.rpartition("/")
             found[Identity(kind, namespace, name)] = uid

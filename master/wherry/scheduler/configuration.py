@@ -18,16 +18,18 @@ What each plugin's args mean is in `wherry.scheduler.profiles`. Messages are tho
 scheduler.
 """
 
+import logging
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 import msgspec
-import yaml
 
 from wherry.api.duration import parse_duration
-from wherry.process.config import one_line
+from wherry.api.objects.view import null_free
+from wherry.process import config_file
 
+log = logging.getLogger(__name__)
 GROUP: Final = "kubescheduler.config.k8s.io"
 KIND: Final = "KubeSchedulerConfiguration"
 NAMESPACE: Final = "kube-system"
@@ -145,13 +147,17 @@ def published(found: Mapping[str, Any] | None, scheduler_name: str) -> str:
     return msgspec.json.encode(document).decode()
 
 
-def read_document(text: str) -> Any:
-    """Return what the YAML says if it is a KubeSchedulerConfiguration, else None."""
-    try:
-        found = yaml.safe_load(text)
-    except yaml.YAMLError as error:
-        raise ValueError(one_line(error)) from error
-    return found if isinstance(found, dict) and "kind" in found else None
+def read_document(text: str, warn: config_file.Warn = log.warning) -> Any:
+    """Return what the YAML says if it is a KubeSchedulerConfiguration, else None.
+
+    Raises:
+        ValueError: it is no YAML.
+    """
+    found = config_file.document(text)
+    if not (isinstance(found.value, dict) and "kind" in found.value):
+        return None
+    config_file.name_repeats(found, warn)
+    return null_free(found.value)
 
 
 def decode(found: Any) -> Document:
@@ -160,7 +166,7 @@ def decode(found: Any) -> Document:
     Raises:
         ValueError: what is wrong, one line for each mistake.
     """
-    version, kind = str(found.get("apiVersion", "")), str(found["kind"])
+    version, kind = str(found.get("apiVersion", "")), str(found.get("kind", ""))
     if (version, kind) != (f"{GROUP}/v1", KIND):
         raise ValueError(f'no kind "{kind}" is registered for version "{version}"')
     document = convert(found, Document)
@@ -176,8 +182,8 @@ def convert(found: Any, section: type[T]) -> T:
         ValueError: a field is unknown or has another type.
     """
     try:
-        return msgspec.convert(found, section)
-    except msgspec.ValidationError as error:
+        return config_file.convert(found, section)
+    except ValueError as error:
         unknown = _UNKNOWN.fullmatch(str(error))
         if unknown is None:
             raise ValueError(str(error).replace("`$.", "`")) from error

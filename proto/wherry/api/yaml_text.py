@@ -4,10 +4,13 @@ A library loader would compose first and resolve aliases as shared objects, whic
 nothing to build and gigabytes to write out ("billion laughs"). Here every alias is paid for
 with the size of what it stands for. Only what JSON can say is understood: no tags, no
 timestamps, keys are strings. Booleans are those of YAML 1.1, as in Go's sigs.k8s.io/yaml.
+
+`decode` reads request bodies. `decode_all` reads files, for `wherry.process.config_file`.
 """
 
+import contextlib
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -18,8 +21,9 @@ from wherry.api.errors import UnreadableError
 MAX_DEPTH = 128
 """The encoder gives up at 254 levels, the decoder at 1024, Python at its recursion limit. No
 Kubernetes type comes near 128, so deeper request bodies and patch results are refused."""
-MAX_NODES = 300_000
-"""Values in a document, aliases counted with all that they stand for, and long texts as many."""
+MAX_ALIASED = 300_000
+"""Values that the aliases of a document stand for, a long text counted as many. Values that are
+written out are not counted: the size of the text bounds them."""
 _NODE_CHARACTERS = 32
 """Text that counts as another value: an alias of a megabyte is five bytes in a list."""
 
@@ -41,19 +45,46 @@ class _Open:
     value: dict[str, Any] | list[Any]
     anchor: str | None
     size_before: int
+    line: int
+    height: int = 1
+    """Levels of collections, this one included."""
     key: str | None = None
+    key_line: int = 0
+    key_lines: dict[str, int] = field(default_factory=dict)
     merging: bool = False
     """The key is a plain `<<`: what follows are defaults for this mapping."""
     merged: list[dict[str, Any]] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
+class Repeat:
+    """A key that stands twice in one mapping; the later value counts."""
+
+    key: str
+    line: int
+    earlier_line: int
+    value_line: int
+
+    def __str__(self) -> str:
+        """Return Kubernetes' message, which names the line of the value."""
+        return f'line {self.value_line}: key "{self.key}" already set in map'
+
+
+@dataclass(frozen=True, slots=True)
 class Document:
-    """One document of a stream: its value, its first line, and a message for each repeated key."""
+    """One document of a stream.
+
+    Attributes:
+        value: What it says.
+        line: Where it begins.
+        repeats: The repeated keys, at any depth.
+        entries: Line, key and value of each entry of the outermost mapping, repeated ones too.
+    """
 
     value: Any
     line: int
-    duplicates: list[str]
+    repeats: list[Repeat]
+    entries: list[tuple[int, str, Any]]
 
 
 def decode(data: bytes) -> tuple[Any, list[str]]:
@@ -63,59 +94,77 @@ def decode(data: bytes) -> tuple[Any, list[str]]:
         UnreadableError: The text is not YAML, not JSON-like, or larger than the bounds.
     """
     builder = _Builder()
-    for event in _events(data):
-        builder.take(event)
-    return builder.document, builder.duplicates
+    try:
+        for event in yaml.parse(data, Loader=_LOADER):
+            builder.take(event)
+    except (yaml.YAMLError, UnicodeDecodeError) as error:
+        raise UnreadableError(f"yaml: {_why(error)}") from error
+    return builder.document, [str(repeat) for repeat in builder.repeats]
 
 
-def decode_all(data: bytes) -> list[Document]:
-    """Return all documents of a stream, for each of which the bounds count anew.
+def decode_all(text: str, *, as_written: bool = False) -> list[Document]:
+    """Return all documents of a file, for each of which the bounds count anew.
+
+    Args:
+        text: The file.
+        as_written: Lose no spelling, so that the type of a field can decide later. A scalar is a
+            number or a boolean only if `spell` gives its text back: `12` and `true` are, while
+            `012`, `1.10` and `yes` stay texts. Tags are ignored.
 
     Raises:
         UnreadableError: As `decode`; nothing of the stream is returned then.
     """
+    try:
+        return _documents(yaml.parse(text, Loader=_LOADER), as_written=as_written)
+    except yaml.YAMLError as error:
+        if as_written:  # PyYAML's own parser also takes `{key:}`, which libyaml refuses
+            with contextlib.suppress(yaml.YAMLError, ValueError):
+                return _documents(yaml.parse(text, Loader=yaml.SafeLoader), as_written=True)
+        raise UnreadableError(f"yaml: {_why_in_file(error, text)}") from error
+
+
+def spell(value: str | float) -> str:
+    """Return the text of a scalar that was read `as_written`."""
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _documents(events: Iterable[yaml.Event], *, as_written: bool) -> list[Document]:
     found: list[Document] = []
     builder, line = _Builder(), 0
-    for event in _events(data):
+    for event in events:
         if isinstance(event, yaml.DocumentStartEvent):
-            builder, line = _Builder(), 0
+            builder, line = _Builder(as_written=as_written), 0
         elif isinstance(event, yaml.DocumentEndEvent):
-            found.append(Document(builder.document, line, builder.duplicates))
+            found.append(Document(builder.document, line, builder.repeats, builder.entries))
         else:
             line = line or _line(event)
             builder.take(event)
     return found
 
 
-def _events(data: bytes) -> Iterator[yaml.Event]:
-    try:
-        yield from yaml.parse(data, Loader=_LOADER)
-    except (yaml.YAMLError, UnicodeDecodeError) as error:
-        raise UnreadableError(f"yaml: {_why(error)}") from error
-
-
 class _Builder:
-    def __init__(self) -> None:
+    def __init__(self, *, as_written: bool = False) -> None:
         self.document: Any = None
-        self.duplicates: list[str] = []
+        self.repeats: list[Repeat] = []
+        self.entries: list[tuple[int, str, Any]] = []
+        self._as_written = as_written
         self._open: list[_Open] = []
-        self._anchors: dict[str, tuple[Any, int]] = {}
+        self._anchors: dict[str, tuple[Any, int, int]] = {}  # value, size, height
         self._size = 0
+        self._aliased = 0
         self._documents = 0
 
     def take(self, event: yaml.Event) -> None:
         """Add what one event says."""
         if isinstance(event, yaml.ScalarEvent):
-            value = _scalar(event)
+            value = _written(event) if self._as_written else _scalar(event)
             size = 1 + len(event.value) // _NODE_CHARACTERS
             if event.anchor:
-                self._anchors[event.anchor] = (value, size)
-            self._add(value, size, event, text=event.value)
+                self._anchors[event.anchor] = (value, size, 0)
+            self._size += size
+            self._add(value, event, _line(event), text=event.value)
         elif isinstance(event, yaml.AliasEvent):
-            if event.anchor not in self._anchors:
-                raise _unreadable(event, f"unknown anchor '{event.anchor}' referenced")
-            value, size = self._anchors[event.anchor]
-            self._add(value, size, event, text=value if isinstance(value, str) else None)
+            self._alias(event)
         elif isinstance(event, yaml.MappingStartEvent | yaml.SequenceStartEvent):
             self._begin(event)
         elif isinstance(event, yaml.CollectionEndEvent):
@@ -125,31 +174,45 @@ class _Builder:
             if self._documents > 1:
                 raise _unreadable(event, "expected a single document in the stream")
 
+    def _alias(self, event: yaml.AliasEvent) -> None:
+        if event.anchor not in self._anchors:
+            raise _unreadable(event, f"unknown anchor '{event.anchor}' referenced")
+        value, size, height = self._anchors[event.anchor]
+        self._size += size
+        self._aliased += size
+        if self._aliased > MAX_ALIASED:
+            raise _unreadable(event, "document contains excessive aliasing")
+        if len(self._open) + height > MAX_DEPTH:
+            raise _unreadable(event, f"exceeded max depth of {MAX_DEPTH}")
+        self._grow(height)
+        self._add(value, event, _line(event), text=value if isinstance(value, str) else None)
+
     def _begin(self, event: yaml.MappingStartEvent | yaml.SequenceStartEvent) -> None:
-        if event.tag not in _COLLECTION_TAGS:
+        if event.tag not in _COLLECTION_TAGS and not self._as_written:
             raise _unreadable(event, f"cannot decode {event.tag}")
         if len(self._open) >= MAX_DEPTH:
             raise _unreadable(event, f"exceeded max depth of {MAX_DEPTH}")
         if self._open and isinstance(self._open[-1].value, dict) and self._open[-1].key is None:
             raise _unreadable(event, "invalid map key")
         value: dict[str, Any] | list[Any] = {} if isinstance(event, yaml.MappingStartEvent) else []
-        self._open.append(_Open(value, event.anchor, self._size))
+        self._open.append(_Open(value, event.anchor, self._size, _line(event)))
+        self._size += 1
 
     def _end(self, event: yaml.Event) -> None:
         done = self._open.pop()
-        size = self._size - done.size_before + 1
         if isinstance(done.value, dict):
             for base in done.merged:
                 done.value = {**base, **done.value}
         if done.anchor:
-            self._anchors[done.anchor] = (done.value, size)
-        self._size -= size - 1  # counted again, as one value, where it is added
-        self._add(done.value, size, event, text=None)
+            self._anchors[done.anchor] = (done.value, self._size - done.size_before, done.height)
+        self._grow(done.height)
+        self._add(done.value, event, done.line, text=None)
 
-    def _add(self, value: Any, size: int, event: yaml.Event, *, text: str | None) -> None:
-        self._size += size
-        if self._size > MAX_NODES:
-            raise _unreadable(event, "document contains excessive aliasing")
+    def _grow(self, height: int) -> None:
+        if self._open:
+            self._open[-1].height = max(self._open[-1].height, height + 1)
+
+    def _add(self, value: Any, event: yaml.Event, line: int, *, text: str | None) -> None:
         if not self._open:
             self.document = value
             return
@@ -159,16 +222,18 @@ class _Builder:
         elif top.key is None:
             if text is None:
                 raise _unreadable(event, "invalid map key")
-            top.key = text
+            top.key, top.key_line = text, line
             plain = isinstance(event, yaml.ScalarEvent) and event.implicit[0]
             top.merging = plain and text == "<<"
         else:
-            self._set(top, top.key, value, event)
+            self._set(top, top.key, value, event, line)
             top.key = None
 
-    def _set(self, top: _Open, key: str, value: Any, event: yaml.Event) -> None:
+    def _set(self, top: _Open, key: str, value: Any, event: yaml.Event, line: int) -> None:
         if not isinstance(top.value, dict):
             return
+        if len(self._open) == 1:
+            self.entries.append((top.key_line, key, value))
         if top.merging:
             bases = value if isinstance(value, list) else [value]
             if not all(isinstance(base, dict) for base in bases):
@@ -176,8 +241,8 @@ class _Builder:
             top.merged += bases
             return
         if key in top.value:
-            self.duplicates.append(f'line {_line(event)}: key "{key}" already set in map')
-        top.value[key] = value
+            self.repeats.append(Repeat(key, top.key_line, top.key_lines[key], line))
+        top.value[key], top.key_lines[key] = value, top.key_line
 
 
 def _why(error: Exception) -> str:
@@ -189,6 +254,15 @@ def _why(error: Exception) -> str:
     return f"line {mark.line + 1}: {problem}"
 
 
+def _why_in_file(error: yaml.YAMLError, text: str) -> str:
+    if not isinstance(error, yaml.MarkedYAMLError) or error.problem_mark is None:
+        return _why(error)
+    mark, lines = error.problem_mark, text.split("\n")
+    line = min(mark.line + 1, len(lines))  # libyaml puts the end of a file on a line of its own
+    is_tab = lines[line - 1][mark.column : mark.column + 1] == "\t"
+    return f"line {line}: {'a tab; use spaces instead' if is_tab else error.problem}"
+
+
 def _unreadable(event: yaml.Event, why: str) -> UnreadableError:
     return UnreadableError(f"yaml: line {_line(event)}: {why}")
 
@@ -197,10 +271,20 @@ def _line(event: yaml.Event) -> int:
     return event.start_mark.line + 1 if event.start_mark else 0
 
 
+def _written(event: yaml.ScalarEvent) -> Any:
+    text: str = event.value
+    if event.tag is None and event.implicit[0]:
+        value = guess(text)
+        return value if value is None or spell(value) == text else text
+    if event.tag == "tag:yaml.org,2002:null":
+        return None
+    return text.encode("utf-16", "surrogatepass").decode("utf-16")  # joins `\ud83d\ude80`
+
+
 def _scalar(event: yaml.ScalarEvent) -> Any:
     text: str = event.value
     if event.tag is None and event.implicit[0]:
-        return _plain(text)
+        return guess(text)
     if event.tag in (None, "!", "tag:yaml.org,2002:str"):
         return text
     return _tagged(event, text)
@@ -208,7 +292,7 @@ def _scalar(event: yaml.ScalarEvent) -> Any:
 
 def _tagged(event: yaml.ScalarEvent, text: str) -> Any:
     """Accept the tags of JSON's own types, if the text is of that type."""
-    value = _plain(text)
+    value = guess(text)
     wanted = {"int": int, "float": (int, float), "bool": bool, "null": type(None)}
     name = str(event.tag).removeprefix("tag:yaml.org,2002:")
     if name == "binary":
@@ -218,7 +302,8 @@ def _tagged(event: yaml.ScalarEvent, text: str) -> Any:
     return value
 
 
-def _plain(text: str) -> Any:
+def guess(text: str) -> Any:
+    """Return what YAML makes of a scalar without quotes."""
     if text in _NULL:
         return None
     if text in _TRUE or text in _FALSE:

@@ -91,8 +91,12 @@ def read_flags(command: click.Command, path: Path) -> dict[str, Any]:
     Raises:
         click.BadParameter: it cannot be read, or holds what is no flag.
     """
+
+    def warn(message: str) -> None:
+        click.echo(f"Warning: {path}: {message}", err=True)
+
     try:
-        return parse_flags(command, read_text(path), home=str(Path.home()))
+        return parse_flags(command, read_text(path), home=str(Path.home()), warn=warn)
     except ConfigError as error:
         raise click.BadParameter(str(error)) from error
     except ValueError as error:

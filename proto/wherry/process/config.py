@@ -11,21 +11,25 @@ Every value counts as if it were typed on the command line: what YAML makes of `
     address:                    (nothing: as if the key were not there)
 """
 
-from typing import Any, Final
+from typing import Any
 
 import click
 import yaml
 
-_NULL: Final = "tag:yaml.org,2002:null"
+from wherry.api.yaml_text import spell
+from wherry.process.config_file import Warn, document, name_repeats
 
 
-def parse_flags(command: click.Command, text: str, *, home: str) -> dict[str, Any]:
+def parse_flags(
+    command: click.Command, text: str, *, home: str, warn: Warn | None = None
+) -> dict[str, Any]:
     """Return the values of a command's flags, by parameter name.
 
     Args:
         command: Whose flags they are.
         text: The file.
         home: What `~` at the beginning of a path stands for.
+        warn: Is told of a key that is repeated after it stood without a value.
 
     Raises:
         ValueError: the text is no such file; the message names line and key.
@@ -36,49 +40,41 @@ def parse_flags(command: click.Command, text: str, *, home: str) -> dict[str, An
         if isinstance(parameter, click.Option) and parameter.expose_value
         for spelling in (*parameter.opts, *parameter.secondary_opts)
     }
-    given = _entries(text)
-    if unknown := sorted({key for key, _ in given} - set(options)):
+    file = document(text)
+    if not isinstance(file.value, dict | None):
+        raise ValueError("expected a mapping of flags to values")  # noqa: TRY004  # a file's content is no type of ours
+    given = [(line, key.lstrip("-").replace("_", "-"), value) for line, key, value in file.entries]
+    if unknown := sorted({key for _, key, _ in given} - set(options)):
         raise ValueError(f"no such flag: {', '.join(unknown)}")
     found: dict[str, Any] = {}
-    for key, node in given:
+    for line, key, value in given:
         option, negated = options[key]
-        where = f"line {node.start_mark.line + 1}: {key}"
+        where = f"line {line}: {key}"
         if option.name in found:
             raise ValueError(f"{where}: this flag was given before")
-        if node.tag != _NULL and node.value != []:
+        if value not in (None, []):
             try:
-                found[option.name or ""] = _value(option, node, home, negated=negated)
+                found[option.name or ""] = _value(option, value, home, negated=negated)
             except click.BadParameter as error:
                 raise ValueError(f"{where}: {error.message}") from error
+    name_repeats(file, warn)
     return found
 
 
-def _entries(text: str) -> list[tuple[str, Any]]:
-    try:
-        root = yaml.compose(text, yaml.SafeLoader)
-    except yaml.YAMLError as error:
-        raise ValueError(one_line(error)) from error
-    if root is None or root.tag == _NULL:
-        return []
-    if not isinstance(root, yaml.MappingNode):
-        raise ValueError("expected a mapping of flags to values")  # noqa: TRY004  # a file's content is no type of ours
-    return [(str(key.value).lstrip("-").replace("_", "-"), node) for key, node in root.value]
-
-
-def _value(option: click.Option, node: Any, home: str, *, negated: bool) -> Any:
-    if isinstance(node, yaml.SequenceNode) and option.multiple:
-        return [_text(option, item, home) for item in node.value]
-    text = _text(option, node, home)
+def _value(option: click.Option, value: Any, home: str, *, negated: bool) -> Any:
+    if isinstance(value, list) and option.multiple:
+        return [_text(option, item, home) for item in value if item is not None]
+    text = _text(option, value, home)
     if option.is_bool_flag:
         return click.BOOL.convert(text, None, None) is not negated
     return [text] if option.multiple else text
 
 
-def _text(option: click.Option, node: Any, home: str) -> str:
-    if not isinstance(node, yaml.ScalarNode):
-        kind = "a list" if isinstance(node, yaml.SequenceNode) else "a mapping"
+def _text(option: click.Option, value: Any, home: str) -> str:
+    if isinstance(value, list | dict):
+        kind = "a list" if isinstance(value, list) else "a mapping"
         raise click.BadParameter(f"expected one value, found {kind}")
-    text = str(node.value)
+    text = spell(value)
     if isinstance(option.type, click.Path) and (text == "~" or text.startswith("~/")):
         return home + text[1:]
     return text

@@ -11,7 +11,6 @@ import pytest
 from node_storage import FakeMounter
 
 from wherry.agent.checkpoint import DiskCheckpoint
-from wherry.agent.config_file import parse_file
 from wherry.agent.env_file import read_env_file
 from wherry.agent.environment import ContainerConfigError
 from wherry.agent.plan import Rejection
@@ -19,6 +18,7 @@ from wherry.agent.pod_json import decode_pod, pod_json
 from wherry.agent.registries.config import Registries, render
 from wherry.agent.static.manifest import static_pod
 from wherry.api.errors import ConfigError
+from wherry.process.config_file import parse_config
 
 POD = (
     "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec:\n  containers: [{name: c, image: i}]\n"
@@ -44,7 +44,8 @@ def test_a_static_pod_is_the_same_however_it_is_saved(encoding: str) -> None:
     ("text", "why"),
     [
         ("", "expected apiVersion v1 and kind Pod"),
-        ("[", "yaml: line"),
+        ("[", "line 1: did not find"),
+        (f"{POD}\thostPID: true", "line 6: a tab; use spaces instead"),
         ("- 1", "Expected `object`"),
         (f"{POD}---\n{POD}", "expected one document"),
         (POD.replace("web", "../web"), "metadata.name: Invalid value"),
@@ -61,7 +62,7 @@ def test_what_is_no_static_pod(text: str, why: str) -> None:
 
 
 def test_mirrors_keep_their_order_and_logins_their_server() -> None:
-    registries = parse_file(REGISTRIES, Registries)
+    registries = parse_config(REGISTRIES, Registries)
     files = render(registries, str.encode)
     hosts = tomllib.loads(files["docker.io/hosts.toml"].decode())["host"]
     assert list(hosts) == ["https://cache.test/v2/hub", "http://plain.test:5000"]
@@ -90,8 +91,8 @@ def test_mirrors_keep_their_order_and_logins_their_server() -> None:
     ],
 )
 def test_what_is_no_registries_yaml(text: str, why: str) -> None:
-    with pytest.raises(ConfigError, match=why):
-        parse_file(text.encode(), Registries)
+    with pytest.raises(ValueError, match=why):
+        parse_config(text.encode(), Registries)
 
 
 def test_env_files(tmp_path: Path) -> None:

@@ -195,6 +195,18 @@ def test_yaml_aliases_are_paid_for() -> None:
         decode_body("\n".join(lines).encode(), "application/yaml", strict=False)
 
 
+def test_values_that_are_written_out_are_no_aliases() -> None:
+    body = b"a: [" + b"x," * 300_001 + b"]"
+    value, _ = decode_body(body, "application/yaml", strict=True)
+    assert len(value["a"]) == 300_001
+
+
+def test_aliases_count_towards_the_depth() -> None:
+    body = f"a: &a {'[' * 100}{']' * 100}\nb: {'[' * 100}*a{']' * 100}"
+    with pytest.raises(BadRequestError, match="line 2: exceeded max depth"):
+        decode_body(body.encode(), "application/yaml", strict=False)
+
+
 def test_long_texts_are_paid_for_with_every_alias() -> None:
     body = b'a: &a "' + b"x" * 1_000_000 + b'"\nb: [' + b"*a, " * 20_000 + b"]\n"
     with pytest.raises(BadRequestError, match="excessive aliasing"):

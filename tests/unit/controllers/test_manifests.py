@@ -11,12 +11,18 @@ import yaml
 from registry_world import World, in_world
 from widgets import V1, V2, definition, version
 
-from wherry.api.kinds import CONFIG_MAP, EVENT, NAMESPACE
+from wherry.api.kinds import (
+    CONFIG_MAP,
+    EVENT,
+    NAMESPACE,
+    PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
+)
 from wherry.client.events import EventRecorder
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.manifest_file import ManifestError, parse
-from wherry.controllers.manifests import NAME, Manifests, record_name
+from wherry.controllers.manifests import NAME, RETRY_S, Manifests, record_name
 
 TWO = """\
 # a shop
@@ -43,8 +49,12 @@ ITEM = '{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "w\
         pytest.param(TWO.replace("\n", "\r\n").encode("utf-8-sig"), BOTH, id="Notepad"),
         pytest.param(TWO.encode("utf-16"), BOTH, id="PowerShell"),
         pytest.param((LIST % ITEM).encode(), [(1, "apps/v1 Deployment default/w😀")], id="JSON"),
-        pytest.param(b"# nothing\n", [], id="a comment"),
-        pytest.param(b"", [], id="empty"),
+        pytest.param((LIST % "").encode(), [], id="an empty List"),
+        pytest.param(
+            (LIST % ITEM.replace('"kind"', '"kind": "Pod", "kind"')).encode(),
+            [(1, "apps/v1 Deployment default/w😀")],
+            id="JSON with a repeated key",
+        ),
     ],
 )
 def test_files_as_people_save_them(data: bytes, want: list[tuple[int, str]]) -> None:
@@ -54,8 +64,11 @@ def test_files_as_people_save_them(data: bytes, want: list[tuple[int, str]]) -> 
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        (TWO + "  name: twice\n", 'line 12: key "name" already set in map'),
-        (TWO + "\tx: 1\n", "line 12: found a tab character that violates indentation"),
+        (
+            TWO + "  name: twice\n",
+            'line 12: key "name" already set in map, in line 11; merge the two',
+        ),
+        (TWO + "\tx: 1\n", "line 12: a tab; use spaces instead"),
         (TWO + "---\n- 1\n", "line 13: expected an object with apiVersion, kind and metadata"),
         (TWO + "---\nkind: Pod\n", "line 13: apiVersion and kind are required"),
         (
@@ -162,9 +175,169 @@ def test_a_broken_file_is_reported_and_stops_no_other(tmp_path: Path) -> None:
             f"{tmp_path}/b.yaml: line 6: v1 ConfigMap default/Bad: " in told["manifest-b.yaml"][1]
         )
         assert told["manifest-c.yaml"][0] == "AppliedManifest"
-        (tmp_path / "b.yaml").write_text("")
+        (tmp_path / "a.yaml").unlink()
+        (tmp_path / "b.yaml").write_text(LIST % "")
         os.utime(tmp_path / "b.yaml", (1, 1))
         assert await seen() == {"z": "1"}
+
+    play(tmp_path, story)
+
+
+Seen = Callable[[], Awaitable[dict[str, str]]]
+
+
+async def warnings(w: World) -> dict[str, str]:
+    events = await w.objects(EVENT, "kube-system")
+    return {e["reason"]: e["message"] for e in events if e["type"] == "Warning"}
+
+
+@pytest.mark.parametrize(
+    "spoil",
+    [
+        pytest.param(lambda path: path.write_text(config_map("b") + "x: [oops"), id="invalid"),
+        pytest.param(lambda path: path.write_text(""), id="empty"),
+        pytest.param(lambda path: path.write_text("# generated\n---\n"), id="only a header"),
+        pytest.param(lambda path: path.symlink_to("absent-disk/new.yaml"), id="a broken link"),
+    ],
+)
+def test_nothing_is_pruned_while_a_file_is_unknown(
+    tmp_path: Path, spoil: Callable[[Path], object]
+) -> None:
+    old, new = tmp_path / "old.yaml", tmp_path / "new.yaml"
+
+    async def story(w: World, seen: Seen) -> None:
+        old.write_text("---\n".join(map(config_map, "abc")))
+        assert (await seen()).keys() == {"a", "b", "c"}
+        moved = await w.get(CONFIG_MAP, "b", "default")
+        spoil(new)
+        old.write_text(config_map("a"))
+        assert (await seen()).keys() == {"a", "b", "c"}
+        assert f"while {new} is empty, invalid or" in (await warnings(w))["PruneDeferred"]
+        new.unlink()
+        new.write_text(config_map("b"))
+        assert (await seen()).keys() == {"a", "b"}
+        assert await w.get(CONFIG_MAP, "b", "default") == moved
+
+    play(tmp_path, story)
+
+
+def test_an_emptied_file_keeps_its_objects_and_its_record(tmp_path: Path) -> None:
+    file = tmp_path / "app.yaml"
+
+    async def story(w: World, seen: Seen) -> None:
+        file.write_text("---\n".join(map(config_map, "ab")))
+        await seen()
+        file.write_text("")
+        assert (await seen()).keys() == {"a", "b"}
+        assert "the file is empty" in (await warnings(w))["ParseManifestFailed"]
+        file.write_text(config_map("a"))
+        assert (await seen()).keys() == {"a"}
+
+    play(tmp_path, story)
+
+
+def test_files_are_read_again_before_a_deletion(tmp_path: Path) -> None:
+    old, new = tmp_path / "old.yaml", tmp_path / "new.yaml"
+
+    async def story(_: World, seen: Seen) -> None:
+        old.write_text("---\n".join(map(config_map, "ab")))
+        new.write_text(config_map("c"))
+        os.utime(new, (1, 1))
+        await seen()
+        new.write_text(config_map("b"))
+        os.utime(new, (1, 1))  # as some archives set it; the size is the same too
+        old.write_text(config_map("a"))
+        assert "b" in await seen()
+
+    play(tmp_path, story)
+
+
+def test_what_holds_data_is_never_pruned(tmp_path: Path) -> None:
+    size, modes = {"storage": "1Gi"}, {"accessModes": ["ReadWriteOnce"]}
+    specs = {
+        NAMESPACE: {},
+        PERSISTENT_VOLUME: {**modes, "capacity": size, "hostPath": {"path": "/data"}},
+        PERSISTENT_VOLUME_CLAIM: {**modes, "resources": {"requests": size}},
+    }
+    objects = [
+        {"apiVersion": "v1", "kind": kind.kind, "metadata": {"name": "data"}, "spec": spec}
+        for kind, spec in specs.items()
+    ]
+
+    async def story(w: World, seen: Seen) -> None:
+        text = yaml.safe_dump_all([*objects, definition(version())])
+        (tmp_path / "a.yaml").write_text(f"{text}---\n{config_map('a')}")
+        assert await seen() == {"a": "1"}
+        (tmp_path / "a.yaml").write_text(LIST % "")
+        assert await seen() == {}
+        for kind in specs:
+            kept = await w.get(kind, "data", "default" if kind.namespaced else "")
+            assert "deletionTimestamp" not in kept["metadata"]
+        assert await w.objects(V1) == []  # the kind is still served
+        events = await w.objects(EVENT, "kube-system")
+        assert [e["reason"] for e in events].count("PruneSkipped") == 4
+
+    play(tmp_path, story)
+
+
+def test_another_file_of_the_same_name_inherits_nothing(tmp_path: Path) -> None:
+    file = tmp_path / "app.yaml"
+
+    async def story(_: World, seen: Seen) -> None:
+        file.write_text(config_map("a"))
+        await seen()
+        file.unlink()
+        await seen()
+        file.write_text(config_map("bb"))
+        assert (await seen()).keys() == {"a", "bb"}
+
+    play(tmp_path, story)
+
+
+def test_records_of_an_earlier_leader(tmp_path: Path) -> None:
+    """They have the form that release 8e0634af writes."""
+
+    async def main(w: World) -> None:
+        async def applied(file: str, *names: str) -> None:
+            made = [await w.create(CONFIG_MAP, "default", name=n, data={"v": "1"}) for n in names]
+            lines = [
+                f"v1 ConfigMap default/{o['metadata']['name']} {o['metadata']['uid']}" for o in made
+            ]
+            data = {"source": file, "objects": "\n".join(lines)}
+            await w.create(CONFIG_MAP, "kube-system", name=f"manifest-{file}", data=data)
+
+        await w.create(NAMESPACE, name="kube-system")
+        await applied("removed.yaml", "orphan")
+        await applied("skipped.yaml", "paused")
+        await applied("app.yaml", "dropped", "remade")
+        await w.create(CONFIG_MAP, "kube-system", name="manifest-mine", data={"source": "mine"})
+        await w.api.delete(CONFIG_MAP, "remade", "default")
+        await w.create(CONFIG_MAP, "default", name="remade", data={"v": "mine"})
+        for name in ("app.yaml", "skipped.yaml", "skipped.yaml.skip"):
+            (tmp_path / name).write_text(config_map("a"))
+        events = EventRecorder(w.api, w.clock, NAME, rng=Random(1))
+        manifests = Manifests(tmp_path, w.api, clock=w.clock, events=events)
+        await manifests.look()
+        await manifests.look()
+        assert {o["metadata"]["name"] for o in await w.objects(CONFIG_MAP)} == {
+            *("a", "orphan", "paused", "remade"),
+            *("manifest-app.yaml", "manifest-skipped.yaml", "manifest-mine"),
+        }
+
+    in_world(main)
+
+
+def test_retries_do_not_bring_back_what_an_administrator_deleted(tmp_path: Path) -> None:
+    late = config_map("late").replace("{name:", "{namespace: shop, name:")
+    (tmp_path / "a.yaml").write_text(f"{config_map('a')}---\n{late}")
+
+    async def story(w: World, seen: Seen) -> None:
+        assert await seen() == {"a": "1"}
+        await w.api.delete(CONFIG_MAP, "a", "default")
+        await w.create(NAMESPACE, name="shop")
+        await asyncio.sleep(RETRY_S)
+        assert await seen() == {}
+        assert await w.get(CONFIG_MAP, "late", "shop")
 
     play(tmp_path, story)
 

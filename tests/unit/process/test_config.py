@@ -65,6 +65,13 @@ def found(tmp_path: Path, text: str, *arguments: str, encoding: str = "utf-8") -
         ("data-dir: a~/x", "data_dir", Path("a~/x")),
         ("", "name", "host"),
         ("# nothing\n---\n", "name", "host"),
+        ("---\nname: a\n---\n", "name", "a"),
+        ("nodes: 2\t# two", "nodes", 2),
+        ("role:\n- a\n- # b", "roles", ("a",)),
+        ("{name: a, role:}", "name", "a"),
+        ("name: !secret 012", "name", "012"),
+        ('{\n\t"name"\n\t: "\\ud83d\\ude80\u2028"\n}', "name", "🚀\u2028"),
+        ('name: "\\ud83d\\ude80"', "name", "🚀"),
     ],
 )
 def test_values(tmp_path: Path, text: str, name: str, value: object) -> None:
@@ -75,6 +82,13 @@ def test_values(tmp_path: Path, text: str, name: str, value: object) -> None:
 def test_files_as_editors_on_windows_save_them(tmp_path: Path, encoding: str) -> None:
     flags = found(tmp_path, "# ノード\r\nnodes: 2\r\nname: worker-1 \r\n", encoding=encoding)
     assert (flags["nodes"], flags["name"]) == (2, "worker-1")
+
+
+def test_a_key_that_first_stood_without_a_value_is_named_and_taken(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert found(tmp_path, "name:\nname: b")["name"] == "b"
+    assert 'config.yaml: line 2: key "name" already set' in capsys.readouterr().err
 
 
 def test_the_command_line_wins(tmp_path: Path) -> None:
@@ -95,7 +109,8 @@ def test_the_command_line_wins(tmp_path: Path) -> None:
         ("colour: red", "no such flag: colour"),
         ("- a", "expected a mapping of flags to values"),
         ("a: [", "line 1: "),
-        ("nodes: 2\t# two", "line 1: a tab; use spaces instead"),
+        ("name: ノード\nrole:\n\t- a", "line 3: a tab; use spaces instead"),
+        ("name: a\n---\nnodes: 2", "line 3: expected one document"),
     ],
 )
 def test_what_is_refused(text: str, said: str) -> None:

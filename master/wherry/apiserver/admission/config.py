@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 
 from wherry.api.errors import ConfigError
-from wherry.apiserver.config_file import read_config
+from wherry.process.config_file import read_config
 from wherry.process.flags import FILE, Flag
 
 _NAMES: Final = Flag(metavar="NAME[,NAME...]")

@@ -11,9 +11,9 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-from wherry.apiserver.config_file import read_config
 from wherry.apiserver.encryption.providers import AesCbc, AesGcm, Identity, Provider
 from wherry.kinds.catalogue import BUILT_IN, KINDS
+from wherry.process.config_file import read_config
 
 REGISTRY: Final = b"/registry/"
 """Only objects below it are encrypted: flannel reads its own keys from the store."""

@@ -4,16 +4,19 @@ import hashlib
 from collections.abc import Iterator
 from typing import Any, Final
 
+import msgspec
 import orjson
 
-from wherry.agent.config_file import parse_file
 from wherry.agent.pod_json import decode_pod
 from wherry.agent.views import CONFIG_SOURCE, Pod
 from wherry.api.errors import ConfigError, StatusError
 from wherry.api.kinds import POD
+from wherry.api.objects.view import null_free
 from wherry.kinds.pod import PodStrategy
 from wherry.kinds.rules import names
 from wherry.kinds.schema.check import Schema
+from wherry.process.config_file import Warn, document, name_repeats
+from wherry.process.text import decode
 
 _REFERENCES: Final = {
     "configmaps": ("configMap", "configMapRef", "configMapKeyRef"),
@@ -26,13 +29,22 @@ _REFERENCES: Final = {
 """The fields of a spec by which it refers to API objects; a node may not read those for itself."""
 
 
-def static_pod(data: bytes, node: str, annotations: dict[str, str]) -> Pod:
+def static_pod(
+    data: bytes, node: str, annotations: dict[str, str], warn: Warn | None = None
+) -> Pod:
     """Return the pod `NAME-NODE`. Its uid is a hash of the manifest, so a change makes another pod.
+
+    `warn` is told of each repeated key.
 
     Raises:
         ConfigError: the manifest is no valid static pod.
     """
-    written = parse_file(data, dict[str, Any])
+    try:
+        file = document(decode(data), as_written=False)
+        name_repeats(file, warn)
+        written = msgspec.convert(null_free(file.value or {}), dict[str, Any])
+    except (ValueError, msgspec.ValidationError) as error:
+        raise ConfigError(str(error)) from error
     if (written.get("apiVersion"), written.get("kind")) != ("v1", "Pod"):
         raise ConfigError("expected apiVersion v1 and kind Pod")
     try:

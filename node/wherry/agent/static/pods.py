@@ -1,13 +1,14 @@
 """Runs a pod for each file of a directory.
 
-A file that cannot be read leaves its pod as it is, so a typing error or an editor that saves in
-several steps stops nothing. A changed pod starts when its predecessor has ended.
+Only the removal of its file stops a pod. A file that is empty, invalid or unreadable leaves its pod
+as it is, and so does a directory that is missing or unreadable: a typing error, an editor that saves
+in several steps or an absent disk stops nothing. A changed pod starts when its predecessor has ended.
 """
 
 import asyncio
-import contextlib
 import logging
 import os
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +24,15 @@ FILE_ANNOTATION: Final = "wherry.io/config.file"
 _SUFFIXES: Final = (".yaml", ".yml", ".json", ".manifest")
 
 
+@dataclass(frozen=True, slots=True)
+class _File:
+    """A file's content, its pod unless it is invalid, and what is wrong with it."""
+
+    data: bytes | None
+    pod: Pod | None
+    problems: list[str]
+
+
 class StaticPods:
     """See the module."""
 
@@ -30,7 +40,7 @@ class StaticPods:
         self._directory = directory
         self._agent = agent
         self._mirrors = mirrors
-        self._read: dict[str, tuple[bytes, Pod | str]] = {}  # by file: content, and pod or error
+        self._read: dict[str, _File] = {}
         self._told: set[str] = set()
 
     async def run(self) -> None:
@@ -55,12 +65,13 @@ class StaticPods:
             p.metadata.annotations[FILE_ANNOTATION]: p for p in self._agent.pods() if p.static
         }
         desired: dict[str, Pod] = {}
-        problems = set()
+        problems: set[str] = set()
+        if not (actual or self._directory.exists()):
+            return problems  # most nodes have no such directory
         self._read = {name: self._parse(name) for name in self._files()}
-        for name, (_, found) in self._read.items():
-            if isinstance(found, str):
-                problems.add(f"{self._directory / name}: {found}")
-            pod = actual.get(name) if isinstance(found, str) else found
+        for name, file in self._read.items():
+            problems.update(f"{self._directory / name}: {each}" for each in file.problems)
+            pod = file.pod or actual.get(name)
             if pod is not None and desired.setdefault(pod.metadata.key, pod) is not pod:
                 problems.add(f"{self._directory / name}: another file has pod {pod.metadata.key}")
         missing = {pod.metadata.uid: pod for pod in desired.values()}
@@ -76,24 +87,29 @@ class StaticPods:
         return problems
 
     def _files(self) -> list[str]:
-        with contextlib.suppress(FileNotFoundError), os.scandir(self._directory) as entries:
-            names = [entry.name for entry in entries if entry.is_file()]
-            return sorted(
-                n for n in names if n.endswith(_SUFFIXES) and n[0] != "." and n.isprintable()
-            )
-        return []
+        with os.scandir(self._directory) as entries:
+            names = [entry.name for entry in entries if not entry.is_dir(follow_symlinks=False)]
+        return sorted(n for n in names if n.endswith(_SUFFIXES) and n[0] != "." and n.isprintable())
 
-    def _parse(self, name: str) -> tuple[bytes, Pod | str]:
+    def _parse(self, name: str) -> _File:
         # Validation costs memory that a node without static pods can save.
         from wherry.agent.static.manifest import static_pod
 
-        with (self._directory / name).open("rb") as file:
-            data = file.read(MOST_BYTES + 1)
-        if len(data) > MOST_BYTES:
-            return data, f"longer than {MOST_BYTES} bytes"
-        if name in self._read and self._read[name][0] == data:
-            return self._read[name]
+        path = self._directory / name
         try:
-            return data, static_pod(data, self._agent.name, {FILE_ANNOTATION: name})
+            if not path.is_file():
+                return _File(None, None, ["is no regular file, or a link to a missing one"])
+            with path.open("rb") as file:
+                data = file.read(MOST_BYTES + 1)
+        except OSError as error:
+            return _File(None, None, [f"cannot be read: {error.strerror}"])
+        if len(data) > MOST_BYTES:
+            return _File(None, None, [f"longer than {MOST_BYTES} bytes"])
+        if name in self._read and self._read[name].data == data:
+            return self._read[name]
+        warnings: list[str] = []
+        try:
+            pod = static_pod(data, self._agent.name, {FILE_ANNOTATION: name}, warnings.append)
         except ConfigError as error:
-            return data, str(error)
+            return _File(data, None, [*warnings, str(error)])
+        return _File(data, pod, warnings)

@@ -1,0 +1,174 @@
+"""The one reader of the YAML and JSON files that an administrator writes. Pure.
+
+Any file may be UTF-8 or UTF-16, have a byte-order mark and CR LF, and end with `---`. In a
+configuration file the type of the field decides what a value is, and null is the same as absent:
+
+    password: 0123456       a text field: "0123456", where YAML would guess the number 42798
+    weight: "5"             a number field: 5
+    omitStages:             a list whose items are commented out: as if the key were not there
+    secret: |               a field of bytes: base64, in which line ends do not count
+
+Manifests (`documents`) keep Kubernetes' rule, by which YAML's guess decides.
+
+A repeated key is named with both lines. It is an error, unless the caller passes `warn`: then the
+later value counts. Callers do so for the kinds of file that a released version takes with a
+repeated key, so that an upgrade neither stops a process nor changes what its file means.
+"""
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import msgspec
+import orjson
+from msgspec import inspect
+
+from wherry.api import yaml_text
+from wherry.api.errors import ConfigError, UnreadableError
+from wherry.api.objects.view import null_free
+from wherry.api.yaml_text import Document
+from wherry.process.text import decode, read_text
+
+T = TypeVar("T")
+Warn = Callable[[str], None]
+_JSON_STRING: Final = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?')
+_NOT_ASCII: Final = re.compile(r"[^ -~]")
+_LISTS: Final = (inspect.ListType, inspect.VarTupleType, inspect.SetType, inspect.FrozenSetType)
+_SCALARS: Final = {bool: inspect.BoolType, int: inspect.IntType, float: inspect.FloatType}
+
+
+def read_config(path: Path, shape: type[T]) -> T:
+    """Return a file that must not be empty, as a struct.
+
+    Raises:
+        ConfigError: it is none; the message names the file, and the line or the field.
+    """
+    try:
+        found = document(read_text(path))
+        if found.value is None:
+            raise ConfigError(f"cannot use {path}: the file is empty")
+        name_repeats(found, None)
+        return convert(found.value, shape)
+    except ValueError as error:
+        raise ConfigError(f"cannot use {path}: {error}") from error
+
+
+def parse_config(data: bytes, shape: type[T], warn: Warn | None = None) -> T:
+    """Return a file as a struct; an empty file is an empty mapping.
+
+    Raises:
+        ValueError: it is none; the message names the line or the field.
+    """
+    found = document(decode(data))
+    name_repeats(found, warn)
+    return convert(found.value, shape)
+
+
+def document(text: str, *, as_written: bool = True) -> Document:
+    """Return the only document of a file; its value is None if the file is empty.
+
+    Raises:
+        ValueError: as `documents`, or there are several.
+    """
+    first, *others = documents(text, as_written=as_written) or [Document(None, 1, [], [])]
+    if others:
+        raise ValueError(f"line {others[0].line}: expected one document, found another after ---")
+    return first
+
+
+def documents(text: str, *, as_written: bool = False) -> list[Document]:
+    """Return the documents that are not empty; `as_written` is that of `yaml_text.decode_all`.
+
+    Raises:
+        ValueError: the text is neither YAML nor JSON; the message names the line.
+    """
+    if is_json(text):
+        text = _JSON_STRING.sub(_yaml_string, text).replace("\t", " ")
+    try:
+        found = yaml_text.decode_all(text, as_written=as_written)
+    except UnreadableError as error:
+        raise ValueError(error.message.removeprefix("yaml: ")) from error
+    return [each for each in found if each.value is not None]
+
+
+def is_json(text: str) -> bool:
+    """Tell whether a text is valid JSON."""
+    try:
+        orjson.loads(text)
+    except ValueError:
+        return False
+    return True
+
+
+def _yaml_string(found: re.Match[str]) -> str:
+    """Respell a JSON string, on its line. YAML has no surrogate pairs, and long keys need a `?`."""
+    string = orjson.dumps(orjson.loads(found[1])).decode()
+    string = _NOT_ASCII.sub(lambda each: f"\\U{ord(each[0]):08x}", string)
+    return f"? {string}{found[2]} " if found[2] else string
+
+
+def name_repeats(found: Document, warn: Warn | None) -> None:
+    """Tell `warn` of each repeated key.
+
+    Raises:
+        ValueError: a key is repeated, and there is no `warn`.
+    """
+    for each in found.repeats:
+        said = f'line {each.line}: key "{each.key}" already set in map, in line {each.earlier_line}'
+        if warn is None:
+            raise ValueError(f"{said}; merge the two")
+        warn(f"{said}, whose value is ignored; merge the two")
+
+
+def convert(value: Any, shape: type[T]) -> T:
+    """Return a value of a configuration file as `shape`.
+
+    A field of type `Any` keeps its spellings, so it can be converted once its type is known.
+
+    Raises:
+        ValueError: it is not of this shape; the message names the field.
+    """
+    try:
+        return msgspec.convert(_typed(value, inspect.type_info(shape)), shape)
+    except msgspec.ValidationError as error:  # no ValueError in msgspec 0.19
+        raise ValueError(str(error)) from error
+
+
+def _typed(value: Any, wanted: inspect.Type) -> Any:
+    """Respell a value for its type. What does not fit stays, and msgspec reports it."""
+    options = wanted.types if isinstance(wanted, inspect.UnionType) else (wanted,)
+    if isinstance(value, str | int | float):
+        return _scalar(value, options)
+    for option in options:
+        if isinstance(option, _LISTS) and isinstance(value, list | None):
+            return [v if v is None else _typed(v, option.item_type) for v in value or ()]
+        if isinstance(option, inspect.DictType) and isinstance(value, dict | None):
+            given = (value or {}).items()
+            return {k: _typed(v, option.value_type) for k, v in given if v is not None}
+        if isinstance(option, inspect.StructType) and isinstance(value, dict | None):
+            return _struct(value or {}, option)
+    return null_free(value)
+
+
+def _struct(given: dict[str, Any], struct: inspect.StructType) -> dict[str, Any]:
+    found = {key: value for key, value in given.items() if value is not None}
+    for field in struct.fields:
+        key = field.encode_name
+        if key in found or (key in given and field.required):
+            found[key] = _typed(given[key], field.type)
+    return found
+
+
+def _scalar(value: str | float, options: tuple[inspect.Type, ...]) -> Any:
+    types, text = {type(option) for option in options}, yaml_text.spell(value)
+    if _SCALARS.get(type(value)) in types:
+        return value
+    if inspect.StrType in types:
+        return text
+    if inspect.BytesType in types:
+        return "".join(text.split())
+    if types.isdisjoint(_SCALARS.values()):
+        return value
+    guessed = yaml_text.guess(text)
+    return value if guessed is None else guessed

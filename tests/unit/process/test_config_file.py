@@ -1,0 +1,177 @@
+"""Every kind of configuration file, as people save it, means what its tidy form means."""
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from wherry.agent.registries.config import Registries
+from wherry.api.errors import ConfigError
+from wherry.apiserver.admission.config import AdmissionFlags
+from wherry.apiserver.audit.policy import Policy
+from wherry.apiserver.encryption.config import Encryption
+from wherry.cli.cluster_file import parse_cluster_file
+from wherry.cli.machine_file import parse_machine, with_flag
+from wherry.process.config_file import parse_config, read_config
+from wherry.process.text import read_text
+from wherry.scheduler.configuration import decode, published, read_document
+from wherry.scheduler.profiles import profiles_of
+
+POLICY = """\
+apiVersion: audit.k8s.io/v1
+kind: Policy
+omitStages:
+# - RequestReceived
+rules:
+- level: Metadata
+  users: [007, no, 🚀]
+"""
+ENCRYPTION = """\
+apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+- resources: [secrets]
+  providers:
+  - aesgcm:
+      keys:
+      - name: 2026.10
+        secret: |
+          MDEyMzQ1Njc4OWFi
+          Y2RlZg==
+"""
+ADMISSION = """\
+apiVersion: apiserver.config.k8s.io/v1
+kind: AdmissionConfiguration
+plugins:
+- name: PodSecurity
+  configuration:
+    exemptions:
+      usernames:
+      namespaces: [007]
+"""
+SCHEDULER = """\
+apiVersion: kubescheduler.config.k8s.io/v1
+kind: KubeSchedulerConfiguration
+extenders:
+leaderElection: {leaderElect: no}
+profiles:
+- schedulerName: 007
+  pluginConfig:
+  - name: NodeResourcesFit
+    args:
+      ignoredResources:
+      scoringStrategy: {resources: [{name: 1, weight: 0x10}]}
+"""
+REGISTRIES = """\
+mirrors:
+configs:
+  a.test:
+    auth: {username: 12, password: 0123456}
+    tls: {insecure_skip_verify: yes}
+"""
+
+
+def scheduler(path: Path) -> list[str]:
+    """Return the profiles as `wherry why` finds them in the scheduler's Lease."""
+    found = read_document(read_text(path))
+    [profile] = profiles_of(decode(found))
+    assert decode(found).leader_election.leader_elect is False
+    return [
+        each.name for each in profiles_of(decode(read_document(published(found, profile.name))))
+    ]
+
+
+def registries(path: Path) -> object:
+    config = parse_config(path.read_bytes(), Registries).config("a.test")
+    return config.auth.username, config.auth.password, config.tls.insecure_skip_verify
+
+
+def machine(path: Path) -> object:
+    found = parse_machine(with_flag(path.read_bytes(), "proxy-mode", "nftables"))
+    return found.host.name, found.roles, found.flags
+
+
+FILES: dict[str, tuple[str, Callable[[Path], Any], Any]] = {
+    "audit": (POLICY, lambda p: read_config(p, Policy).rules[0].users, {"007", "no", "🚀"}),
+    "encryption": (
+        ENCRYPTION,
+        lambda p: Encryption(p).wanted(b"/registry/secrets/a/b"),
+        b"k8s:enc:aesgcm:v1:2026.10:",
+    ),
+    "admission": (
+        ADMISSION,
+        lambda p: AdmissionFlags(admission_control_config_file=p).config().configurations,
+        {"PodSecurity": {"exemptions": {"namespaces": ["007"]}}},
+    ),
+    "scheduler": (SCHEDULER, scheduler, ["007"]),
+    "registries": (REGISTRIES, registries, ("12", "0123456", True)),
+    "cluster": (
+        "masters:\n  007: 10.0.0.1\nflags:\n",
+        lambda p: parse_cluster_file(p.read_bytes()).masters[0].name,
+        "007",
+    ),
+    "machine": (
+        "role: master\nname: 007\naddress: 10.0.0.1\nports-from: 21000\ntls-san:\n",
+        machine,
+        ("007", ("master",), {"ports-from": 21000, "proxy-mode": "nftables"}),
+    ),
+}
+
+
+def as_json(text: str) -> bytes:
+    def without_empty(value: Any) -> Any:
+        if isinstance(value, dict):
+            return {key: without_empty(inner) for key, inner in value.items()}
+        return [without_empty(each) for each in value] if isinstance(value, list) else value or None
+
+    texts = yaml.load(text.replace("21000", "NUMBER"), yaml.BaseLoader)  # noqa: S506  # builds texts only
+    return json.dumps(without_empty(texts), indent="\t").replace('"NUMBER"', "21000").encode()
+
+
+SAVED: dict[str, Callable[[str], bytes]] = {
+    "plain": str.encode,
+    "between dashes": lambda text: f"---\n{text}---\n# the end\n".encode(),
+    "Notepad": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
+    "PowerShell": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
+    "JSON": as_json,
+}
+
+
+@pytest.mark.parametrize("saved", SAVED)
+@pytest.mark.parametrize("kind", FILES)
+def test_the_type_of_the_field_decides(tmp_path: Path, kind: str, saved: str) -> None:
+    text, read, want = FILES[kind]
+    (tmp_path / "file").write_bytes(SAVED[saved](text))
+    assert read(tmp_path / "file") == want
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        (POLICY + "\tverbs: [get]", "line 8: a tab; use spaces instead"),
+        (POLICY + "rules:\n- level: None\n", 'line 8: key "rules" already set in map, in line 5;'),
+        (f"{POLICY}---\n{POLICY}", "line 9: expected one document"),
+        (POLICY + "omitManagedFields: 7", "Expected `bool`, got `int` - at `$.omitManagedFields`"),
+        (POLICY + "  verbs: [[get]]", "Expected `str`, got `array` - at `$.rules[0].verbs[0]`"),
+        (POLICY.partition("- level")[0], "Expected `array` of length >= 1 - at `$.rules`"),
+        ("# soon\n", "the file is empty"),
+    ],
+)
+def test_what_is_refused(tmp_path: Path, text: str, said: str) -> None:
+    (tmp_path / "file").write_text(text)
+    with pytest.raises(ConfigError) as refused:
+        read_config(tmp_path / "file", Policy)
+    assert str(refused.value).startswith(f"cannot use {tmp_path}/file: {said}")
+
+
+@pytest.mark.parametrize(("kind", "key"), [("scheduler", "profiles"), ("cluster", "masters")])
+def test_a_repeated_key_that_a_release_takes_is_a_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, kind: str, key: str
+) -> None:
+    text, read, want = FILES[kind]
+    (tmp_path / "file").write_text(f"{key}: [not, valid]\n{text}")
+    assert read(tmp_path / "file") == want
+    assert f'key "{key}" already set in map, in line 1, whose value is ignored' in caplog.text
