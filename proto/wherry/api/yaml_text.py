@@ -259,8 +259,14 @@ def _why_in_file(error: yaml.YAMLError, text: str) -> str:
         return _why(error)
     mark, lines = error.problem_mark, text.split("\n")
     line = min(mark.line + 1, len(lines))  # libyaml puts the end of a file on a line of its own
-    is_tab = lines[line - 1][mark.column : mark.column + 1] == "\t"
-    return f"line {line}: {'a tab; use spaces instead' if is_tab else error.problem}"
+    character = lines[line - 1][mark.column : mark.column + 1]
+    if character == "\t":
+        return f"line {line}: a tab; use spaces instead"
+    said = f"line {line}: {error.problem}"
+    for number in (line, max(line - 1, 1)):  # the parser may stumble a line later
+        if "\xa0" in lines[number - 1]:
+            return f"{said}; line {number} has a no-break space: use a plain one"
+    return f"{said}: {character!r}" if "cannot start any token" in said else said
 
 
 def _unreadable(event: yaml.Event, why: str) -> UnreadableError:

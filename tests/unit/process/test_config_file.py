@@ -157,6 +157,11 @@ def test_the_type_of_the_field_decides(tmp_path: Path, kind: str, saved: str) ->
         (POLICY + "omitManagedFields: 7", "Expected `bool`, got `int` - at `$.omitManagedFields`"),
         (POLICY + "  verbs: [[get]]", "Expected `str`, got `array` - at `$.rules[0].verbs[0]`"),
         (POLICY.partition("- level")[0], "Expected `array` of length >= 1 - at `$.rules`"),
+        (f"```yaml\n{POLICY}```", "line 1: found character that cannot start any token: '`'"),
+        (
+            "rules:\n- level:\xa0None\n  verbs: [get]",
+            "line 3: mapping values are not allowed in this context; line 2 has a no-break space",
+        ),
         ("# soon\n", "the file is empty"),
     ],
 )
