@@ -11,7 +11,10 @@ from wherry.process.files import atomic_write
 
 REPOSITORY: Final = "wherry/ingress"
 FILE_NAME: Final = "wherry-ingress.yaml"
-_NOTHING: Final = "# `wherry up` runs without --ingress. This empty file has its objects deleted.\n"
+_NOTHING: Final = """\
+# `wherry up` runs without --ingress. This empty List has the controller's objects deleted.
+{apiVersion: v1, kind: List, items: []}
+"""
 
 
 def default_image() -> str:
@@ -29,7 +32,7 @@ class IngressFlags:
     ingress_image: Annotated[str, "Its image.  [default: that of 'scripts/lab ingress-image']"] = ""
 
     def write_manifest(self, directory: Path) -> None:
-        """Write the manifest; without --ingress, empty the one of an earlier start."""
+        """Write the manifest; without --ingress, list no objects in that of an earlier start."""
         path = directory / FILE_NAME
         if self.ingress:
             text = (files("wherry.ingress") / "manifests/controller.yaml").read_text()

@@ -1,5 +1,6 @@
 """`wherry scheduler`: creates the component from flags, or from a KubeSchedulerConfiguration."""
 
+import logging
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
@@ -18,6 +19,7 @@ from wherry.scheduler.configuration import decode, flags_of, published, read_doc
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.profiles import profiles_of
 
+log = logging.getLogger(__name__)
 _GIVEN: Final = "wherry.scheduler.configuration"
 
 
@@ -38,8 +40,9 @@ def read_config(command: click.Command, path: Path) -> dict[str, Any]:
     Raises:
         click.BadParameter: the file is wrong.
     """
+    repeats: list[str] = []
     try:
-        found = read_document(read_text(path))
+        found = read_document(read_text(path), repeats.append)
         if found is None:
             return read_flags(command, path)
         document = decode(found)
@@ -49,6 +52,7 @@ def read_config(command: click.Command, path: Path) -> dict[str, Any]:
         raise click.BadParameter(f"{path}: {error}") from error
     click.get_current_context().meta[_GIVEN] = {
         "document": found,
+        "problem": f"{path}: {'; '.join(repeats)}" if repeats else None,
         "profiles": profiles,
         "first_backoff_s": float(document.pod_initial_backoff_seconds),
         "most_backoff_s": float(document.pod_max_backoff_seconds),
@@ -63,6 +67,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     """Bind pods to nodes."""
     given: dict[str, Any] = dict(click.get_current_context().meta.get(_GIVEN, {}))
     document = published(given.pop("document", None), flags.scheduler_name)
+    problem = given.pop("problem", None)
     profiles: Sequence[Any] = given.get("profiles", [DEFAULT_PROFILE])
     if len(profiles) == 1:
         profiles = [replace(profiles[0], name=flags.scheduler_name)]
@@ -74,6 +79,9 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     )
 
     async def main(runtime: Runtime) -> None:
+        if problem:
+            log.warning("%s", problem)
+            runtime.health.add_problem("configuration", lambda: problem)
         api = flags.client.connect(runtime.rng)
         scheduler = Scheduler(config, api, clock=runtime.clock, rng=runtime.rng)
         runtime.health.add_check("caches", scheduler.not_ready)

@@ -1,6 +1,7 @@
 """Follows the ConfigMap kube-system/kube-dns, and keeps its last valid content in a file."""
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Callable, Mapping
 from random import Random
@@ -17,6 +18,7 @@ from wherry.client.informer import Informer
 from wherry.dns import metrics
 from wherry.host.file import File
 from wherry.host.thread import HostError
+from wherry.process.config_file import document, name_repeats
 
 log = logging.getLogger(__name__)
 
@@ -73,13 +75,22 @@ class ConfigMapWatch:
         data = config_map.data or {}
         try:
             self._configure(data)
+            for key, text in data.items():
+                self._name_repeats(config_map, key, text)
             if (encoded := msgspec.json.encode(data)) != (self._state.load() or b"{}"):
                 self._state.save(encoded)
         except ValueError as error:
-            message = f"{error}; the last valid settings stay in use"
-            log.warning("ConfigMap kube-system/kube-dns: %s", message)
+            self._warn(config_map, f"{error}; the last valid settings stay in use")
             metrics.RELOAD_FAILED.inc()
-            about = reference(msgspec.to_builtins(config_map))
-            self._events.event(about, "Warning", "InvalidConfiguration", message)
         except HostError as error:
             log.warning("last known ConfigMap not saved: %s", error)
+
+    def _name_repeats(self, config_map: _ConfigMap, key: str, text: str) -> None:
+        with contextlib.suppress(ValueError):  # `configure` has judged the text
+            found = document(text.removeprefix("\ufeff"))
+            name_repeats(found, lambda why: self._warn(config_map, f"{key}: {why}"))
+
+    def _warn(self, config_map: _ConfigMap, message: str) -> None:
+        log.warning("ConfigMap kube-system/kube-dns: %s", message)
+        about = reference(msgspec.to_builtins(config_map))
+        self._events.event(about, "Warning", "InvalidConfiguration", message)

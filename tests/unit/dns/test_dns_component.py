@@ -420,6 +420,19 @@ def test_an_invalid_config_map_gets_an_event_and_changes_nothing(key, value, sai
     run(main())
 
 
+def test_a_repeated_key_in_the_config_map_gets_an_event() -> None:
+    async def main() -> None:
+        api = FakeApi(VirtualClock())
+        await add_service(api)
+        async with running(dns := component(api, MemoryFile())):
+            await configure(api, rewrites=f'{{"shop": "other",\n"shop": "{WEB}"}}')
+            assert await addresses(dns, "shop") == {"10.96.0.5"}
+        (event,) = api.objects(kinds.EVENT, "kube-system")
+        assert event["message"].startswith('rewrites: line 2: key "shop" already set')
+
+    run(main())
+
+
 def test_clients_that_wait_for_one_silent_name_leave_room_for_the_cluster() -> None:
     async def main() -> None:
         upstream = OneAddress()

@@ -13,6 +13,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, TooManyRequestsError
 from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.process.config_file import convert
 
 _CACHE_SIZE: Final = 4096
 _SOURCE_AND_OBJECT: Final = {
@@ -74,8 +75,8 @@ class EventRateLimit(Plugin):
         if configuration is None:
             raise ConfigError("EventRateLimit needs its limits in --admission-control-config-file")
         try:
-            limits = msgspec.convert(configuration, _Configuration).limits
-        except msgspec.ValidationError as error:
+            limits = convert(configuration, _Configuration).limits
+        except ValueError as error:
             raise ConfigError(f"the configuration of EventRateLimit: {error}") from error
         self._buckets = [_Buckets(limit) for limit in limits]
         self._clock = clock

@@ -20,7 +20,7 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.audit.event import Record, render
 from wherry.apiserver.audit.file import RotatedFile, Rotation
 from wherry.apiserver.audit.policy import DEFAULT, Policy, Stage
-from wherry.apiserver.config_file import read_config
+from wherry.process.config_file import read_config
 from wherry.process.flags import FILE
 from wherry.process.name import new_uid
 

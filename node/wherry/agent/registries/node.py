@@ -2,20 +2,21 @@
 
 registries.yaml comes from a Secret that all nodes watch, and from a file of the node, whose entries
 win. containerd reads its hosts.toml files at each pull, so a change needs no restart. While the
-configuration is invalid the last valid one stays, and the Node gets an event.
+configuration is invalid the last valid one stays, and the Node gets an event. So do the entries of a
+source that becomes empty, as under `generator > registries.yaml`.
 """
 
 import asyncio
 import base64
 import contextlib
 import logging
+import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from typing import Annotated, Final
 
-from wherry.agent.config_file import parse_file
 from wherry.agent.registries.config import HEADER, HOSTS_FILE, TLS_PREFIX, Registries, render
 from wherry.agent.registries.logins import config_logins
 from wherry.agent.registries.providers import load_providers
@@ -26,6 +27,7 @@ from wherry.api.errors import ConfigError, UnavailableError
 from wherry.api.kinds import SECRET
 from wherry.client.api import Api
 from wherry.client.informer import Informer
+from wherry.process.config_file import parse_config
 from wherry.process.files import atomic_write
 
 log = logging.getLogger(__name__)
@@ -72,7 +74,10 @@ class NodeRegistries:
         self._docker_config = root / "config.json"
         config = flags.image_credential_provider_config
         directory = flags.image_credential_provider_bin_dir or root / "credential-providers"
-        self._providers = load_providers(config, directory, clock) if config else []
+        repeats: list[str] = []
+        self._providers = load_providers(config, directory, clock, repeats.append) if config else []
+        self._lasting = {f"{config}: {each}" for each in repeats}
+        self._must_exist = flags.private_registry is not None
         self._runtime = runtime
         self._warn = warn
         self._changed = asyncio.Event()
@@ -82,7 +87,8 @@ class NodeRegistries:
         self._secrets.add_listener(lambda *_: self._changed.set())
         self._registries = Registries()
         self._written: object = None
-        self._problem = ""
+        self._last: dict[str, Registries] = {}  # by source
+        self._told: set[str] = set()
 
     async def logins(self, image: str) -> list[ImageAuth]:
         """Return the logins to try for a pull that begins now."""
@@ -113,23 +119,43 @@ class NodeRegistries:
 
     async def _refresh(self) -> None:
         directory = str(self._directory or (await self._runtime.features()).registry_directory)
-        problem = ""
+        problems = set(self._lasting)
         try:
-            self._apply(directory)
+            self._apply(directory, problems)
         except (ConfigError, OSError) as error:
-            problem = f"{FILE} is not applied: {error}"
-            if problem != self._problem:
-                log.warning("%s", problem)
-                self._warn("InvalidRegistryConfig", problem)
-        self._problem = problem
+            problems.add(f"{FILE} is not applied: {error}")
+        for problem in sorted(problems - self._told):
+            log.warning("%s", problem)
+            self._warn("InvalidRegistryConfig", problem)
+        self._told = problems
 
-    def _apply(self, directory: str) -> None:
+    def _parse(self, data: bytes | None, source: str, problems: set[str]) -> Registries:
+        """Return the entries of a source; `data` is None if the source was removed."""
+        last = self._last.get(source, Registries())
+        if data is not None and not data.strip() and last != Registries():
+            problems.add(f"{source} is empty; its last entries stay until it says `mirrors: {{}}`")
+            return last
+        try:
+            self._last[source] = parse_config(
+                data or b"", Registries, lambda why: problems.add(f"{source}: {why}")
+            )
+        except ValueError as error:
+            raise ConfigError(f"{source}: {error}") from error
+        return self._last[source]
+
+    def _own(self) -> bytes | None:
+        """Read the node's file; only the default one may be absent."""
+        if self._must_exist or os.path.lexists(self._file):
+            return self._file.read_bytes()
+        return None
+
+    def _apply(self, directory: str, problems: set[str]) -> None:
         secret = self._secrets.get(f"{NAMESPACE}/{NAME}")
         data = {k: base64.b64decode(v) for k, v in secret.data.items()} if secret else {}
         if secret is not None and FILE not in data:
             raise ConfigError(f"Secret {NAMESPACE}/{NAME} has no key {FILE}")
-        shared = _parse(data.get(FILE, b""), f"Secret {NAMESPACE}/{NAME}")
-        own = _parse(_read(self._file), str(self._file))
+        shared = self._parse(data.get(FILE), f"Secret {NAMESPACE}/{NAME}", problems)
+        own = self._parse(self._own(), str(self._file), problems)
         registries = Registries(shared.mirrors | own.mirrors, shared.configs | own.configs)
         files = render(
             registries, lambda name: data.get(name) or (self._file.parent / name).read_bytes()
@@ -146,13 +172,6 @@ class NodeRegistries:
                 _remove_others(Path(directory), files)
             self._written = directory, files, complete
         self._registries = registries
-
-
-def _parse(data: bytes, source: str) -> Registries:
-    try:
-        return parse_file(data, Registries) if data else Registries()
-    except ConfigError as error:
-        raise ConfigError(f"{source}: {error}") from error
 
 
 def _read(path: Path) -> bytes:

@@ -11,7 +11,6 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from wherry.agent.config_file import parse_file
 from wherry.agent.program import output_of
 from wherry.agent.registries.logins import Login, matches, select, split_image
 from wherry.agent.runtime import ImageAuth
@@ -20,6 +19,7 @@ from wherry.api.clock import Clock
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.api.objects import View
+from wherry.process.config_file import Warn, parse_config
 
 TIMEOUT_S: Final = 60.0
 _VERSION: Final = re.compile(r"credentialprovider\.kubelet\.k8s\.io/v1(alpha1|beta1)?")
@@ -102,14 +102,16 @@ class Provider:
         return response.auth or {}
 
 
-def load_providers(config: Path, directory: Path, clock: Clock) -> list[Provider]:
-    """Read a CredentialProviderConfig.
+def load_providers(
+    config: Path, directory: Path, clock: Clock, warn: Warn | None = None
+) -> list[Provider]:
+    """Read a CredentialProviderConfig; `warn` is told of each repeated key.
 
     Raises:
         ConfigError: it is invalid, or a plugin is not in `directory`.
     """
     try:
-        entries = parse_file(config.read_bytes(), _Config).providers
+        entries = parse_config(config.read_bytes(), _Config, warn).providers
         return [Provider(entry, directory, clock) for entry in entries]
-    except (OSError, ConfigError) as error:
+    except (OSError, ValueError, ConfigError) as error:
         raise ConfigError(f"{config}: {error}") from error

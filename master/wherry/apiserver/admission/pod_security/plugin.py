@@ -3,7 +3,6 @@
 import asyncio
 from typing import Final
 
-import msgspec
 import orjson
 
 from wherry.api import kinds
@@ -21,6 +20,7 @@ from wherry.apiserver.admission.pod_security.levels import (
 from wherry.apiserver.admission.pod_security.pod import containers_of, dig, plural
 from wherry.apiserver.admission.review import name_of
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.process.config_file import convert
 
 _NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
 _POD: Final = BUILT_IN[kinds.POD]
@@ -48,8 +48,8 @@ class PodSecurity(Plugin):
 
     def __init__(self, configuration: Object | None) -> None:
         try:
-            given = msgspec.convert(configuration or {}, Configuration)
-        except msgspec.ValidationError as error:
+            given = convert(configuration or {}, Configuration)
+        except ValueError as error:
             raise ConfigError(f"the configuration of PodSecurity: {error}") from error
         self._defaults = given.policy()
         self._exempt = given.exemptions

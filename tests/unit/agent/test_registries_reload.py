@@ -1,0 +1,71 @@
+"""The node's registries.yaml while it is edited: which logins hold, and what the user is told."""
+
+import asyncio
+import base64
+import json
+from pathlib import Path
+from random import Random
+
+import virtual_loop
+
+from wherry.agent.hollow import HollowRuntime
+from wherry.agent.registries.node import NodeRegistries, RegistryFlags
+from wherry.api.kinds import SECRET
+from wherry.client.fake import FakeApi
+
+LOGIN = "configs:\n  a.test: {auth: {username: ann, password: %s}}\n"
+
+
+def test_edits_of_the_file(tmp_path: Path) -> None:
+    file, providers = tmp_path / "registries.yaml", tmp_path / "providers.yaml"
+    providers.write_text("kind: CredentialProviderConfig\nproviders: []\nproviders:\n")
+    flags = RegistryFlags(image_credential_provider_config=providers)
+
+    async def main() -> None:
+        clock, told = virtual_loop.VirtualClock(), []
+        api, runtime = FakeApi(clock), HollowRuntime(clock)
+        registries = NodeRegistries(
+            flags, tmp_path, api, runtime, clock, Random(1), lambda _, why: told.append(why)
+        )
+
+        async def passwords() -> list[str]:
+            return [login.password for login in await registries.logins("a.test/image")]
+
+        file.write_text(LOGIN % "0123456")
+        assert await passwords() == ["0123456"]
+        assert told.pop().startswith(f'{providers}: line 3: key "providers" already set')
+        file.write_text("")
+        assert await passwords() == await passwords() == ["0123456"]
+        assert told.pop().startswith(f"{file} is empty")
+        file.write_text(LOGIN % "1" + LOGIN % "2")
+        assert await passwords() == ["2"]
+        assert told.pop().startswith(f'{file}: line 3: key "configs" already set in map, in line 1')
+        file.unlink()
+        file.symlink_to("absent-disk/registries.yaml")
+        assert await passwords() == ["2"]
+        assert "No such file" in told.pop()
+        file.unlink()
+        assert await passwords() == told == []
+
+    virtual_loop.run(main())
+
+
+def test_a_password_of_digits_in_the_secret(tmp_path: Path) -> None:
+    data = {"registries.yaml": base64.b64encode((LOGIN % "246810").encode()).decode()}
+    secret = json.dumps({"metadata": {"name": "wherry-registries"}, "data": data})
+
+    async def main() -> None:
+        clock, told = virtual_loop.VirtualClock(), []
+        api, runtime = FakeApi(clock), HollowRuntime(clock)
+        await api.create(SECRET, secret.encode(), "kube-system")
+        registries = NodeRegistries(
+            RegistryFlags(), tmp_path, api, runtime, clock, Random(1), lambda *why: told.append(why)
+        )
+        async with asyncio.TaskGroup() as tasks:
+            running = tasks.create_task(registries.run())
+            await asyncio.sleep(1)
+            logins = await registries.logins("a.test/image")
+            running.cancel()
+        assert ([login.password for login in logins], told) == (["246810"], [])
+
+    virtual_loop.run(main())
