@@ -208,6 +208,7 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
         network=network_config(flags.cluster_cidr),
         ca=read_text(flags.client_ca_file),
         grpc_port=flags.grpc_port,
+        certificate=flags.tls_cert_file,
     )
     if config.tokens.signing_key is None and not flags.sibling:
         log.warning(_NO_TOKENS)

@@ -11,7 +11,7 @@ The names are those of kubeadm where it has one. `identities` is pure.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from wherry.pki.node import (
     HELPERS,
@@ -22,6 +22,7 @@ from wherry.pki.node import (
     node_subject,
     unique,
 )
+from wherry.pki.reserved import is_reserved
 from wherry.pki.subject import Subject
 
 
@@ -81,5 +82,9 @@ def identities(
             server=True,
         )
     for node in nodes:
-        found[f"agent-{node.name}"] = node_subject(node.name, node.address)
+        # A master's machine has the API servers' key anyway; no other node gets their names.
+        theirs = () if node in masters else found["apiserver"].hosts
+        subject = node_subject(node.name, node.address)
+        own = tuple(host for host in subject.hosts if not is_reserved(host, theirs))
+        found[f"agent-{node.name}"] = replace(subject, hosts=own)
     return found

@@ -9,10 +9,12 @@
 """
 
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
 from wherry.pki.certificates import create_key, names
+from wherry.pki.node import LOCAL_NAMES
 from wherry.pki.request import belongs, signed_by
 from wherry.pki.subject import Subject
 from wherry.process.files import atomic_write, sync_directory
@@ -60,13 +62,17 @@ class Pairs:
             return b""
 
     def good(self, name: str, subject: Subject, ca: bytes, *, now_s: float) -> bool:
-        """Tell whether there is a valid pair for `subject`."""
+        """Tell whether there is a valid pair for `subject`, with or without the loopback names.
+
+        The signer leaves those out of a node's certificate, since the API servers have them.
+        """
         certificate = self.read(name)
+        signed = replace(subject, hosts=tuple(h for h in subject.hosts if h not in LOCAL_NAMES))
         return (
             bool(certificate)
             and belongs(certificate, self.read(name, "key"))
             and signed_by(certificate, ca, now_s=now_s)
-            and names(certificate, subject, now_s=now_s, left_days=0)
+            and any(names(certificate, s, now_s=now_s, left_days=0) for s in (subject, signed))
         )
 
     def next_key(self, name: str) -> bytes:

@@ -16,7 +16,6 @@ from typing import Any
 import msgspec
 
 from wherry.api.errors import (
-    BadRequestError,
     Cause,
     StatusError,
     TooManyRequestsError,
@@ -27,7 +26,6 @@ from wherry.api.objects import LabelSelector, View
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.storage import Entry
-from wherry.apiserver.verbs import Action, DeleteOptions
 from wherry.kinds.catalogue import BUILT_IN
 
 Object = dict[str, Any]
@@ -52,29 +50,6 @@ class _Budget(View, frozen=True, kw_only=True):
 
 
 _decode_budget = msgspec.json.Decoder(_Budget).decode
-
-
-def eviction_options(action: Action, body: Object) -> tuple[DeleteOptions, bool]:
-    """Return the delete options in an Eviction, and whether they ask for a dry run.
-
-    Raises:
-        BadRequestError: the eviction is of another pod, or the dry run cannot be read.
-    """
-    name = (body.get("metadata") or {}).get("name", "")
-    if name and name != action.name:
-        raise BadRequestError("name in URL does not match name in Eviction object")
-    options = body.get("deleteOptions") or {}
-    conditions = options.get("preconditions") or {}
-    dry_run = options.get("dryRun") or []
-    if dry_run not in ([], ["All"]):
-        raise BadRequestError(f"invalid dryRun: {dry_run}")
-    parsed = DeleteOptions(
-        grace_s=options.get("gracePeriodSeconds"),
-        propagation=options.get("propagationPolicy") or "",
-        uid=conditions.get("uid") or "",
-        revision=conditions.get("resourceVersion") or "",
-    )
-    return parsed, bool(dry_run)
 
 
 def free_of_budgets(pod: Object) -> bool:
