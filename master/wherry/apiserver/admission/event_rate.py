@@ -3,6 +3,7 @@
 Source: kubernetes `plugin/pkg/admission/eventratelimit`.
 """
 
+import hashlib
 from collections import OrderedDict
 from typing import Annotated, Final, Literal
 
@@ -13,6 +14,7 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, TooManyRequestsError
 from wherry.api.kinds import Kind
 from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.process.config_file import convert
 
 _CACHE_SIZE: Final = 4096
 _SOURCE_AND_OBJECT: Final = {
@@ -39,14 +41,15 @@ class _Buckets:
 
     def __init__(self, limit: _Limit) -> None:
         self._limit = limit
-        self._levels: OrderedDict[str, tuple[float, float]] = OrderedDict()
+        self._levels: OrderedDict[bytes, tuple[float, float]] = OrderedDict()
 
     def take(self, request: Request, now: float) -> str:
         """Take a token; return why there is none, or ""."""
         limit, key = self._limit, self._key(request)
-        tokens, counted_at = self._levels.pop(key, (limit.burst, now))
+        digest = hashlib.sha256(key.encode()).digest()  # an Event's fields may be megabytes long
+        tokens, counted_at = self._levels.pop(digest, (limit.burst, now))
         tokens = min(limit.burst, tokens + (now - counted_at) * limit.qps)
-        self._levels[key] = (tokens - 1 if tokens >= 1 else tokens, now)
+        self._levels[digest] = (tokens - 1 if tokens >= 1 else tokens, now)
         if len(self._levels) > (limit.cache_size or _CACHE_SIZE):
             self._levels.popitem(last=False)
         return "" if tokens >= 1 else f"limit reached on type {limit.type} for key {key}"
@@ -74,8 +77,8 @@ class EventRateLimit(Plugin):
         if configuration is None:
             raise ConfigError("EventRateLimit needs its limits in --admission-control-config-file")
         try:
-            limits = msgspec.convert(configuration, _Configuration).limits
-        except msgspec.ValidationError as error:
+            limits = convert(configuration, _Configuration).limits
+        except ValueError as error:
             raise ConfigError(f"the configuration of EventRateLimit: {error}") from error
         self._buckets = [_Buckets(limit) for limit in limits]
         self._clock = clock
