@@ -64,7 +64,7 @@ from wherry.client.grpc_api import GrpcApi
 from wherry.client.informer import Informer
 from wherry.controllers.views import Endpoints
 from wherry.pki.certificates import has_key, hosts
-from wherry.pki.node import node_pairs
+from wherry.pki.node import LOCAL_NAMES, node_pairs
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.command import process_command, read_flags
 from wherry.process.flags import DIRECTORY, Flag, with_flags
@@ -373,7 +373,7 @@ def _with_own_name(machine: Machine, given: str) -> Machine:
 
 def _why_not_certified(machine: Machine) -> str | None:
     """Return the problem of a node whose certificate is for another address."""
-    if not machine.is_worker:
+    if not machine.is_worker or machine.host.address in LOCAL_NAMES:  # the API servers' own
         return None
     with contextlib.suppress(OSError, ValueError):
         if machine.host.address not in hosts(Pairs(machine.pki).read(agent_identity(machine.host))):
