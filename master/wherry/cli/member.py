@@ -131,7 +131,8 @@ class Member:
             was = next(member.peer for member in members if member.id == change.id)
             self.problem = (
                 f"the other masters look for {self._host.name} at {was}, but it listens at "
-                f"{change.peer}; start it with its former --address, or run on another master: "
+                f"{change.peer}; start it with its former --address, or run on another master, "
+                "while a majority is up: "
                 f"wherry store member update {change.id:x} --peer-addr {change.peer} "
                 "--socket DATA-DIR/store.sock"
             )

@@ -42,7 +42,7 @@ STOP_S: Final = 17.0
 STOP_ALL_S: Final = 45.0
 """How long all may take together: half of what systemd gives a service by default."""
 PATIENCE_S: Final = 15.0
-"""After so long the log says why a child is not ready, and then after three times as long each."""
+"""After so long the log says why a child is not ready, and a new reason after three times as long."""
 PROBE_FIRST_S: Final = 0.05
 PROBE_MOST_S: Final = 1.0
 CONFIG_CODE: Final = 2
@@ -254,11 +254,11 @@ class Supervisor:
     async def _probe(self, child: Child, life: _Life) -> None:
         loop = asyncio.get_running_loop()
         began_s = loop.time()
-        patience_s = PATIENCE_S
+        patience_s, said = PATIENCE_S, ""
         while child.not_ready is not None and (why := await child.not_ready()):
             elapsed_s = loop.time() - began_s
-            if elapsed_s > patience_s:
-                patience_s *= 3
+            if elapsed_s > patience_s and why != said:
+                patience_s, said = 3 * elapsed_s, why
                 values = {"child": child.name, "why": why, "log": str(child.log_file)}
                 log.warning("not ready yet", extra=values)
             await asyncio.sleep(probe_delay_s(elapsed_s))
