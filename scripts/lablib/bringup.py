@@ -15,7 +15,18 @@ from typing import Final
 
 from pyroute2 import netns as namespaces
 
-from lablib import components, containerd, kernel, kubectl, mounts, network, ranges, state, teardown
+from lablib import (
+    components,
+    containerd,
+    kernel,
+    kubectl,
+    mounts,
+    network,
+    ownership,
+    ranges,
+    state,
+    teardown,
+)
 from lablib.errors import LabError
 from lablib.images import build
 from lablib.layout import APISERVER_PORT, DEFAULT_RANGES, Layout
@@ -60,6 +71,7 @@ def up(
         LabError: a step failed, or the lab is up already.
     """
     hosts(masters, nodes, runtime)  # refuse a bad size before anything is touched
+    ownership.check_new_name(lab)
     with state.exclusive(f"lab-{lab}"):
         _clear(lab, steps)
         with steps.step("kernel: namespaces, veth, bridge, vxlan, overlayfs, iptables"):

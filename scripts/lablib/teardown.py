@@ -1,6 +1,7 @@
 """Removes a lab, or the remains of one: everything that carries its name.
 
-It does not trust the state file. What is there is found by name and by namespace: a process
+Directories are removed only if a lab has made them (`ownership`). For the rest it does not trust
+the state file. What is there is found by name and by namespace: a process
 belongs to the lab if it lives in one of its network namespaces (its hosts' or its pods'), or in
 one of its cgroups.
 Every part is harmless when there is nothing to remove, and each goes on where a run that
@@ -14,7 +15,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from lablib import cgroups, containerd, network, processes, state
+from lablib import cgroups, containerd, network, ownership, processes, state
 from lablib.errors import LabError
 from lablib.layout import DATA, NETNS, RUN, Layout
 from lablib.mounts import remove_mount_point
@@ -47,8 +48,10 @@ def destroy(lab: str) -> None:
     """Remove everything.
 
     Raises:
-        LabError: something could not be removed; a second run may succeed.
+        LabError: something could not be removed; a second run may succeed. Or the name is that of
+            a directory which no lab has made; then nothing is touched.
     """
+    ownership.check_removable(lab)
     _kill(lab)
     record = state.read(lab)
     if record is not None:

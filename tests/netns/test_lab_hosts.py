@@ -16,7 +16,7 @@ from lablib import kernel, mounts, network, ranges, state, teardown
 from lablib.cgroups import REMOVE_S
 from lablib.errors import LabError
 from lablib.images.recipes import pause_program
-from lablib.layout import RUN, Layout
+from lablib.layout import DATA, RUN, Layout
 from lablib.names import Host, Role, Runtime
 from lablib.processes import Identity, Processes, State, identify, is_alive, send
 from lablib.shell import attempt, in_netns, run
@@ -185,6 +185,17 @@ def test_a_node_has_directories_of_its_own(layout: Layout, disk_bytes: int) -> N
     assert (shutil.disk_usage(data).total <= 64 << 20) == bool(disk_bytes)
     teardown.destroy(name)
     until(lambda: name not in run(["losetup", "--list"]), "a free loop device", timeout_s=60)
+
+
+def test_down_leaves_a_directory_that_no_lab_has_made() -> None:
+    directory = DATA / f"u{secrets.token_hex(3)}"
+    (directory / "volume").mkdir(parents=True)
+    try:
+        with pytest.raises(LabError, match="is not a lab's directory"):
+            teardown.destroy(directory.name)
+        assert (directory / "volume").exists()
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 def test_down_ends_what_has_left_the_network_namespaces(layout: Layout) -> None:
