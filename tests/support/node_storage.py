@@ -36,7 +36,7 @@ class FakeMounter:
         self.mounted.pop(path, None)
 
 
-def node_storage(root: Path, mounter: Any = None, api: Any = None) -> NodeStorage:
+def node_storage(root: Path, mounter: Any = None, api: Any = None, **more: Any) -> NodeStorage:
     """Return the storage of node n1, whose pods may use 1 GiB of memory."""
     clock, rng = SystemClock(), Random(1)
     api = api or FakeApi(clock)
@@ -49,6 +49,6 @@ def node_storage(root: Path, mounter: Any = None, api: Any = None) -> NodeStorag
         mounter=mounter or FakeMounter(),
         tokens=TokenSource(api, clock),
         memory_bytes=lambda _pod: 1 << 30,
-        event=lambda *_: None,
         rng=rng,
+        **{"event": lambda *_: None, **more},
     )

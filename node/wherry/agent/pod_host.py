@@ -19,7 +19,6 @@ from wherry.agent.configure import (
     hosts_file,
     pod_ref,
 )
-from wherry.agent.env_file import read_env_file
 from wherry.agent.environment import (
     ContainerConfigError,
     NodeFacts,
@@ -283,16 +282,17 @@ class LinuxPodHost:
             if not pod.static:  # which must start on a node that has never seen a master
                 raise
         if any(v.value_from and v.value_from.file_key_ref for v in container.env):
-            files = await asyncio.to_thread(self._env_files, pod, container)
-            references = replace(references, files=files)
+            references = replace(references, files=await self._env_files(pod, container))
         env = environment(pod, container, references, self._node, pod_ips)
-        mounts = await asyncio.to_thread(self._volumes.mounts, pod, container, attempt, env)
+        mounts = await self._volumes.mounts(pod, container, attempt, env)
         return Prepared(env, mounts)
 
-    def _env_files(self, pod: Pod, container: Container) -> dict[tuple[str, str], dict[str, str]]:
+    async def _env_files(
+        self, pod: Pod, container: Container
+    ) -> dict[tuple[str, str], dict[str, str]]:
         refs = [v.value_from.file_key_ref for v in container.env if v.value_from is not None]
         return {
-            (volume.name, path): read_env_file(self._volumes.path(pod, volume), path)
+            (volume.name, path): await self._volumes.env_file(pod, volume.name, path)
             for volume in pod.spec.volumes
             for path in {ref.path for ref in refs if ref and ref.volume_name == volume.name}
         }
@@ -325,8 +325,10 @@ class LinuxPodHost:
         self._logs.link(runtime)
 
     async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
-        """Delete `<attempt>.log` and what was rotated from it."""
+        """Delete `<attempt>.log`, what was rotated from it, and the termination message."""
         await asyncio.to_thread(self._logs.remove, pod, container, attempt)
+        message = self._volumes.message_file(pod.uid, container, attempt)
+        await asyncio.to_thread(message.unlink, missing_ok=True)
 
     def read_log(
         self,

@@ -11,12 +11,14 @@ Tear-down reads only these directories, so it also works for a pod that the agen
 
 import asyncio
 import logging
+import os
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from wherry.agent.env_file import read_env_file
 from wherry.agent.environment import ContainerConfigError, expand
 from wherry.agent.mounts import Mounter
 from wherry.agent.projection import MountError, VolumeFile
@@ -26,6 +28,7 @@ from wherry.agent.storage.claims import bound_volume
 from wherry.agent.storage.driver import STATE, Mounted, Request, VolumeDriver, VolumeUsage
 from wherry.agent.storage.projected import written
 from wherry.agent.storage.sub_path import bind_sub_path
+from wherry.agent.storage.threads import VolumeThreads
 from wherry.agent.storage.tree import remove_tree
 from wherry.agent.views import Container, Pod, VolumeMount
 from wherry.agent.volume_views import Volume
@@ -65,11 +68,17 @@ class Volumes:
     """The volumes of all pods below `root`; `drivers` are by the field that holds their source."""
 
     def __init__(
-        self, root: Path, mounter: Mounter, api: Api, drivers: Mapping[str, VolumeDriver]
+        self,
+        root: Path,
+        mounter: Mounter,
+        api: Api,
+        drivers: Mapping[str, VolumeDriver],
+        threads: VolumeThreads,
     ) -> None:
         self._root = root
         self._mounter = mounter
         self._api = api
+        self._threads = threads
         self._drivers = {_PLUGINS[field]: driver for field, driver in drivers.items()}
         self._ready: dict[str, dict[str, _Ready]] = {}
 
@@ -135,9 +144,10 @@ class Volumes:
             )
         return ready
 
-    def path(self, pod: Pod, volume: Volume) -> Path:
-        """Return where a volume that is set up is on the node."""
-        return self._get(pod, volume.name).mounted.path
+    async def env_file(self, pod: Pod, volume: str, path: str) -> dict[str, str]:
+        """Return the variables in a file of a volume that is set up."""
+        top = self._get(pod, volume).mounted.path
+        return await self._threads.call(top, read_env_file, top, path)
 
     def devices(self, pod: Pod, container: Container) -> tuple[Device, ...]:
         """Return the raw block volumes of a container."""
@@ -164,16 +174,25 @@ class Volumes:
                 groups.append(int(text))
         return tuple(groups)
 
-    def mounts(
+    async def mounts(
         self, pod: Pod, container: Container, attempt: int, env: Mapping[str, str]
     ) -> tuple[Mount, ...]:
         """Return the mounts of a container, whose environment is `env`.
 
         Raises:
             ContainerConfigError: a mount does not fit its volume, or leads out of it.
+            MountError: a volume does not answer.
         """
-        result = [self._mount(pod, container, n, env) for n in range(len(container.volume_mounts))]
+        count = len(container.volume_mounts)
+        result = [await self._mount(pod, container, n, env) for n in range(count)]
         taken = {m.container_path for m in result}
+        return (*result, *await asyncio.to_thread(self._own_mounts, pod, container, attempt, taken))
+
+    def _own_mounts(
+        self, pod: Pod, container: Container, attempt: int, taken: set[str]
+    ) -> list[Mount]:
+        """Return the mounts of /etc/hosts and of the termination message, unless they are `taken`."""
+        result = []
         hosts = self.pod_dir(pod.metadata.uid) / "etc-hosts"
         if "/etc/hosts" not in taken and hosts.exists():
             result.append(Mount("/etc/hosts", str(hosts), selinux_relabel=True))
@@ -183,26 +202,29 @@ class Volumes:
             message.touch()
             message.chmod(0o666)  # whatever user the container runs as
             result.append(Mount(inside, str(message), selinux_relabel=True))
-        return tuple(result)
+        return result
 
-    def _mount(self, pod: Pod, container: Container, n: int, env: Mapping[str, str]) -> Mount:
+    async def _mount(self, pod: Pod, container: Container, n: int, env: Mapping[str, str]) -> Mount:
         mount = container.volume_mounts[n]
         sub_path = _sub_path(mount, env)
         if any(v.name == mount.name and v.image is not None for v in pod.spec.volumes):
             return Mount(mount.mount_path, "", readonly=True, image_sub_path=sub_path)
         ready = self._get(pod, mount.name)
-        path = ready.mounted.path
+        path = top = ready.mounted.path
         if sub_path:
             path = (
                 self.pod_dir(pod.metadata.uid) / _SUB_PATHS / mount.name / container.name / str(n)
             )
             try:
-                bind_sub_path(ready.mounted.path, sub_path, path, self._mounter)
+                await self._threads.call(top, bind_sub_path, top, sub_path, path, self._mounter)
             except (MountError, OSError, ValueError, RecursionError) as error:  # a chain of links
                 raise ContainerConfigError(
                     f'failed to prepare subPath for volumeMount "{mount.name}" '
                     f'of container "{container.name}": {_told(error)}'
                 ) from error
+        elif ready.request.shared:
+            # The runtime would block on a dead share, in one of the few slots that all pods start in.
+            await self._threads.call(top, os.path.exists, top)
         return Mount(
             mount.mount_path,
             str(path),
@@ -245,7 +267,8 @@ class Volumes:
         """
         self._ready.pop(uid, None)
         failures = []
-        for directory in await asyncio.to_thread(self._begin_tear_down, self.pod_dir(uid)):
+        base = self.pod_dir(uid)
+        for directory in await self._threads.call(base, self._begin_tear_down, base):
             try:
                 await self._drivers[directory.parent.name].tear_down(directory)
             except (WherryError, OSError) as error:
@@ -263,7 +286,7 @@ class Volumes:
     async def remove(self, uid: str) -> None:
         """Tear down the pod's volumes and delete its directory."""
         await self.tear_down(uid)
-        await asyncio.to_thread(remove_tree, self.pod_dir(uid))
+        await self._threads.call(self.pod_dir(uid), remove_tree, self.pod_dir(uid))
 
 
 def _sub_path(mount: VolumeMount, env: Mapping[str, str]) -> str:

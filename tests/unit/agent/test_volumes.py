@@ -46,7 +46,7 @@ def using(source: Json, mount: Json | None = None, **spec: Any) -> Pod:
 
 def mounted(of: Volumes, made: Pod, files: list[VolumeFile] | None = None, **env: str) -> Mount:
     asyncio.run(of.set_up(made, made.spec.volumes[0], files))
-    return of.mounts(made, made.spec.containers[0], 0, env)[0]
+    return asyncio.run(of.mounts(made, made.spec.containers[0], 0, env))[0]
 
 
 def mode(path: Path) -> int:
@@ -123,7 +123,7 @@ def test_sub_paths_stay_inside(tmp_path: Path) -> None:
             mounted(of, made, P=bad)
     assert not (tmp_path / "x").exists()
     of.write_hosts("u", "")
-    _, *rest = of.mounts(made, made.spec.containers[0], 0, {"P": "deep"})
+    _, *rest = asyncio.run(of.mounts(made, made.spec.containers[0], 0, {"P": "deep"}))
     assert [m.container_path for m in rest] == ["/etc/hosts", "/dev/termination-log"]
 
 
@@ -295,6 +295,41 @@ def test_fs_group_is_applied_once_for_a_pod(tmp_path: Path, policy: str, next_po
     asyncio.run(of.remove("u"))
     mounted(of, made)
     assert mode(data / "file") == next_pod
+
+
+@pytest.mark.parametrize(
+    "first", [CLAIMED, {"persistentVolumeClaim": {"claimName": "p-v", "readOnly": True}}]
+)
+def test_a_second_pods_fs_group_leaves_a_running_pods_files(tmp_path: Path, first: Json) -> None:
+    data, events = tmp_path / "data", []
+    data.mkdir(mode=0o700)
+    (data / "key").touch(mode=0o600)
+    of = node_storage(tmp_path, api=bound(data), event=lambda *e: events.append(e[2])).volumes
+    mounted(of, using(first))
+
+    def start(uid: str, group: int) -> None:
+        made = using(CLAIMED, securityContext={"fsGroup": group})
+        meta = msgspec.structs.replace(made.metadata, uid=uid)
+        mounted(of, msgspec.structs.replace(made, metadata=meta))
+
+    start("backup", os.getgid() + 1)
+    assert (mode(data), mode(data / "key"), data.stat().st_gid) == (0o700, 0o600, os.getgid())
+    assert events == ["AlreadyMountedVolume"]
+    for uid in ("u", "backup"):
+        asyncio.run(of.tear_down(uid))
+    start("alone", os.getgid())
+    assert mode(data / "key") == 0o660
+
+
+def test_an_unreadable_csi_record_is_not_taken_for_an_unmounted_volume(tmp_path: Path) -> None:
+    record = tmp_path / "pods/u/volumes/kubernetes.io~csi/pv/volume.json"
+    record.parent.mkdir(parents=True)
+    record.touch()
+    with pytest.raises(MountError, match="unmount it, then delete that file"):
+        asyncio.run(volumes(tmp_path).remove("u"))
+    record.unlink()
+    asyncio.run(volumes(tmp_path).remove("u"))
+    assert not (tmp_path / "pods/u").exists()
 
 
 def test_fs_group_makes_projected_files_readable_for_owner_and_group(tmp_path: Path) -> None:

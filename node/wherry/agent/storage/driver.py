@@ -38,6 +38,14 @@ class Request:
         return self.volume if self.persistent is None else self.persistent.spec
 
     @property
+    def shared(self) -> bool:
+        """Whether the files lie outside the agent's directory, maybe on a file server."""
+        volume = self.volume
+        return any(
+            s is not None for s in (self.persistent, volume.host_path, volume.nfs, volume.csi)
+        )
+
+    @property
     def block(self) -> bool:
         """Whether containers get a device instead of a file system."""
         return self.persistent is not None and self.persistent.spec.volume_mode == "Block"

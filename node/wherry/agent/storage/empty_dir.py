@@ -3,7 +3,6 @@
 The kernel bounds those in memory. On disk, `sizeLimit` is enforced by eviction.
 """
 
-import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
@@ -11,6 +10,7 @@ from wherry.agent.mounts import Mounter
 from wherry.agent.projection import MountError
 from wherry.agent.storage.built_in import BuiltInDriver
 from wherry.agent.storage.driver import Mounted, Request, VolumeUsage
+from wherry.agent.storage.threads import VolumeThreads
 from wherry.agent.storage.tree import directory_usage, file_system_usage, make_open_directory
 from wherry.agent.views import Pod
 from wherry.agent.volume_views import EmptyDirSource
@@ -20,13 +20,15 @@ from wherry.api.quantity import whole
 class EmptyDirDriver(BuiltInDriver):
     """See the module; `memory_bytes` tells how much memory a pod may use, 0 if that is unknown."""
 
-    def __init__(self, mounter: Mounter, memory_bytes: Callable[[Pod], int]) -> None:
-        super().__init__(mounter)
+    def __init__(
+        self, mounter: Mounter, threads: VolumeThreads, memory_bytes: Callable[[Pod], int]
+    ) -> None:
+        super().__init__(mounter, threads)
         self._memory_bytes = memory_bytes
 
     async def set_up(self, request: Request) -> Mounted:
         """Make the directory."""
-        await asyncio.to_thread(self._make, request)
+        await self._threads.call(request.directory, self._make, request)
         return Mounted(request.directory, relabel=True)
 
     def _make(self, request: Request) -> None:
@@ -48,7 +50,7 @@ class EmptyDirDriver(BuiltInDriver):
         """Measure the files."""
         if _source(request).medium:
             return file_system_usage(path)
-        return await asyncio.to_thread(directory_usage, path)
+        return await self._threads.call(path, directory_usage, path)
 
 
 def _source(request: Request) -> EmptyDirSource:

@@ -1,6 +1,5 @@
 """hostPath volumes, of pods and of PersistentVolumes."""
 
-import asyncio
 from pathlib import Path
 
 from wherry.agent.projection import MountError
@@ -15,8 +14,10 @@ class HostPathDriver(BuiltInDriver):
     async def set_up(self, request: Request) -> Mounted:
         """Check the path against its `type`."""
         source = request.source.host_path or HostPathSource()
-        await asyncio.to_thread(_check_type, source)
-        return Mounted(Path(source.path))
+        path = Path(source.path)
+        if source.type:
+            await self._threads.call(path, _check_type, source)
+        return Mounted(path)
 
 
 def _check_type(source: HostPathSource) -> None:

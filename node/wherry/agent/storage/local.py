@@ -1,7 +1,8 @@
 """Local PersistentVolumes: a directory of the node, or a block device, raw or with a file system."""
 
-import asyncio
+import contextlib
 import stat
+from collections.abc import Callable
 from pathlib import Path
 
 from wherry.agent.mounts import Mounter
@@ -10,14 +11,23 @@ from wherry.agent.storage.built_in import BuiltInDriver
 from wherry.agent.storage.driver import STATE, Mounted, Request, VolumeUsage
 from wherry.agent.storage.local_path import LocalPathDirectories
 from wherry.agent.storage.locks import Locks
+from wherry.agent.storage.threads import VolumeThreads
 from wherry.agent.storage.tree import file_system_usage, give_to_group
+from wherry.agent.views import Pod
 
 
 class LocalDriver(BuiltInDriver):
-    """See the module."""
+    """See the module; `event` records one about a pod: (pod, type, reason, message)."""
 
-    def __init__(self, mounter: Mounter, provisioned: LocalPathDirectories) -> None:
-        super().__init__(mounter)
+    def __init__(
+        self,
+        mounter: Mounter,
+        threads: VolumeThreads,
+        provisioned: LocalPathDirectories,
+        event: Callable[[Pod, str, str, str], None],
+    ) -> None:
+        super().__init__(mounter, threads)
+        self._event = event
         self._provisioned = provisioned
         self._locks = Locks()
 
@@ -28,8 +38,8 @@ class LocalDriver(BuiltInDriver):
             raise ValueError("only a PersistentVolume can be local")
         path = Path("/", volume.spec.local.path)
         async with self._locks.of(str(path)):  # two pods must not both format a device
-            await asyncio.to_thread(self._provisioned.make, volume)
-            mode = (await asyncio.to_thread(path.stat)).st_mode
+            await self._threads.call(path, self._provisioned.make, volume)
+            mode = (await self._threads.call(path, path.stat)).st_mode
             if stat.S_ISBLK(mode) and request.block:
                 return Mounted(path)
             if stat.S_ISBLK(mode):
@@ -41,25 +51,35 @@ class LocalDriver(BuiltInDriver):
                 raise MountError(f'path "{path}" is not {wanted}')
             elif request.mount_options:
                 path = await self._mount(request, str(path), "none", "bind")
-            await asyncio.to_thread(_apply_group, request, path)
+            if warning := await self._threads.call(path, _apply_group, request, path):
+                self._event(request.pod, "Warning", "AlreadyMountedVolume", warning)
         return Mounted(path, relabel=True)
 
     async def usage(self, request: Request, path: Path) -> VolumeUsage | None:
         """Return the figures of the file system, which is all that bounds the volume."""
-        return None if request.block else await asyncio.to_thread(file_system_usage, path)
+        return None if request.block else await self._threads.call(path, file_system_usage, path)
 
 
-def _apply_group(request: Request, path: Path) -> None:
-    """Apply fsGroup unless a pod that uses the volume has applied its own, which a file tells.
+def _apply_group(request: Request, path: Path) -> str:
+    """Apply fsGroup unless a pod uses the volume already; return a warning if the groups differ.
 
     A restart of the agent or a second pod must not change the files under a running program:
-    PostgreSQL, for one, refuses a data directory that its group may write.
+    PostgreSQL, for one, refuses a data directory that its group may write. Each pod that uses the
+    volume has a mark in its directory, until its volumes are torn down.
     """
-    security = request.pod.spec.security_context
-    if security.fs_group is None or request.read_only or "ro" in request.mount_options:
-        return
+    security, name = request.pod.spec.security_context, request.directory.name
+    group = None if request.read_only or "ro" in request.mount_options else security.fs_group
     pod_dir = request.directory.parents[2]
-    mark = Path(STATE, f"group-{security.fs_group}", request.directory.name)
-    if not any(pod_dir.parent.glob(f"*/{STATE}/group-*/{mark.name}")):
-        give_to_group(path, security.fs_group, security.fs_group_change_policy)
-    (pod_dir / mark).mkdir(parents=True, exist_ok=True)
+    mark, warning = pod_dir / STATE / f"group-{'none' if group is None else group}" / name, ""
+    if group is not None and not mark.exists():
+        if not any(pod_dir.parent.glob(f"*/{STATE}/group-*/{name}")):
+            give_to_group(path, group, security.fs_group_change_policy)
+        elif (actual := path.stat().st_gid) != group:
+            warning = (
+                f"The requested fsGroup is {group}, but the volume {name} has GID {actual}. "
+                "The volume may not be shareable."
+            )
+    with contextlib.suppress(FileNotFoundError):  # the pod was deleted during the walk
+        mark.parent.mkdir(exist_ok=True)
+        mark.mkdir(exist_ok=True)
+    return warning

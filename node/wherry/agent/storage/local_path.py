@@ -1,6 +1,5 @@
 """The node's part of the local-path provisioner; `wherry.api.local_path` has the protocol."""
 
-import asyncio
 import logging
 from collections.abc import Collection
 from pathlib import Path
@@ -10,6 +9,8 @@ from typing import Final
 import msgspec
 import orjson
 
+from wherry.agent.projection import MountError
+from wherry.agent.storage.threads import VolumeThreads
 from wherry.agent.storage.tree import make_open_directory, remove_tree
 from wherry.api import local_path
 from wherry.api.errors import StatusError, UnavailableError
@@ -29,24 +30,24 @@ class LocalPathDirectories:
 
     def __init__(self, node: str, root: Path) -> None:
         self._node = node
-        self._root = root
+        self.root = root
 
     def _path(self, volume: PersistentVolume) -> Path | None:
-        path, source = self._root / volume.metadata.name, volume.spec.local
+        path, source = self.root / volume.metadata.name, volume.spec.local
         ours = local_path.owner(volume.metadata.annotations) == self._node
         return path if ours and source is not None and Path(source.path) == path else None
 
     def make(self, volume: PersistentVolume) -> None:
         """Make the directory, if the volume is one of these."""
         if (path := self._path(volume)) is not None:
-            self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
             make_open_directory(path, durable=True)
 
     def remove(self, volume: PersistentVolume) -> str:
         """Remove the directory if the volume itself says so; return the answer to the provisioner."""
         path = self._path(volume)
         if path is None:
-            return f"the volume is not one of those in {self._root}"
+            return f"the volume is not one of those in {self.root}"
         if not volume.reclaimable:
             return "the volume is not released with the reclaim policy Delete"
         try:
@@ -65,6 +66,7 @@ class Reclaimer:
         names: The nodes.
         directories: None for hollow nodes, which have no files.
         rng: Jitter of retries.
+        threads: Those of the node's volumes.
     """
 
     def __init__(
@@ -74,7 +76,9 @@ class Reclaimer:
         names: Collection[str],
         directories: LocalPathDirectories | None,
         rng: Random,
+        threads: VolumeThreads | None = None,
     ) -> None:
+        self._threads = threads or VolumeThreads()
         self._api = api
         self._nodes = nodes
         self._names = frozenset(names)
@@ -94,7 +98,7 @@ class Reclaimer:
             try:
                 await self._answer(*key.split("/"))
                 self._queue.forget(key)
-            except (UnavailableError, StatusError) as error:
+            except (UnavailableError, StatusError, MountError) as error:
                 level = logging.DEBUG if self._queue.failures(key) else logging.WARNING
                 log.log(level, "volume %s is not reclaimed yet: %s", key, error)
                 self._queue.add_rate_limited(key)
@@ -108,7 +112,8 @@ class Reclaimer:
         if self._directories is not None:
             raw = await self._api.get(PERSISTENT_VOLUME, name)
             volume = msgspec.json.decode(raw, type=PersistentVolume)
-            answer = await asyncio.to_thread(self._directories.remove, volume)
+            path = self._directories.root / name
+            answer = await self._threads.call(path, self._directories.remove, volume)
         patch = {"metadata": {"annotations": {local_path.RECLAIM + name: answer}}}
         await self._api.patch(NODE, node, orjson.dumps(patch))
 

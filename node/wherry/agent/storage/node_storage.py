@@ -23,6 +23,7 @@ from wherry.agent.storage.local import LocalDriver
 from wherry.agent.storage.local_path import LocalPathDirectories, Reclaimer
 from wherry.agent.storage.nfs import NFSDriver
 from wherry.agent.storage.projected import ProjectedDriver
+from wherry.agent.storage.threads import VolumeThreads
 from wherry.agent.tokens import TokenSource
 from wherry.agent.views import Container, Pod
 from wherry.agent.volumes import Volumes
@@ -57,6 +58,7 @@ class NodeStorage(PodPlugin):
         memory_bytes: Tells how much memory a pod may use.
         event: Records an event.
         rng: Jitter.
+        threads: Run the calls on volumes.
     """
 
     def __init__(
@@ -72,27 +74,31 @@ class NodeStorage(PodPlugin):
         memory_bytes: Callable[[Pod], int],
         event: Event,
         rng: Random,
+        threads: VolumeThreads | None = None,
     ) -> None:
+        threads = threads or VolumeThreads()
         root = root.absolute()
         self.kubelet_dir = (flags.kubelet_dir or root).absolute()
         self.local_path_dir = (flags.local_path_dir or root / "storage").resolve()
         self._event = event
         directories = LocalPathDirectories(node, self.local_path_dir)
-        self._reclaimer = Reclaimer(api, nodes, [node], directories, rng)
-        self._csi = CSIVolumes(api, node, nodes, root, self.kubelet_dir, tokens, self._pod_event)
+        self._reclaimer = Reclaimer(api, nodes, [node], directories, rng, threads)
+        self._csi = CSIVolumes(
+            api, node, nodes, root, self.kubelet_dir, tokens, threads, self._pod_event
+        )
         self.plugin_handlers: dict[str, PluginHandler] = {"CSIPlugin": self._csi.plugins}
         drivers: dict[str, VolumeDriver] = {
-            "config_map": ProjectedDriver(mounter, in_memory=False),
-            "downward_api": ProjectedDriver(mounter, in_memory=False),
-            "secret": ProjectedDriver(mounter, in_memory=True),
-            "projected": ProjectedDriver(mounter, in_memory=True),
-            "empty_dir": EmptyDirDriver(mounter, memory_bytes),
-            "host_path": HostPathDriver(mounter),
-            "local": LocalDriver(mounter, directories),
-            "nfs": NFSDriver(mounter),
+            "config_map": ProjectedDriver(mounter, threads, in_memory=False),
+            "downward_api": ProjectedDriver(mounter, threads, in_memory=False),
+            "secret": ProjectedDriver(mounter, threads, in_memory=True),
+            "projected": ProjectedDriver(mounter, threads, in_memory=True),
+            "empty_dir": EmptyDirDriver(mounter, threads, memory_bytes),
+            "host_path": HostPathDriver(mounter, threads),
+            "local": LocalDriver(mounter, threads, directories, self._pod_event),
+            "nfs": NFSDriver(mounter, threads),
             "csi": self._csi,
         }
-        self.volumes = Volumes(root, mounter, api, drivers)
+        self.volumes = Volumes(root, mounter, api, drivers, threads)
 
     def _pod_event(self, pod: Pod, type_: str, reason: str, message: str) -> None:
         PodEvents(pod_ref(pod), self._event).pod(type_, reason, message)

@@ -7,7 +7,6 @@
 The driver compares with what is there, and writes only what differs.
 """
 
-import asyncio
 import hashlib
 import os
 import shutil
@@ -20,6 +19,7 @@ from wherry.agent.mounts import Mounter
 from wherry.agent.projection import VolumeFile
 from wherry.agent.storage.built_in import BuiltInDriver
 from wherry.agent.storage.driver import Mounted, Request, VolumeUsage
+from wherry.agent.storage.threads import VolumeThreads
 from wherry.agent.storage.tree import directory_usage, file_system_usage
 
 _DATA: Final = "..data"
@@ -28,14 +28,14 @@ _DATA: Final = "..data"
 class ProjectedDriver(BuiltInDriver):
     """See the module; `in_memory` keeps secrets off the disk."""
 
-    def __init__(self, mounter: Mounter, *, in_memory: bool) -> None:
-        super().__init__(mounter)
+    def __init__(self, mounter: Mounter, threads: VolumeThreads, *, in_memory: bool) -> None:
+        super().__init__(mounter, threads)
         self._in_memory = in_memory
 
     async def set_up(self, request: Request) -> Mounted:
         """Write the files, if the request has any; containers cannot change them."""
         if request.files is not None:
-            await asyncio.to_thread(self._write, request, request.files)
+            await self._threads.call(request.directory, self._write, request, request.files)
         return Mounted(request.directory, read_only=True, relabel=True)
 
     def _write(self, request: Request, files: Sequence[VolumeFile]) -> None:
@@ -49,7 +49,7 @@ class ProjectedDriver(BuiltInDriver):
         return (
             file_system_usage(path)
             if self._in_memory
-            else await asyncio.to_thread(directory_usage, path)
+            else await self._threads.call(path, directory_usage, path)
         )
 
 

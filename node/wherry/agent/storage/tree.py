@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from wherry.agent.storage.driver import VolumeUsage
+from wherry.agent.storage.threads import report_progress
 from wherry.process.files import sync_directory
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -73,6 +74,7 @@ def _walk(directory: Path, only: str = "") -> Iterator[_Entry]:
         mount = _mount_id(fd)
         levels = [_Level("", os.fstat(fd), [only] if only else os.listdir(fd))]
         while levels[-1].unvisited or len(levels) > 1:
+            report_progress()
             if not levels[-1].unvisited:
                 done = levels.pop()
                 fd = _step(fd, os.open("..", _DIRECTORY, dir_fd=fd))

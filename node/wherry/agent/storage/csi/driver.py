@@ -24,7 +24,8 @@ from wherry.agent.storage.csi.plugins import CSIPlugins
 from wherry.agent.storage.csi.record import Record, new_record, source_of, takes_group
 from wherry.agent.storage.driver import Mounted, Request, VolumeUsage
 from wherry.agent.storage.locks import Locks
-from wherry.agent.storage.tree import give_to_group, is_mount, remove_tree
+from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.tree import file_system_usage, give_to_group, is_mount, remove_tree
 from wherry.agent.tokens import TokenSource
 from wherry.agent.views import Pod
 from wherry.api.errors import ForbiddenError, NotFoundError, UnavailableError, WherryError
@@ -57,6 +58,7 @@ class CSIVolumes:
         root: The agent's directory, which has the records.
         kubelet_dir: Below which drivers mount.
         tokens: ServiceAccount tokens.
+        threads: Those of the node's volumes.
         event: Records an event about a pod: (pod, type, reason, message).
     """
 
@@ -68,12 +70,14 @@ class CSIVolumes:
         root: Path,
         kubelet_dir: Path,
         tokens: TokenSource,
+        threads: VolumeThreads,
         event: Callable[[Pod, str, str, str], None],
     ) -> None:
         self._api = api
         self._node = node
         self._kubelet_dir = kubelet_dir
         self._tokens = tokens
+        self._threads = threads
         self._event = event
         self._records = dict(_load(root))
         self._mounted: dict[Path, Request] = {}
@@ -92,7 +96,7 @@ class CSIVolumes:
             if record.source.unique_name != source.unique_name:
                 raise MountError("an inline volume of the pod has the name of a PersistentVolume")
             target = Path(record.target)
-            if not (record.published and await asyncio.to_thread(is_mount, target)):
+            if not (record.published and await self._threads.call(target, is_mount, target)):
                 await self._mount(request, record)
             self._mounted[request.directory] = request
         self._wake.set()
@@ -115,7 +119,8 @@ class CSIVolumes:
             record = replace(record, publish_context=await self._attachment(record.source))
         calls, target = await self._calls(request, record), Path(record.target)
         if record.staging:
-            await asyncio.to_thread(_make_directory, Path(record.staging))
+            staging = Path(record.staging)
+            await self._threads.call(staging, _make_directory, staging)
             await calls.stage()
         await asyncio.to_thread(_make_directory, target.parent)
         await calls.publish()
@@ -123,7 +128,7 @@ class CSIVolumes:
         ours = takes_group(request, record) and Can.VOLUME_MOUNT_GROUP not in calls.plugin.can
         if ours and security.fs_group is not None:
             policy = security.fs_group_change_policy
-            await asyncio.to_thread(give_to_group, target, security.fs_group, policy)
+            await self._threads.call(target, give_to_group, target, security.fs_group, policy)
         await self._save(request.directory, replace(record, published=True))
 
     async def _calls(self, request: Request, record: Record) -> Calls:
@@ -157,12 +162,17 @@ class CSIVolumes:
         """Unpublish and unstage. Only the driver unmounts, so this waits for a driver that is gone."""
         self._mounted.pop(directory, None)
         if (record := self._records.get(directory)) is None:
-            await asyncio.to_thread(remove_tree, directory)
+            if (directory / _RECORD).exists():
+                raise MountError(
+                    f"{directory / _RECORD} cannot be read, so the volume may still be mounted: "
+                    "unmount it, then delete that file"
+                )
+            await self._threads.call(directory, remove_tree, directory)
             return
         async with self._locks.of(record.source.unique_name):
             others = (r.staging for path, r in self._records.items() if path != directory)
             await self._unmount(record, unstage=record.staging not in ("", *others))
-            await asyncio.to_thread(remove_tree, directory)
+            await self._threads.call(directory, remove_tree, directory)
             self._records.pop(directory, None)
         self.plugins.use_changed()
 
@@ -172,20 +182,24 @@ class CSIVolumes:
             async with plugin.service() as node:
                 message = pb.NodeUnpublishVolumeRequest(volume_id=handle, target_path=record.target)
                 await node.NodeUnpublishVolume(message, timeout=CALL_TIMEOUT_S)
-        await asyncio.to_thread(_remove, Path(record.target), parents=4)
+        target, staging = Path(record.target), Path(record.staging)
+        await self._threads.call(target, _remove, target, parents=4)
         if unstage:
             last = pb.NodeUnstageVolumeRequest(volume_id=handle, staging_target_path=record.staging)
             with _unknown_is_fine():
                 async with plugin.service() as node:
                     await node.NodeUnstageVolume(last, timeout=CALL_TIMEOUT_S)
-            await asyncio.to_thread(_remove, Path(record.staging), parents=1)
+            await self._threads.call(staging, _remove, staging, parents=1)
 
-    async def usage(self, request: Request, path: Path) -> VolumeUsage | None:  # noqa: ARG002
+    async def usage(self, request: Request, path: Path) -> VolumeUsage | None:
         """Return the driver's figures, if it has any."""
         record = self._records.get(request.directory)
         plugin = self.plugins.by_name().get(source_of(request).driver)
         if record is None or plugin is None or Can.GET_VOLUME_STATS not in plugin.can:
             return None
+        # On a dead share this fails at once, while each call to the driver waits for its timeout.
+        with contextlib.suppress(OSError):
+            await self._threads.call(path, file_system_usage, path)
         return await (await self._calls(request, record)).usage()
 
     async def run(self) -> None:
