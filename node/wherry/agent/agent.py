@@ -25,7 +25,7 @@ from wherry.agent.heartbeat import Heartbeat
 from wherry.agent.images import ImagePuller, NodeLogins
 from wherry.agent.isolation.plugin import Isolation
 from wherry.agent.machine import Machine
-from wherry.agent.node_object import NodeIdentity, NodeState
+from wherry.agent.node_object import NodeIdentity, NodeState, runtime_problem
 from wherry.agent.plan import Rejection
 from wherry.agent.pleg import RECONNECT_S, Pleg
 from wherry.agent.pod_host import PodHost
@@ -52,6 +52,8 @@ from wherry.client.informer import Informer
 log = logging.getLogger(__name__)
 FIRST_LIST_S: Final = 3.0
 """How long a new agent waits for an API server before it acts on its checkpoint."""
+SETTLE_S: Final = 30.0
+"""How long a starting node may lack its pod network before that is a problem."""
 START_SLOTS: Final = 12
 """How many sandboxes are made at the same time, and how many containers; more would make each slower.
 
@@ -81,6 +83,7 @@ class AgentParts:
     statuses: StatusWriter
     event: Event
     logins: NodeLogins | None = None
+    disk_problem: Callable[[], str | None] = lambda: None
 
 
 class PodSource(Protocol):
@@ -129,6 +132,7 @@ class Agent:
         self._pleg = Pleg(parts.runtime, self._workers, self._orphan, rng)
         self._tasks: asyncio.TaskGroup | None = None
         self._node_state: NodeState | None = None
+        self._began = clock.monotonic()
         self._isolation = Isolation(api, parts.runtime, config.settings)
         self.plugins: list[PodPlugin] = [self._isolation, Fit(parts.offer, self._node)]
         self.started = asyncio.Event()
@@ -365,9 +369,18 @@ class Agent:
             images,
             features=self._isolation.features,
             shutting_down=self.shutting_down,
+            disk_problem=self._parts.disk_problem() or "",
         )
         self._node_state = state
         return state
+
+    def runtime_problem(self) -> str | None:
+        """Return cause and remedy if the last heartbeat found that the runtime can start no pod."""
+        if self._node_state is None:
+            return None
+        health = self._node_state.health
+        starting = self._clock.monotonic() - self._began < SETTLE_S
+        return None if starting and not health.runtime_message else runtime_problem(health)
 
     def node_event(self, type_: str, reason: str, message: str) -> None:
         """Record an event about the Node."""

@@ -27,6 +27,7 @@ class CrashLoops:
         pod = snapshot.pod
         if pod is None or snapshot.ending_since is not None:
             return
+        self._told &= {record.id for record in snapshot.runtime.containers}
         for container in (*pod.spec.init_containers, *pod.spec.containers):
             record = newest(snapshot.runtime, container.name)
             if (
@@ -34,7 +35,7 @@ class CrashLoops:
                 or record.state is not ContainerState.EXITED
                 or record.id in self._told
                 or not will_restart(pod, record)
-                or restart_at(record) <= snapshot.now
+                or restart_at(record, snapshot.now) <= snapshot.now
             ):
                 continue
             self._told.add(record.id)

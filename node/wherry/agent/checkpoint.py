@@ -11,23 +11,30 @@ they are lost when the machine restarts; pods then wait for a master.
 """
 
 import asyncio
-import contextlib
+import hashlib
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Protocol
+from typing import Final, Protocol, TypeVar
 
 import msgspec
 
 from wherry.agent.mounts import Mounter
 from wherry.agent.plan import Rejection
 from wherry.agent.pod_json import decode_pod, pod_json
-from wherry.agent.projection import MountError
+from wherry.agent.projection import MountError, wanted_objects
+from wherry.agent.storage.locks import Locks
 from wherry.agent.views import ConfigMap, Pod, Secret
 from wherry.api.objects import Service
 from wherry.process.files import atomic_write
+from wherry.process.trouble import Trouble
 
 log = logging.getLogger(__name__)
+RETRY_S: Final = 10.0
+_LONGEST_NAME: Final = 236
+"""A file's name has 255 bytes, with suffix and the additions of `atomic_write`; longer ones are hashed."""
+_UNREADABLE: Final = (OSError, UnicodeDecodeError, msgspec.MsgspecError)
+T = TypeVar("T")
 SavedPod = tuple[Pod, Rejection | None]
 
 
@@ -111,34 +118,45 @@ class NoCheckpoint:
 
 
 class DiskCheckpoint:
-    """Checkpoint files below `root`; a thread reads and writes them."""
+    """Checkpoint files below `root`; a thread reads and writes them.
+
+    No call fails for the disk's sake, because pods must still be stopped and evicted when it is full.
+    A file that cannot be read counts as missing. `run` repeats the writes that failed.
+    """
 
     def __init__(self, root: Path, mounter: Mounter) -> None:
+        self._mounter = mounter
         self._pods = root / "checkpoints" / "pods"
         self._config_maps = root / "checkpoints" / "configmaps"
         self._services = root / "checkpoints" / "services.json"
         self._secrets = root / "secrets"
-        for directory in (self._pods, self._config_maps):
-            directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._saved: dict[str, bytes] = {}
+        self._unwritten: dict[Path, bytes | None] = {}  # None: the file is to be deleted
+        self._locks = Locks()
+        self._trouble = Trouble(log, "the checkpoint is up to date again")
         self._keeps_secrets = True
         try:
-            mounter.tmpfs(self._secrets)
-            self._secrets.chmod(0o700)
+            self._mount_secrets()
         except MountError as error:
             self._keeps_secrets = False
             log.warning("secrets are not kept over a restart of the agent: %s", error)
+        except OSError as error:  # each write of a Secret tries again
+            log.debug("no tmpfs for Secrets yet: %s", error)
+
+    def _mount_secrets(self) -> None:
+        self._mounter.tmpfs(self._secrets)
+        self._secrets.chmod(0o700)
+
+    async def run(self) -> None:
+        """Repeat failed writes until cancelled."""
+        while True:
+            await asyncio.sleep(RETRY_S)
+            for path in list(self._unwritten):
+                await self._flush(path)
 
     async def load_pods(self) -> dict[str, SavedPod]:
         """Return the pods by uid; a file that cannot be read is left out."""
-        files = await asyncio.to_thread(_read_all, self._pods)
-        found: dict[str, SavedPod] = {}
-        for name, raw in files.items():
-            try:
-                found[name] = decode_pod(raw), msgspec.json.decode(raw, type=_Rejected).rejection
-            except msgspec.MsgspecError as error:
-                log.warning("checkpoint of pod %s cannot be read: %s", name, error)
-        return found
+        return await asyncio.to_thread(_read_pods, self._pods)
 
     async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
         """Remember a pod; its status changes often and is left out of the comparison."""
@@ -147,64 +165,94 @@ class DiskCheckpoint:
             rejection = None
         compared = (pod.spec, meta.generation, meta.labels, meta.annotations, _end(pod), rejection)
         content = msgspec.json.encode(compared)
-        if self._saved.get(meta.uid) == content:
-            return
-        data = msgspec.json.encode({**pod_json(pod), "rejection": rejection})
-        try:
-            await self._save(self._pods / f"{meta.uid}.json", data)
+        if self._saved.get(meta.uid) != content:
+            data = msgspec.json.encode({**pod_json(pod), "rejection": rejection})
+            await self._put(self._pods / f"{meta.uid}.json", data)
             self._saved[meta.uid] = content
-        except OSError as error:  # on a full disk, pods must still be stopped and evicted
-            log.warning("pod %s is not kept for a restart of the agent: %s", meta.key, error)
 
     async def forget_pod(self, uid: str) -> None:
         """Forget a pod."""
         self._saved.pop(uid, None)
-        await asyncio.to_thread((self._pods / f"{uid}.json").unlink, missing_ok=True)
+        await self._put(self._pods / f"{uid}.json", None)
 
     async def save_object(self, obj: ConfigMap | Secret) -> None:
         """Remember an object."""
-        if isinstance(obj, Secret) and not self._keeps_secrets:
-            return
-        await self._save(self._path(type(obj), obj.metadata.key), msgspec.json.encode(obj))
+        if isinstance(obj, ConfigMap) or self._keeps_secrets:
+            await self._put(self._path(type(obj), obj.metadata.key), msgspec.json.encode(obj))
 
     async def load_config_map(self, namespace: str, name: str) -> ConfigMap | None:
         """Return it as last seen."""
-        raw = await asyncio.to_thread(_read, self._path(ConfigMap, f"{namespace}/{name}"))
-        return None if raw is None else msgspec.json.decode(raw, type=ConfigMap)
+        return await _load(self._path(ConfigMap, f"{namespace}/{name}"), ConfigMap)
 
     async def load_secret(self, namespace: str, name: str) -> Secret | None:
         """Return it as last seen."""
-        raw = await asyncio.to_thread(_read, self._path(Secret, f"{namespace}/{name}"))
-        return None if raw is None else msgspec.json.decode(raw, type=Secret)
+        return await _load(self._path(Secret, f"{namespace}/{name}"), Secret)
 
     async def save_services(self, services: Sequence[Service]) -> None:
         """Save all Services, if the file would change."""
         ordered = sorted(services, key=lambda service: service.metadata.key)
         data = msgspec.json.encode(ordered)
         if self._saved.get("services") != data:
-            await self._save(self._services, data)
+            await self._put(self._services, data)
             self._saved["services"] = data
 
     async def load_services(self) -> list[Service] | None:
-        """Return them as last seen; a file that cannot be read counts as none."""
-        raw = await asyncio.to_thread(_read, self._services)
-        try:
-            return None if raw is None else msgspec.json.decode(raw, type=list[Service])
-        except msgspec.MsgspecError as error:
-            log.warning("checkpoint of Services cannot be read: %s", error)
-            return None
+        """Return them as last seen."""
+        return await _load(self._services, list[Service])
 
     async def forget_object(self, obj_type: type[ConfigMap] | type[Secret], key: str) -> None:
         """Forget an object."""
-        await asyncio.to_thread(self._path(obj_type, key).unlink, missing_ok=True)
+        await self._put(self._path(obj_type, key), None)
+
+    async def prune(self, pods: Callable[[], Iterable[Pod]]) -> None:
+        """Forget the objects that none of `pods` refers to; their pods left while no agent ran."""
+        unused = await asyncio.to_thread(
+            lambda: {*self._config_maps.glob("*.json"), *self._secrets.glob("*.json")}
+        )
+        for pod in pods():
+            wanted, namespace = wanted_objects(pod), pod.metadata.namespace
+            unused -= {self._path(ConfigMap, f"{namespace}/{name}") for name in wanted.config_maps}
+            unused -= {self._path(Secret, f"{namespace}/{name}") for name in wanted.secrets}
+        self._unwritten |= dict.fromkeys(unused)  # now: a write after this moment wins
+        for path in unused:
+            await self._flush(path)
 
     def _path(self, obj_type: type[ConfigMap] | type[Secret], key: str) -> Path:
         directory = self._secrets if obj_type is Secret else self._config_maps
-        return directory / f"{key.replace('/', '_')}.json"
+        name = key.replace("/", "_")
+        if len(name) > _LONGEST_NAME:
+            name = hashlib.sha256(key.encode()).hexdigest()
+        return directory / f"{name}.json"
 
-    @staticmethod
-    async def _save(path: Path, data: bytes) -> None:
-        await asyncio.to_thread(atomic_write, path, data, mode=0o600)
+    async def _put(self, path: Path, data: bytes | None) -> None:
+        self._unwritten[path] = data
+        await self._flush(path)
+
+    async def _flush(self, path: Path) -> None:
+        async with self._locks.of(str(path)):
+            if path not in self._unwritten:
+                return
+            data = self._unwritten[path]
+            try:
+                await asyncio.to_thread(self._write, path, data)
+            except (OSError, MountError) as error:
+                if self._trouble.message is None:
+                    self._trouble.failed(f"the checkpoint is not written: {error}; trying on")
+                return
+            if self._unwritten[path] is data:
+                del self._unwritten[path]
+        if not self._unwritten:
+            self._trouble.succeeded()
+
+    def _write(self, path: Path, data: bytes | None) -> None:
+        if data is None:
+            if path.exists():  # a read-only file system refuses to unlink a missing file, too
+                path.unlink()
+            return
+        if path.parent == self._secrets:
+            self._mount_secrets()
+        path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        atomic_write(path, data, mode=0o600)
 
 
 def _end(pod: Pod) -> tuple[str | None, int | None, str]:
@@ -214,11 +262,22 @@ def _end(pod: Pod) -> tuple[str | None, int | None, str]:
     return meta.deletion_timestamp, meta.deletion_grace_period_seconds, finished
 
 
-def _read(path: Path) -> bytes | None:
-    with contextlib.suppress(FileNotFoundError):
-        return path.read_bytes()
-    return None
+async def _load(path: Path, view: type[T]) -> T | None:
+    try:
+        return msgspec.json.decode(await asyncio.to_thread(path.read_bytes), type=view)
+    except FileNotFoundError:
+        return None
+    except _UNREADABLE as error:
+        log.warning("checkpoint %s cannot be read: %s", path, error)
+        return None
 
 
-def _read_all(directory: Path) -> Mapping[str, bytes]:
-    return {p.stem: p.read_bytes() for p in sorted(directory.glob("*.json"))}
+def _read_pods(directory: Path) -> dict[str, SavedPod]:
+    found: dict[str, SavedPod] = {}
+    for path in sorted(directory.glob("*.json")):
+        try:
+            raw = path.read_bytes()
+            found[path.stem] = decode_pod(raw), msgspec.json.decode(raw, type=_Rejected).rejection
+        except _UNREADABLE as error:
+            log.warning("checkpoint of pod %s cannot be read: %s", path.stem, error)
+    return found

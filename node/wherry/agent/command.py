@@ -137,6 +137,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             runtime.clock,
             runtime.rng,
         )
+        runtime.health.add_problem("node", fleet.problem)
         await _reloading(fleet.run, context, files)
 
     async def real(runtime: Runtime) -> None:
@@ -165,7 +166,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         driver = CgroupDriver(flags.cgroup_driver) if flags.cgroup_driver else None
         async with CriRuntime(flags.runtime_endpoint, driver) as cri:
             agent = NodeAgent(config, client.connect(runtime.rng), cri, runtime.clock, runtime.rng)
-            runtime.health.add_check("pods", agent.unready)
+            agent.report_to(runtime.health)
             async with asyncio.TaskGroup() as tasks:
                 sweep = partial(ForgottenShims(flags.runtime_endpoint).run, cri)
                 shims = tasks.create_task(keep_running(sweep))

@@ -20,8 +20,10 @@ LOST_REASON: Final = "Unknown"
 """containerd's reason for a container whose end it did not see, as after a reboot: that is no crash."""
 
 
-def restart_at(record: ContainerRecord) -> float:
+def restart_at(record: ContainerRecord, now: float) -> float:
     """Return when the next attempt of a container that has ended may start."""
+    if record.finished_at > now + MOST_BACKOFF_S:  # the clock has been set back since
+        return now
     return record.finished_at + (0.0 if _reset(record) else record.backoff_s)
 
 

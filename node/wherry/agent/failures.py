@@ -1,6 +1,7 @@
 """Failed actions of a pod by container: when they are tried again, and the reason to report."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Final
 
 from wherry.agent.plan import Failure
@@ -9,6 +10,8 @@ from wherry.api.clock import Clock
 PULL_FAILURE_SHOWN_S: Final = 1.0
 """How long the reason stays ErrImagePull before it becomes ImagePullBackOff."""
 MOST_BACKOFF_S: Final = 64.0
+_LONGEST_WAIT_S: Final = 600.0
+"""Longer than any back-off, that of pulls included."""
 _CURABLE: Final = (
     "CreateContainerConfigError",
     "ContainerCreating",
@@ -31,6 +34,10 @@ class Failures:
     @property
     def all(self) -> dict[str, Failure]:
         """Return a copy: by container, "" for the sandbox, `resize/ID` for a resize."""
+        now = self._clock.now()
+        for name, failure in self._by_name.items():
+            if failure.retry_at > now + _LONGEST_WAIT_S:  # the clock has been set back since
+                self._by_name[name] = replace(failure, retry_at=now)
         return dict(self._by_name)
 
     def add(self, name: str, reason: str, message: str, retry_at: float = 0.0) -> None:
@@ -58,7 +65,7 @@ class Failures:
         """Yield the containers whose reason is ErrImagePull, and until when it stays."""
         for name, failure in self.all.items():
             if failure.reason == "ErrImagePull":
-                yield name, self._pull_failed_at[name] + PULL_FAILURE_SHOWN_S
+                yield name, min(self._pull_failed_at[name], failure.retry_at) + PULL_FAILURE_SHOWN_S
 
     def back_off(self, name: str, message: str) -> None:
         """Change the reason from ErrImagePull to ImagePullBackOff; the time of the retry stays."""

@@ -142,6 +142,10 @@ class HollowFleet:
         if new is not None and new.spec.pod_cidr and new.metadata.name in self.runtimes:
             self.runtimes[new.metadata.name].use_pod_cidr(new.spec.pod_cidr)
 
+    def problem(self) -> str | None:
+        """Return cause and remedy for the first node whose Node was deleted."""
+        return next(filter(None, (a.heartbeat.problem() for a in self.agents.values())), None)
+
     async def run(self) -> None:
         """Run until cancelled."""
         async with asyncio.TaskGroup() as tasks:

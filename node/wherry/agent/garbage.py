@@ -25,6 +25,7 @@ from wherry.agent.runtime import Image, RuntimeRefusedError
 from wherry.agent.stats.inspector import Inspector
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
+from wherry.process.trouble import Trouble
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 60.0
@@ -90,13 +91,15 @@ class GarbageCollector:
 
     async def run(self) -> None:
         """Collect until cancelled."""
+        trouble = Trouble(log, "garbage collection works again")
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
                 await self.remove_containers()
                 await self._remove_images(self._policy)
+                trouble.succeeded()
             except (WherryError, OSError) as error:
-                log.warning("garbage collection: %s; again in %.0f s", error, PERIOD_S)
+                trouble.failed(f"garbage collection: {error}; again every {PERIOD_S:.0f} s")
 
     async def reclaim(self) -> bool:
         """Remove all that can go, and tell whether there was anything."""
@@ -132,7 +135,8 @@ class GarbageCollector:
     async def _remove_images(self, policy: ImagePolicy, *, loaded: bool = False) -> bool:
         runtime = self._agent.runtime
         disk = await self._inspector.image_filesystem() or self._agent.machine.disk()
-        images, in_use, now = await runtime.list_images(), await self._in_use(), self._clock.now()
+        images, in_use = await runtime.list_images(), await self._in_use()
+        now = self._clock.monotonic()
         self._used_at = {
             i.id: now if _used(i, in_use) else self._used_at.get(i.id, now) for i in images
         }

@@ -2,6 +2,9 @@
 
 One `Heartbeats` serves every node of a process, each on its own ticks: every 10 s the Lease is
 renewed and the status looked at, and written if it means something new or is 5 minutes old.
+
+An agent registers its node once for each start, as the kubelet does. A Node that is deleted later
+stays away; the heartbeat resumes only if somebody creates it again.
 """
 
 import asyncio
@@ -18,12 +21,13 @@ from wherry.agent.node_object import (
     LEASE_NAMESPACE,
     NodeIdentity,
     NodeState,
+    label_record,
+    labels_to_set,
     lease_renewal,
     meaning,
     new_lease,
     new_node,
     node_annotations,
-    node_labels,
     node_status,
     same_conditions,
 )
@@ -85,20 +89,55 @@ class Heartbeat:
         self._written_at = 0.0
         self._leased = False
         self._was_ready = False
+        self._outdated = False
+        self._deleted = False
         self.registered = asyncio.Event()
 
     async def beat(self) -> None:
         """Register if need be, renew the Lease, report the status if it is due."""
         state = await self._observe()
+        watched = self._current()
         if self._node is None:
             await self._register(state)
+        elif watched is None and self._deleted:
+            return
+        elif self._outdated or watched is None or watched.metadata.uid != self._node.metadata.uid:
+            if not await self._read_node(self._node.metadata.uid):
+                return
+            watched = None
         try:
-            await self._report(state)
-            await self._renew()
-        except NotFoundError:
-            self._node = None  # the Node was deleted: register again
-            self._leased = False
+            await self._renew()  # first: a status that is refused must not cost the Lease
+            await self._report(state, _newer(watched, self._node))
+        except NotFoundError:  # the Node, or only its Lease
+            self._outdated, self._leased = True, False
             raise
+        except ConflictError:  # after a restore of the store, a higher resourceVersion is not newer
+            self._outdated = True
+            raise
+
+    async def _read_node(self, uid: str) -> bool:
+        """Read the Node, which had this uid, from an API server; tell whether it exists."""
+        try:
+            raw = await self._api.get(NODE, self.identity.name)
+        except NotFoundError:
+            said, self._deleted = self._deleted, True
+            if not said:
+                log.warning("%s", self.problem())
+            return False
+        self._node = msgspec.json.decode(raw, type=Node)
+        if self._deleted or self._node.metadata.uid != uid:
+            self._written, self._leased = {}, False
+        self._outdated = self._deleted = False
+        return True
+
+    def problem(self) -> str | None:
+        """Return cause and remedy while the Node is deleted."""
+        if not self._deleted:
+            return None
+        return (
+            f"Node {self.identity.name} was deleted, so it gets no pods: "
+            "restart its agent to register it again, or stop the agent to retire it"
+        )
 
     async def _register(self, state: NodeState) -> None:
         name = self.identity.name
@@ -115,24 +154,30 @@ class Heartbeat:
     async def _relabel(self, state: NodeState) -> bytes:
         """Return the Node that exists already, with this agent's labels if it may set them."""
         name = self.identity.name
+        known = msgspec.json.decode(await self._api.get(NODE, name), type=Node).metadata.annotations
         meta = {"annotations": node_annotations(self.identity)}
-        labels = {"metadata": {**meta, "labels": node_labels(self.identity, state.info)}}
+        wanted = labels_to_set(self.identity, state.info, known)
+        labels = {
+            "metadata": {
+                "annotations": meta["annotations"] | label_record(self.identity),
+                "labels": wanted,
+            }
+        }
         try:
             return await self._api.patch(NODE, name, orjson.dumps(labels))
         except ForbiddenError as error:
             log.warning("labels of node %s not set: %s; use kubectl label node", name, error)
             return await self._api.patch(NODE, name, orjson.dumps({"metadata": meta}))
 
-    async def _report(self, state: NodeState) -> None:
+    async def _report(self, state: NodeState, node: Node | None) -> None:
         now = self._clock.now()
-        node = _newer(self._current(), self._node)
         before = node.status.conditions if node is not None else []
         status = node_status(self.identity, state, before, now)
         if node is not None:
             status["allocatable"] = advertised(node) | status["allocatable"]
         changed = meaning(status) != self._written
         overruled = not same_conditions(status["conditions"], before)
-        if not (changed or overruled) and now - self._written_at < REPORT_S:
+        if not (changed or overruled) and self._clock.monotonic() - self._written_at < REPORT_S:
             return
         patch: Json = {"status": status}
         if node is not None:  # conditions of others are in the list too: never overwrite newer ones
@@ -141,7 +186,7 @@ class Heartbeat:
             NODE, self.identity.name, orjson.dumps(patch), subresource="status"
         )
         self._node = msgspec.json.decode(raw, type=Node)
-        self._written, self._written_at = meaning(status), now
+        self._written, self._written_at = meaning(status), self._clock.monotonic()
         if _ready(self._node) != self._was_ready:
             self._was_ready = _ready(self._node)
             reason = "NodeReady" if self._was_ready else "NodeNotReady"

@@ -8,6 +8,8 @@ from wherry.agent.runtime import Image, ImageAuth, RuntimeRefusedError
 from wherry.api.errors import UnavailableError
 
 MISSING_PREFIX: Final = "does-not-exist/"
+MOST_IMAGES: Final = 256
+"""Beyond this the oldest is forgotten: a hollow node has no disk that would fill."""
 
 
 class HollowImages:
@@ -28,6 +30,8 @@ class HollowImages:
         digest = f"{path}{slash}{last.partition(':')[0]}@{_sha256(image)}"
         pulled = Image(_sha256(digest), (image,), (digest,), size_bytes=1 << 20)
         self._images |= dict.fromkeys((pulled.id, image, digest), pulled)
+        if len(self._images) > 3 * MOST_IMAGES:
+            await self.remove_image(next(iter(self._images.values())).id)
         return pulled.id
 
     async def import_images(self, archive: AsyncIterator[bytes]) -> None:  # noqa: ARG002

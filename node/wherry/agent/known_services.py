@@ -1,7 +1,6 @@
 """All Services, for the environment of containers, also while no master answers."""
 
 import asyncio
-import logging
 from collections.abc import Sequence
 from typing import Final
 
@@ -10,7 +9,6 @@ from wherry.api.errors import UnavailableError
 from wherry.api.objects import Service
 from wherry.client.informer import Informer
 
-log = logging.getLogger(__name__)
 SAVE_S: Final = 5.0
 """Least time between two writes of the checkpoint."""
 FIRST_ANSWER_S: Final = 3.0
@@ -34,10 +32,7 @@ class KnownServices:
         while True:
             await self._changed.wait()
             self._changed.clear()
-            try:
-                await self._checkpoint.save_services(self._informer.values())
-            except OSError as error:
-                log.warning("Services are not kept for a restart of the agent: %s", error)
+            await self._checkpoint.save_services(self._informer.values())
             await asyncio.sleep(SAVE_S)
 
     async def values(self) -> Sequence[Service]:

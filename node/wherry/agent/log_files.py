@@ -19,6 +19,7 @@ from wherry.agent.runtime_config import PodRef
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
 from wherry.api.times import format_time
+from wherry.process.trouble import Trouble
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 10.0
@@ -112,12 +113,14 @@ class LogRotator:
 
     async def run(self) -> None:
         """Rotate until cancelled."""
+        trouble = Trouble(log, "log rotation works again")
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
                 await self.rotate_all()
+                trouble.succeeded()
             except (WherryError, OSError) as error:
-                log.warning("log rotation: %s; again in %.0f s", error, PERIOD_S)
+                trouble.failed(f"log rotation: {error}; again every {PERIOD_S:.0f} s")
 
     async def rotate_all(self) -> None:
         """Rotate every log that is too large, and complete rotations that were interrupted."""
@@ -160,7 +163,12 @@ class LogRotator:
 
 def rotate(path: Path, stamp: str, most_files: int = MOST_LOG_FILES) -> Path:
     """Rename a log away, delete the oldest beyond what is kept, return its new name."""
-    moved = path.rename(path.with_name(f"{path.name}.{stamp}"))
+    moved = path.with_name(f"{path.name}.{stamp}")
+    # Names from a time when the clock was ahead would sort last, and outlive all newer files.
+    if (earlier := rotated(path)) and earlier[-1] > moved:
+        for number, file in enumerate(earlier):
+            file.rename(f"{path}.{number:08}")
+    path.rename(moved)
     for old in rotated(path)[: -(most_files - 1)]:
         old.unlink(missing_ok=True)
     return moved

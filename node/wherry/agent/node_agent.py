@@ -11,6 +11,7 @@ from wherry.agent.agent import Agent, AgentConfig, AgentParts
 from wherry.agent.cgroups import Cgroups, LinuxCgroups
 from wherry.agent.checkpoint import DiskCheckpoint
 from wherry.agent.configure import PodSettings
+from wherry.agent.disk_check import DiskCheck
 from wherry.agent.dra.claims import ResourceClaims
 from wherry.agent.dra.drivers import Drivers
 from wherry.agent.environment import NodeFacts
@@ -21,7 +22,7 @@ from wherry.agent.log_files import LogFiles
 from wherry.agent.machine import LinuxMachine, Machine
 from wherry.agent.mounts import LinuxMounter, Mounter
 from wherry.agent.node_cgroups import NodeCgroups
-from wherry.agent.node_object import NodeIdentity
+from wherry.agent.node_object import NodeIdentity, pressure_problem
 from wherry.agent.node_resources import NodeResources, ResourceSettings
 from wherry.agent.orphans import Orphans
 from wherry.agent.pod_host import LinuxPodHost
@@ -51,6 +52,7 @@ from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.client.informer import Informer
 from wherry.host.resolver import ResolvConf
+from wherry.process.health import Health
 from wherry.process.memory import Turnover
 
 _STATUS_GATHER_S: Final = 0.0001
@@ -131,7 +133,8 @@ class NodeAgent:
         self._services = Informer(api, SERVICE, Service, rng=rng)
         self._recorder = EventRecorder(api, clock, "kubelet", identity.name, rng=rng, gather_s=0.5)
         self._statuses = StatusWriter(api, rng, gather_s=_STATUS_GATHER_S, writers=32)
-        checkpoint = DiskCheckpoint(config.root, adapters.mounter)
+        checkpoint = self._checkpoint = DiskCheckpoint(config.root, adapters.mounter)
+        self._disks = DiskCheck([config.root, config.log_root])
         tokens = TokenSource(api, clock)
         self.storage = NodeStorage(
             config.storage,
@@ -204,6 +207,7 @@ class NodeAgent:
             checkpoint=checkpoint,
             statuses=self._statuses,
             logins=self._registries.logins,
+            disk_problem=self._disks.problem,
             event=self._recorder.event,
         )
         agent_config = AgentConfig(identity, settings)
@@ -227,7 +231,13 @@ class NodeAgent:
             config.resources, config.root, self.agent, self.storage, self._recorder.event, clock
         )
         self._orphans = Orphans(
-            runtime, volumes, LogFiles(config.log_root), cgroups, self._alive, self._pods.synced
+            runtime,
+            volumes,
+            LogFiles(config.log_root),
+            cgroups,
+            checkpoint,
+            self._alive,
+            self._pods.synced,
         )
         self.server = (
             listen(
@@ -253,17 +263,27 @@ class NodeAgent:
     def _references_changed(self, uid: str) -> None:
         self.agent.references_changed(uid)
 
-    def _alive(self) -> list[str]:
-        return [p.metadata.uid for p in (*self._pods.values(), *self.agent.pods())]
+    def _alive(self) -> dict[str, Pod]:
+        return {p.metadata.uid: p for p in (*self._pods.values(), *self.agent.pods())}
 
     def unready(self) -> str | None:
         """Return why the agent is not ready yet; masters that die later do not change that."""
         return None if self._pods.synced.is_set() else "the node's pods have not been listed yet"
 
+    def report_to(self, health: Health) -> None:
+        """Add the agent's readiness and problems."""
+        health.add_check("pods", self.unready)
+        health.add_problem("node", self.agent.heartbeat.problem)
+        health.add_problem("runtime", self.agent.runtime_problem)
+        health.add_problem("disk", self._disks.problem)
+        health.add_problem("pressure", lambda: pressure_problem(self.resources.pressures))
+
     async def run(self) -> None:
         """Run until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             for component in (
+                self._disks,
+                self._checkpoint,
                 self._references,
                 self._pods,
                 self._nodes,

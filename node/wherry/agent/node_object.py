@@ -1,5 +1,6 @@
 """The Node object and its Lease, as values. Source: the kubelet's `nodestatus` setters. Pure."""
 
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -16,6 +17,8 @@ Json = dict[str, Any]
 MOST_IMAGES: Final = 50
 LEASE_S: Final = 40
 LEASE_NAMESPACE: Final = "kube-node-lease"
+FLAG_LABELS: Final = "wherry.io/node-labels"
+"""The annotation with the labels that the agent has set from its flags."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +51,7 @@ class NodeState:
     images: Sequence[Image] = ()
     features: RuntimeFeatures = field(default_factory=RuntimeFeatures)
     shutting_down: bool = False
+    disk_problem: str = ""
 
 
 def node_labels(identity: NodeIdentity, info: MachineInfo) -> dict[str, str]:
@@ -60,6 +64,26 @@ def node_labels(identity: NodeIdentity, info: MachineInfo) -> dict[str, str]:
         "beta.kubernetes.io/arch": info.architecture,
         **identity.labels,
     }
+
+
+def label_record(identity: NodeIdentity) -> dict[str, str]:
+    """Return the annotation for `labels_to_set` at the agent's next start."""
+    return {FLAG_LABELS: json.dumps(dict(identity.labels))} if identity.labels else {}
+
+
+def labels_to_set(
+    identity: NodeIdentity, info: MachineInfo, annotations: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the labels for a Node that exists already and has these annotations.
+
+    The label of a flag is set once, so that an administrator may change or remove it afterwards.
+    """
+    try:
+        done = dict(json.loads(annotations.get(FLAG_LABELS, "{}")))
+    except (ValueError, TypeError):
+        done = {}
+    wanted = node_labels(identity, info)
+    return {key: value for key, value in wanted.items() if done.get(key) != value}
 
 
 def node_annotations(identity: NodeIdentity) -> dict[str, str]:
@@ -76,7 +100,7 @@ def new_node(identity: NodeIdentity, state: NodeState, now: float) -> Json:
         "metadata": {
             "name": identity.name,
             "labels": node_labels(identity, state.info),
-            "annotations": node_annotations(identity),
+            "annotations": node_annotations(identity) | label_record(identity),
         },
         "spec": {},
         "status": node_status(identity, state, (), now),
@@ -145,8 +169,12 @@ def _images(images: Sequence[Image]) -> list[Json]:
 
 
 def node_conditions(state: NodeState, before: Iterable[Condition], now: float) -> list[Json]:
-    """Return the node's four conditions."""
-    under = state.offer.pressures
+    """Return the node's four conditions.
+
+    A disk that cannot be written is DiskPressure, which keeps new pods away. With Ready=False the
+    pods that run would lose their Services.
+    """
+    under = {*state.offer.pressures, *(["DiskPressure"] if state.disk_problem else [])}
     pressures = (
         (
             "MemoryPressure",
@@ -155,7 +183,7 @@ def node_conditions(state: NodeState, before: Iterable[Condition], now: float) -
         ),
         (
             "DiskPressure",
-            ("KubeletHasDiskPressure", "kubelet has disk pressure"),
+            ("KubeletHasDiskPressure", state.disk_problem or "kubelet has disk pressure"),
             ("KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
         ),
         (
@@ -211,6 +239,32 @@ def not_ready(health: RuntimeHealth) -> str:
     if health.network_message:
         parts.append(f"container runtime network not ready: {health.network_message}")
     return ", ".join(parts)
+
+
+def runtime_problem(health: RuntimeHealth) -> str | None:
+    """Return cause and remedy while the runtime can start no pod."""
+    if health.runtime_message:
+        return (
+            "no pod can start on this node: its container runtime does not work; "
+            "start or repair containerd (systemctl status containerd), and check --runtime-endpoint"
+        )
+    if health.network_message:
+        return (
+            "no pod can start on this node: containerd has no pod network; "
+            "see the log of wherry overlay, or of the CNI plug-in that replaces it"
+        )
+    return None
+
+
+def pressure_problem(pressures: Iterable[str]) -> str | None:
+    """Return cause and remedy while the node refuses pods for lack of a resource."""
+    lacking = {"DiskPressure": "disk space", "MemoryPressure": "memory", "PIDPressure": "pids"}
+    if not (names := sorted(pressures)):
+        return None
+    return (
+        f"the node has {' and '.join(names)}, so it refuses and evicts pods: "
+        f"free {' and '.join(lacking[name] for name in names)}, or change --eviction-hard"
+    )
 
 
 def _condition(

@@ -97,8 +97,13 @@ class NodeResources:
         return Offer(
             {**own.capacity, **{name: len(p.listed) for name, p in plugins.items()}},
             {**own.allocatable, **{name: len(p.healthy) for name, p in plugins.items()}},
-            frozenset(self._evictor.pressure.conditions),
+            self.pressures,
         )
+
+    @property
+    def pressures(self) -> frozenset[str]:
+        """Return the pressure conditions that hold."""
+        return frozenset(self._evictor.pressure.conditions)
 
     async def run(self) -> None:
         """Run until cancelled."""

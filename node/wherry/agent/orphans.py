@@ -2,21 +2,24 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Mapping
 from typing import Final
 
+from wherry.agent.checkpoint import DiskCheckpoint
 from wherry.agent.log_files import LogFiles
 from wherry.agent.node_cgroups import NodeCgroups
 from wherry.agent.runtime import Runtime
+from wherry.agent.views import Pod
 from wherry.agent.volumes import Volumes
 from wherry.api.errors import WherryError
+from wherry.process.trouble import Trouble
 
 log = logging.getLogger(__name__)
 PERIOD_S: Final = 60.0
 
 
 class Orphans:
-    """`alive` returns the uids of known pods; until `synced` is set, no pod is an orphan."""
+    """`alive` returns the known pods by uid; until `synced` is set, no pod is an orphan."""
 
     def __init__(
         self,
@@ -24,36 +27,48 @@ class Orphans:
         volumes: Volumes,
         logs: LogFiles,
         cgroups: NodeCgroups,
-        alive: Callable[[], Collection[str]],
+        checkpoint: DiskCheckpoint,
+        alive: Callable[[], Mapping[str, Pod]],
         synced: asyncio.Event,
     ) -> None:
         self._runtime = runtime
         self._volumes = volumes
         self._logs = logs
         self._cgroups = cgroups
+        self._checkpoint = checkpoint
         self._alive = alive
         self._synced = synced
 
     async def run(self) -> None:
         """Sweep until cancelled."""
         await self._synced.wait()
+        trouble = Trouble(log, "orphans are removed again")
         while True:
             await asyncio.sleep(PERIOD_S)
             try:
                 await self.sweep()
+                trouble.succeeded()
             except (WherryError, OSError) as error:
-                log.warning("orphans: %s; again in %.0f s", error, PERIOD_S)
+                trouble.failed(f"orphans: {error}; again every {PERIOD_S:.0f} s")
 
     async def sweep(self) -> None:
-        """Remove cgroups, logs and directories."""
+        """Remove cgroups, logs, directories and checkpoint files.
+
+        Raises:
+            WherryError: the runtime does not answer, or something stays; the rest is gone.
+        """
         contained = {p.pod.uid for p in await self._runtime.list_pods()}
         await self._cgroups.sweep(lambda: contained.union(self._alive()))
+        await self._checkpoint.prune(lambda: self._alive().values())
+        failures = []
         for uid in await asyncio.to_thread(self._volumes.pods):
             if uid not in contained and uid not in self._alive():
-                log.info("removing the directory of pod %s, which is gone", uid)
                 try:
                     await self._cgroups.remove(uid)
                     await asyncio.to_thread(self._logs.remove_pod, uid)
                     await self._volumes.remove(uid)
+                    log.info("removed the directory of pod %s, which is gone", uid)
                 except (WherryError, OSError) as error:
-                    log.warning("pod %s: %s; again in %.0f s", uid, error, PERIOD_S)
+                    failures.append(f"pod {uid}: {error}")
+        if failures:
+            raise WherryError("; ".join(failures))

@@ -43,6 +43,7 @@ class Pleg:
         self._orphan = orphan
         self._rng = rng
         self._homes: dict[str, str] = {}  # the pod's uid by id of sandbox or container
+        self._ids: dict[str, list[str]] = {}  # the reverse
         self._prints: dict[str, tuple[object, ...]] = {}
         self._quick = 0
         self.relist = asyncio.Event()
@@ -50,14 +51,16 @@ class Pleg:
     def seen(self, runtime: RuntimePod) -> None:
         """Note the state that a worker has read."""
         uid = runtime.pod.uid
+        self.forget(uid)
         self._prints[uid] = _fingerprint(runtime)
-        self._homes |= {sandbox.id: uid for sandbox in runtime.sandboxes}
-        self._homes |= {container.id: uid for container in runtime.containers}
+        self._ids[uid] = [s.id for s in runtime.sandboxes] + [c.id for c in runtime.containers]
+        self._homes |= dict.fromkeys(self._ids[uid], uid)
 
     def forget(self, uid: str) -> None:
         """Forget a pod whose worker has ended."""
         self._prints.pop(uid, None)
-        self._homes = {known: home for known, home in self._homes.items() if home != uid}
+        for known in self._ids.pop(uid, ()):
+            self._homes.pop(known, None)
 
     async def follow_events(self) -> None:
         """Pass events on until cancelled."""

@@ -87,8 +87,9 @@ class PodVolumes:
     async def refresh(
         self, pod: Pod, sandbox: Sandbox, pod_ips: tuple[str, ...], now: float
     ) -> float:
-        """Make the volumes again if it is time; return when it will be."""
-        if self._outdated or now >= self._prepared_at + REFRESH_S:
+        """Make the volumes again if it is time or the clock was set back; return the next time."""
+        set_back = now < self._prepared_at - REFRESH_S
+        if self._outdated or set_back or now >= self._prepared_at + REFRESH_S:
             with contextlib.suppress(MountError):  # the event has been written
                 await self.prepare(pod, sandbox, pod_ips)
         return now if self._outdated else self._prepared_at + REFRESH_S

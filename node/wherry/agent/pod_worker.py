@@ -137,16 +137,18 @@ class PodWorker:
 
     async def run(self) -> None:
         """Work until the pod is gone."""
-        retry_s = RETRY_S
+        retry_s, said = RETRY_S, ""
         async with self._tasks:
             while True:
                 self._wake.clear()
                 try:
                     wake_at = await self._pass()
-                    retry_s = RETRY_S
+                    retry_s, said = RETRY_S, ""
                 except _ORDINARY as error:
                     pod = f"{self.ref.namespace}/{self.ref.name}"
-                    log.warning("pod %s: %s; again in %.0f s", pod, error, retry_s)
+                    line = f"pod {pod}: {error}; again in {retry_s:.0f} s"
+                    if said != (said := line):  # a lasting failure is not logged at each attempt
+                        log.warning("%s", line)
                     if self._pod is not None:
                         self._events.pod("Warning", "FailedSync", str(error))
                     wake_at = self._node.clock.now() + retry_s
@@ -200,6 +202,8 @@ class PodWorker:
         """Start and stop probes and hooks to fit what runs; return the snapshot after that."""
         snapshot, pod = self._snapshot(), self._last_seen
         why = ending(snapshot)
+        if self._ending_since is not None:  # the clock may have been set back
+            self._ending_since = min(self._ending_since, snapshot.now)
         if why is not None and self._ending_since is None:
             self._ending_since = snapshot.now
             if pod is not None and why.reason == "DeadlineExceeded" != pod.status.reason:

@@ -53,7 +53,9 @@ class HollowProbeRunner:
             return ProbeResult(False, str(error))
         if probe is not container.readiness_probe:
             return ProbeResult(success=True)
-        ready = self._clock.now() - record.started_at >= after_s
+        ready = (
+            abs(self._clock.now() - record.started_at) >= after_s
+        )  # also if the clock was set back
         return ProbeResult(ready, "" if ready else "hollow container is not ready yet")
 
     def adapt(self, pod: Pod) -> Pod:

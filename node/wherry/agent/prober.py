@@ -139,7 +139,7 @@ class Prober:
         probe: Probe,
     ) -> None:
         period_s = max(probe.period_seconds, 1)
-        age_s = self._clock.now() - record.started_at
+        age_s = max(self._clock.now() - record.started_at, 0.0)  # the clock may have been set back
         first_s = probe.initial_delay_seconds - age_s
         if age_s > period_s:  # found running by a fresh agent: not all at once
             first_s = max(first_s, self._rng.random() * min(period_s, 3))

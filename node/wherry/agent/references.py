@@ -6,7 +6,6 @@ checkpoint.
 """
 
 import asyncio
-import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
@@ -21,7 +20,6 @@ from wherry.api.kinds import CONFIG_MAP, SECRET, Kind
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 
-log = logging.getLogger(__name__)
 FIRST_ANSWER_S: Final = 3.0
 """How long to wait, once, for an object's first list before the checkpoint is used."""
 
@@ -60,22 +58,17 @@ class ReferenceCache:
         self._config_maps: dict[str, _Held[ConfigMap]] = {}
         self._secrets: dict[str, _Held[Secret]] = {}
         self._tasks: asyncio.TaskGroup | None = None
-        self._unsaved: asyncio.Queue[ConfigMap | Secret] = asyncio.Queue()
+        self._unsaved: dict[tuple[type, str], ConfigMap | Secret] = {}
+        self._arrived = asyncio.Event()
 
     async def run(self) -> None:
         """Own the watches until cancelled."""
         async with asyncio.TaskGroup() as self._tasks:
             while True:
-                seen = await self._unsaved.get()
-                try:
-                    await self._checkpoint.save_object(seen)
-                except OSError as error:
-                    log.warning(
-                        "%s %s is not kept for a restart of the agent: %s",
-                        type(seen).__name__,
-                        seen.metadata.key,
-                        error,
-                    )
+                await self._arrived.wait()
+                self._arrived.clear()
+                while self._unsaved:
+                    await self._checkpoint.save_object(self._unsaved.pop(next(iter(self._unsaved))))
 
     async def references(self, uid: str, namespace: str, wanted: Wanted) -> References:
         """Return the objects that a pod refers to, and watch them until `release`.
@@ -132,9 +125,10 @@ class ReferenceCache:
         return held
 
     def _seen(self, table: dict[str, _Held[T]], key: str, new: T | None) -> None:
-        if new is not None:
-            self._unsaved.put_nowait(new)
         held = table.get(key)
+        if new is not None and held is not None:
+            self._unsaved[type(new), key] = new
+            self._arrived.set()
         # The holders get the first list as the answer that they wait for.
         if held is not None and (held.waited or held.informer.synced.is_set()):
             for uid in held.holders:
@@ -163,6 +157,7 @@ class ReferenceCache:
             if not held.holders and table.get(key) is held:  # another pod may have ended meanwhile
                 held.task.cancel()
                 del table[key]
+                self._unsaved.pop((view, key), None)
                 await self._checkpoint.forget_object(view, key)
 
 

@@ -1,4 +1,8 @@
-"""ServiceAccount tokens for pods, by TokenRequest, renewed when 80 % of their life is over."""
+"""ServiceAccount tokens for pods, by TokenRequest, renewed when 80 % of their life is over.
+
+A token's age is measured on two clocks. The monotonic one holds on a node whose date is wrong. The
+date notices a suspended machine, and a clock that was set: a token from the future is not valid yet.
+"""
 
 from dataclasses import dataclass
 from typing import Final
@@ -13,12 +17,14 @@ from wherry.api.times import parse_time
 from wherry.client.api import Api
 
 RENEW_AT: Final = 0.8
+MOST_AGE_S: Final = 86_400.0
 
 
 @dataclass(frozen=True, slots=True)
 class _Token:
     status: dict[str, str]
-    renew_at: float
+    asked_at: tuple[float, float]
+    renew_after_s: float
 
 
 class TokenSource:
@@ -42,8 +48,11 @@ class TokenSource:
         """
         key = (pod.metadata.uid, wanted.audience, wanted.expiration_seconds)
         known = self._tokens.get(key)
-        now = self._clock.now()
-        if known is not None and now < known.renew_at:
+        now = self._clock.now(), self._clock.monotonic()
+        if known is not None and all(
+            0 <= at - then < known.renew_after_s
+            for at, then in zip(now, known.asked_at, strict=True)
+        ):
             return known.status
         account = pod.spec.service_account_name or "default"
         bound = {
@@ -70,7 +79,8 @@ class TokenSource:
         )
         status = orjson.loads(raw)["status"]
         expires_at = parse_time(status["expirationTimestamp"])
-        fresh = _Token(status, now + (expires_at - now) * RENEW_AT)
+        life_s = min(expires_at - now[0], wanted.expiration_seconds)
+        fresh = _Token(status, now, min(life_s * RENEW_AT, MOST_AGE_S))
         self._tokens[key] = fresh
         return fresh.status
 

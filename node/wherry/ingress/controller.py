@@ -29,6 +29,7 @@ from wherry.ingress.publisher import Publisher
 from wherry.ingress.status import Outcome
 from wherry.ingress.table import Table
 from wherry.process.files import atomic_write
+from wherry.process.trouble import Trouble
 
 log = logging.getLogger(__name__)
 _PAUSE_S: Final = 0.1
@@ -59,6 +60,7 @@ class Controller:
             self._informers.append(informer)
             return informer
 
+        self._saving = Trouble(log, "the table is saved again")
         slices = follow(kinds.ENDPOINT_SLICE, EndpointSlice)
         slices.add_index("service", _service_of)
         self._cluster = Cluster(
@@ -123,8 +125,12 @@ class Controller:
             return
         planned = plan(self._cluster)
         if planned.table != self._table:
-            self._state.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            atomic_write(self._state, msgspec.json.encode(planned.table), mode=0o600)
+            try:
+                self._state.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                atomic_write(self._state, msgspec.json.encode(planned.table), mode=0o600)
+                self._saving.succeeded()
+            except OSError as error:  # HAProxy must get the new endpoints all the same
+                self._saving.failed(f"the table is not saved in {self._state}: {error.strerror}")
             self._table = planned.table
         refused = await self._haproxy.serve(planned.table)
         self._publisher.publish(Outcome(planned, refused, format_time(self._clock.now())))

@@ -7,6 +7,7 @@ of a plugin that is gone count as unhealthy, and leave the node's capacity after
 """
 
 import asyncio
+import errno
 import logging
 import re
 from collections.abc import Callable
@@ -18,10 +19,12 @@ import grpc.aio
 
 from wherry.agent.allocatable import is_extended
 from wherry.client.plugin import PluginError, connect
+from wherry.process.trouble import Trouble
 from wherry.wire.deviceplugin import deviceplugin_pb2 as pb
 from wherry.wire.deviceplugin import deviceplugin_pb2_grpc as rpc
 
 log = logging.getLogger(__name__)
+_DISK_RETRY_S: Final = 10.0
 VERSION: Final = "v1beta1"
 CALL_TIMEOUT_S: Final = 30.0
 GONE_S: Final = 300.0
@@ -52,7 +55,7 @@ class DeviceRegistry(rpc.RegistrationServicer):
         server = grpc.aio.server()
         rpc.add_RegistrationServicer_to_server(self, server)
         try:
-            await asyncio.to_thread(self._clear)
+            await self._clear_when_writable()
             server.add_insecure_port(f"unix:{self._directory}/kubelet.sock")
         except (OSError, RuntimeError) as error:
             log.warning("device plugins cannot register: %s; see --kubelet-dir", error)
@@ -70,6 +73,22 @@ class DeviceRegistry(rpc.RegistrationServicer):
         finally:
             await starting
             await server.stop(None)
+
+    async def _clear_when_writable(self) -> None:
+        trouble = Trouble(log, "device plugins can register again")
+        while True:
+            try:
+                await asyncio.to_thread(self._clear)
+            except OSError as error:
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
+                    raise
+                trouble.failed(
+                    f"device plugins cannot register until the disk takes writes: {error}"
+                )
+                await asyncio.sleep(_DISK_RETRY_S)
+            else:
+                trouble.succeeded()
+                return
 
     def _clear(self) -> None:
         self._directory.mkdir(0o750, parents=True, exist_ok=True)

@@ -27,6 +27,7 @@ from wherry.agent.stats.model import PodStats
 from wherry.agent.views import Pod
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
+from wherry.process.trouble import Trouble
 
 log = logging.getLogger(__name__)
 CLEANUP_S: Final = 30.0
@@ -83,12 +84,15 @@ class Evictor(PodPlugin):
 
     async def run(self) -> None:
         """Watch until cancelled."""
+        trouble = Trouble(log, "eviction works again")
         while True:
             try:
-                if await self._pass():
+                evicted = await self._pass()
+                trouble.succeeded()
+                if evicted:
                     continue
             except (WherryError, OSError) as error:
-                log.warning("eviction: %s; again in %.0f s", error, self._policy.period_s)
+                trouble.failed(f"eviction: {error}; again every {self._policy.period_s:.0f} s")
             await asyncio.sleep(self._policy.period_s)
 
     async def _pass(self) -> bool:

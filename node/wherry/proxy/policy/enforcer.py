@@ -22,6 +22,7 @@ from wherry.host.file import File
 from wherry.host.nft import Nft, removal
 from wherry.host.policy_request import ENFORCED, PodIdentity, PolicyRequest
 from wherry.host.thread import HostError
+from wherry.process.trouble import Trouble
 from wherry.proxy.policy.isolation import isolate
 from wherry.proxy.policy.render import TABLE, Table, diff, render
 from wherry.proxy.policy.source import Source
@@ -64,6 +65,7 @@ class Enforcer:
         self._syncing = asyncio.Lock()
         self._source = Source(api, rng, self._wake.set)
         self._known = self._saved = _recall(host.checkpoint)
+        self._saving = Trouble(log, "NetworkPolicies are saved again")
         self._sandboxes: list[PodIdentity] = [] if self._known is None else self._known.sandboxes
         self._rendered = (Snapshot(), Table())
         self._applied: Table | None = None  # None: unknown
@@ -143,8 +145,9 @@ class Enforcer:
         try:
             self._host.checkpoint.save(msgspec.json.encode(known) if known.policies else b"")
             self._saved = known
+            self._saving.succeeded()
         except HostError as error:
-            log.warning("NetworkPolicies not saved: %s", error)
+            self._saving.failed(f"NetworkPolicies not saved: {error}")
 
     async def _program(self, desired: Table, *, repair: bool) -> None:
         nft = self._host.nft

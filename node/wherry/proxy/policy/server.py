@@ -1,6 +1,7 @@
 """The Unix socket on which the agent reports new sandboxes; see `wherry.host.policy_request`."""
 
 import asyncio
+import errno
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import closing
@@ -11,10 +12,13 @@ import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.host.policy_request import SOCKET, PolicyRequest
+from wherry.process.trouble import Trouble
 
 log = logging.getLogger(__name__)
 _REQUEST_BYTES: Final = 4 << 20
 _ANSWER_CHARACTERS: Final = 500
+_RETRY_S: Final = 1.0
+_Connected = Callable[[asyncio.StreamReader, asyncio.StreamWriter], None]
 Enforce = Callable[[PolicyRequest], Awaitable[str]]
 
 
@@ -22,7 +26,7 @@ async def serve(directory: Path, enforce: Enforce) -> None:
     """Answer until cancelled.
 
     Raises:
-        ConfigError: the socket cannot be made.
+        ConfigError: the socket cannot be made, for another reason than a full or read-only disk.
     """
     tasks = asyncio.TaskGroup()
 
@@ -30,15 +34,28 @@ async def serve(directory: Path, enforce: Enforce) -> None:
         tasks.create_task(_answer(enforce, reader, writer), name="policy-request")
 
     async with tasks:
+        with closing(await _listen_when_writable(directory, connected)):
+            await asyncio.Event().wait()
+
+
+async def _listen_when_writable(directory: Path, connected: _Connected) -> asyncio.Server:
+    """Wait while the disk takes no writes: the proxy serves Services without the socket."""
+    trouble, path = Trouble(log, f"listening in {directory}"), directory / SOCKET
+    while True:
         try:
             await asyncio.to_thread(directory.mkdir, 0o700, parents=True, exist_ok=True)
-            path = directory / SOCKET
+            path.unlink(missing_ok=True)  # on a read-only disk, bind would say "address in use"
             server = await asyncio.start_unix_server(connected, str(path), limit=_REQUEST_BYTES)
             path.chmod(0o600)
         except OSError as error:
-            raise ConfigError(f"--state-dir: cannot listen in {directory}: {error}") from error
-        with closing(server):
-            await asyncio.Event().wait()
+            text = f"--state-dir: cannot listen in {directory}: {error}"
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
+                raise ConfigError(text) from error
+            trouble.failed(f"{text}; new pods may wait until its disk has room and is writable")
+            await asyncio.sleep(_RETRY_S)
+        else:
+            trouble.succeeded()
+            return server
 
 
 async def _answer(
