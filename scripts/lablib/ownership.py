@@ -16,8 +16,8 @@ RESERVED: Final = frozenset(
     | {"overlay", "pki", "proxy", "snapshots", "store", "stores"}
 )
 """Entries of a data directory; `wherry up` may make them after a lab has started."""
-_MARKS: Final = ("agent-args", "log/master-1-store.log")
-"""Files that only a lab has: the first that `up` writes, and one that older labs have too."""
+_MARKS: Final = ("agent-args", "log/master-1-store.log", "log/node-1-agent.log")
+"""Files that only a lab has: the first that `up` writes, and logs, which older labs have too."""
 _IN_RUN: Final = re.compile(r"lab\.new|registry|(master|node)-[0-9]+")
 
 
