@@ -8,9 +8,10 @@ twice. So each write is remembered until the cache is at least as new as its ans
 
 Unlike client-go's expectations, which count events, this compares states: an event that
 is seen twice, merged or lost to a relist changes nothing. A write that does not show up in
-`TIMEOUT_S` is forgotten.
+`TIMEOUT_S` is forgotten, also where no later pass asks for its key.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
@@ -66,7 +67,8 @@ class Expectations:
 
     def __init__(self, look: Callable[[Kind, str], Seen | None]) -> None:
         self._look = look
-        self._expected: dict[str, list[Expected]] = {}
+        self._expected: OrderedDict[str, list[Expected]] = OrderedDict()
+        """The key with the latest write is the last."""
 
     def wrote(self, key: str, kind: Kind, meta: ObjectMeta, *, now_s: float) -> None:
         """Expect a creation or a change; `meta` is the server's answer."""
@@ -82,6 +84,10 @@ class Expectations:
         seen = self._look(expected.kind, expected.key)
         if seen is not None and not is_met(expected, seen):
             self._expected.setdefault(key, []).append(expected)
+            self._expected.move_to_end(key)
+            now_s = expected.until_s - TIMEOUT_S
+            while next(iter(self._expected.values()))[-1].until_s <= now_s:
+                self._expected.popitem(last=False)
 
     def current(self, key: str, *, now_s: float) -> bool:
         """Tell whether the caches show all writes of earlier passes for `key`."""

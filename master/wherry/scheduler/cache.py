@@ -25,6 +25,8 @@ from wherry.scheduler.views import ContainerImage, Node
 K = TypeVar("K")
 Counts = dict[K, dict[str, int]]
 """How many pods with something in common are on each node, by node name."""
+_MOST_LABELS = 1024
+"""Keys of node labels that are indexed at once; pods may name any number."""
 
 
 class Cache:
@@ -83,6 +85,9 @@ class Cache:
         """Return the value of a node label for each node that has it, by node name."""
         known = self._domains.get(key)
         if known is None:
+            if len(self._domains) >= _MOST_LABELS:
+                for index in (self._domains, self._labelled, self._by_label):
+                    index.clear()
             known = self._domains[key] = {
                 info.name: info.node.metadata.labels[key]
                 for info in self.nodes
@@ -110,6 +115,8 @@ class Cache:
 
     def by_image_size(self, image: str) -> Partition[int]:
         """Return all nodes by the size that an image has there, 0 where it is missing."""
+        if image not in self._images:  # not remembered: pods may name any number of images
+            return self._by_number({})
         if image not in self._by_image_size:
             self._by_image_size[image] = self._by_number(self.image_sizes(image))
         return self._by_image_size[image]
@@ -272,7 +279,10 @@ class Cache:
     def remove_service(self, service: Service) -> None:
         """Forget a Service."""
         meta = service.metadata
-        self._services.get(meta.namespace, {}).pop(meta.name, None)
+        known = self._services.get(meta.namespace, {})
+        known.pop(meta.name, None)
+        if not known:
+            self._services.pop(meta.namespace, None)
 
     def set_namespace(self, name: str, labels: Mapping[str, str] | None) -> None:
         """Take over the labels of a namespace; None forgets it."""
