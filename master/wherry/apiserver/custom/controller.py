@@ -11,18 +11,21 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from wherry.api.errors import ConflictError, NotFoundError, StatusError
 from wherry.apiserver.cache.storage import Entry
 from wherry.apiserver.custom.definitions import RETRY_S, Definition, Definitions
 from wherry.apiserver.custom.storage import DEFINITIONS
 from wherry.apiserver.registry import change
 from wherry.apiserver.registry.parts import Parts
-from wherry.apiserver.registry.plan import Current, Plan
+from wherry.apiserver.registry.plan import Current, Guard, Plan
 from wherry.apiserver.registry.remove import plan_deletion
 from wherry.apiserver.verbs import Action, Context, DeleteOptions, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom import status
 from wherry.kinds.resource import Resource
+from wherry.store.kv import Compare, Target
 
 log = logging.getLogger(__name__)
 Object = dict[str, Any]
@@ -84,11 +87,12 @@ class DefinitionController:
         if known.follower is not None:
             cache = known.follower.cache
             current = self._parts.cached(DEFINITIONS, "", meta["name"])
-            if current is None or current.index.metadata.uid != meta["uid"]:
-                return None  # what the cache has may belong to a successor
+            if current is None or current.revision != known.revision:
+                return RETRY_S  # what the cache has may belong to a successor
+            unchanged = Guard(Compare(current.key, Target.MOD, "=", current.revision), _changed)
             for entry in cache.entries.all():
                 if not entry.index.metadata.deletion_timestamp:
-                    await self._delete(cache.resource, entry)
+                    await self._delete(cache.resource, entry, unchanged)
             await self._parts.catch_up()
             if cache.count():
                 return RETRY_S
@@ -97,8 +101,11 @@ class DefinitionController:
         await self._update(known.object | {"metadata": meta | {"finalizers": kept}})
         return None
 
-    async def _delete(self, stored: Resource, entry: Entry) -> None:
-        """Delete without admission and conversion, since their webhooks may be uninstalled already."""
+    async def _delete(self, stored: Resource, entry: Entry, unchanged: Guard) -> None:
+        """Delete without admission and conversion, since their webhooks may be uninstalled already.
+
+        `unchanged` holds while the definition does: removing its finalizer keeps the objects.
+        """
         meta = entry.index.metadata
         action, options = (
             Action("delete", stored, meta.namespace, meta.name),
@@ -107,7 +114,8 @@ class DefinitionController:
 
         async def transform(current: Current) -> Plan:
             old = current.decode()
-            return plan_deletion(self._parts, action, old, old, current, options)
+            plan = plan_deletion(self._parts, action, old, old, current, options)
+            return replace(plan, guards=[*plan.guards, unchanged])
 
         with suppress(NotFoundError):
             await self._parts.writer.change(action, transform, dry_run=False)
@@ -117,6 +125,10 @@ class DefinitionController:
         await change.update(
             self._parts, Context(_SELF, field_manager="kube-apiserver"), action, crd
         )
+
+
+def _changed() -> ConflictError:
+    return ConflictError("the CustomResourceDefinition has changed")
 
 
 def _taken(group: str, others: Iterable[Object]) -> list[Object]:

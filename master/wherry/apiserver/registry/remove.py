@@ -7,6 +7,7 @@ import orjson
 from msgspec.structs import replace
 
 from wherry.api.errors import NotFoundError, StatusError
+from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Operation, Request
 from wherry.apiserver.registry import deletion
 from wherry.apiserver.registry.change import plan_of
@@ -21,13 +22,17 @@ _DELETES_AT_ONCE = 64
 a watcher that comes back resumes behind a revision, and would miss the rest of it."""
 
 
-async def delete(parts: Parts, ctx: Context, action: Action, options: DeleteOptions) -> Written:
-    """See `Verbs.delete`."""
+async def delete(
+    parts: Parts, ctx: Context, action: Action, options: DeleteOptions, *, listed: str = ""
+) -> Written:
+    """See `Verbs.delete`; with the uid `listed`, another object of that name counts as not found."""
     told = deletion.warnings(action.resource.kind, options)
     ctx.warnings += [warning for warning in told if warning not in ctx.warnings]
 
     async def transform(current: Current) -> Plan:
         old = current.decode()
+        if listed and old["metadata"].get("uid") != listed:
+            raise refusal.not_found(action.resource, action.name)
         request = Request(
             Operation.DELETE, ctx, action, old=old, fresh=current.fresh, deletion=options
         )
@@ -57,7 +62,10 @@ def plan_deletion(
 async def delete_collection(
     parts: Parts, ctx: Context, action: Action, selection: ListOptions, options: DeleteOptions
 ) -> Page:
-    """See `Verbs.delete_collection`; what vanishes meanwhile is as good as deleted."""
+    """See `Verbs.delete_collection`; what vanishes meanwhile is as good as deleted.
+
+    An object that is created under a listed name meanwhile was not selected, and stays.
+    """
     page = await parts.reader.list(action.resource, action.namespace, selection)
     todo = iter(page.items)
 
@@ -66,7 +74,7 @@ async def delete_collection(
             meta = orjson.loads(raw)["metadata"]
             one = replace(action, namespace=meta.get("namespace", ""), name=meta["name"])
             try:
-                await delete(parts, ctx, one, options)
+                await delete(parts, ctx, one, options, listed=meta.get("uid", ""))
             except NotFoundError:
                 continue
 

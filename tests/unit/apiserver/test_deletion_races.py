@@ -1,0 +1,44 @@
+"""A deletion of many objects takes time, and spares what no longer belongs to it. Time is virtual."""
+
+import asyncio
+
+from registry_world import World, in_world
+from virtual_loop import until
+from widgets import CRD, V1, define, make, patch
+
+from wherry.api import kinds
+from wherry.kinds.catalogue import BUILT_IN
+
+
+def test_a_collection_does_not_include_a_successor_of_one_of_its_objects() -> None:
+    async def story(w: World) -> None:
+        for number in range(600):
+            await w.create(kinds.SECRET, "default", name=f"s{number:03}")
+        cache = w.registry.caches[BUILT_IN[kinds.SECRET]]
+        await until(lambda: cache.count() == 600)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(w.api.delete_collection(kinds.SECRET, "default"))
+            await until(lambda: cache.count() < 600, step_s=0.001)
+            await w.api.delete(kinds.SECRET, "s599", "default")
+            successor = await w.create(kinds.SECRET, "default", name="s599")
+        assert await w.objects(kinds.SECRET) == [successor]
+
+    in_world(story, slow=True)
+
+
+def test_no_object_is_deleted_once_the_finalizer_of_its_definition_is_removed() -> None:
+    async def story(w: World) -> None:
+        await define(w)
+        for number in range(30):
+            await make(w, f"w{number}")
+        other = {"finalizers": ["example.test/other"]}
+        await patch(w, V1.qualified, CRD, metadata=other)
+        await w.api.delete(CRD, V1.qualified)
+        while len(await w.objects(V1)) == 30:
+            await asyncio.sleep(0.001)
+        await patch(w, V1.qualified, CRD, metadata=other)
+        kept = await w.objects(V1)
+        await asyncio.sleep(5)
+        assert await w.objects(V1) == kept != []
+
+    in_world(story, slow=True)
