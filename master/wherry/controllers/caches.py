@@ -6,6 +6,8 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
+from msgspec.structs import asdict
+
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from wherry.client.api import Api
 from wherry.client.informer import Informer, Listener
@@ -14,6 +16,7 @@ from wherry.controllers.custom_kinds import (
     GROUP_KIND,
     CustomObject,
     Definition,
+    Unserved,
     group_kind_index,
 )
 from wherry.controllers.framework import Index
@@ -22,6 +25,8 @@ from wherry.controllers.views import view_of
 _CUSTOM_SYNC_S: Final = 5.0
 """How long controllers wait for custom kinds. A conversion webhook may need them to start, and
 during an upgrade an API server may have no CustomResourceDefinitions yet."""
+_DRAIN_S: Final = 30.0
+"""How long the informer of a kind that is no longer served waits for the last events."""
 
 
 class InformerSet:
@@ -33,6 +38,8 @@ class InformerSet:
         self._informers: dict[Kind, Informer[Any]] = {}
         self._indices: set[tuple[Kind, str]] = set()
         self._custom: dict[Kind, asyncio.Task[None]] = {}
+        self._draining: dict[str, tuple[Kind, asyncio.Task[None]]] = {}
+        """By the name of the definition."""
         self._custom_listeners: list[Listener[Any]] = []
         self._tasks = asyncio.TaskGroup()
 
@@ -54,24 +61,45 @@ class InformerSet:
             self.want(kind).add_listener(listener)
 
     def _follow_definition(self, old: Definition | None, new: Definition | None) -> None:
-        """Start, replace or stop the informer of a custom kind, and lose no deletion."""
+        """Start, replace or stop the informer of a custom kind."""
         before, after = (None if each is None else each.served() for each in (old, new))
         if before == after or not self._custom_listeners:
             return
-        known = {}
-        if before is not None:
-            self._custom.pop(before).cancel()
-            known = self._informers.pop(before).items
         if after is not None:
-            informer = self._informers[after] = Informer(
-                self._api, after, CustomObject, rng=self._rng
-            )
-            informer.items = known  # its first list reports the differences
+            if draining := self._draining.pop(after.qualified, None):
+                draining[1].cancel()
+                self._forget(draining[0])
+            informer = Informer(self._api, after, CustomObject, rng=self._rng)
+            if before is not None:
+                informer.items = self._stop(before)  # its first list reports the differences
             informer.add_listener(self._custom_changed)
+            self._informers[after] = informer
             self._custom[after] = self._start(informer)
-        elif new is None:  # its objects went first, but their events may come second
-            for obj in known.values():
-                self._custom_changed(obj, None)
+        elif before is not None:
+            self._draining[before.qualified] = before, self._tasks.create_task(self._drain(before))
+
+    async def _drain(self, kind: Kind) -> None:
+        """Let the informer of a kind that is no longer served report the last deletions.
+
+        Objects are deleted before their definition, but their events may come second. Only such an
+        event proves a deletion: a definition whose finalizer is removed by hand leaves its objects
+        in the store.
+        """
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_DRAIN_S):
+                while self._informers[kind].items:  # noqa: ASYNC110  # an informer has no such event
+                    await asyncio.sleep(0.25)
+        del self._draining[kind.qualified]
+        self._forget(kind)
+
+    def _stop(self, kind: Kind) -> dict[str, CustomObject]:
+        """Stop an informer, and return the objects that it knew."""
+        self._custom.pop(kind).cancel()
+        return self._informers.pop(kind).items
+
+    def _forget(self, kind: Kind) -> None:
+        for obj in self._stop(kind).values():
+            self._custom_changed(Unserved(**asdict(obj)), None)
 
     def _custom_changed(self, old: CustomObject | None, new: CustomObject | None) -> None:
         for listener in self._custom_listeners:

@@ -37,6 +37,7 @@ from wherry.controllers.framework import (
     own_key,
     reference,
 )
+from wherry.controllers.live import confirmed
 from wherry.controllers.views import to_dict
 from wherry.kinds.cron import Schedule, ScheduleError, parse_schedule, zone_in
 
@@ -139,7 +140,11 @@ def _history(cron: CronJob, jobs: Sequence[Job]) -> list[Action]:
     ):
         ended = sorted((job for job in jobs if job.true(condition)), key=_started)
         surplus = ended[: max(len(ended) - limit, 0)] if limit is not None else []
-        actions += [_delete(cron, _reference(job)) for job in surplus if not job.metadata.deleting]
+        actions += [
+            _delete(cron, _reference(job), job.metadata.resource_version)
+            for job in surplus
+            if not job.metadata.deleting
+        ]
     return actions
 
 
@@ -258,13 +263,21 @@ def new_job(cron: CronJob, name: str, due: float, zone: tzinfo) -> Json:
 # -- actions -----------------------------------------------------------------------------
 
 
-def _delete(cron: CronJob, job: ObjectReference) -> Delete:
+def _delete(cron: CronJob, job: ObjectReference, revision: str = "") -> Delete:
     telling = Telling(
         reference(CRON_JOB, cron.metadata),
         success=("SuccessfulDelete", "Deleted job {name}"),
         failure=("FailedDelete", "Deleted job: {error}"),
     )
-    return Delete(JOB, job.namespace, job.name, job.uid, propagation="Background", telling=telling)
+    return Delete(
+        JOB,
+        job.namespace,
+        job.name,
+        job.uid,
+        propagation="Background",
+        revision=revision,
+        telling=telling,
+    )
 
 
 def _event(cron: CronJob, type_: str, reason: str, message: str) -> Emit:
@@ -312,4 +325,4 @@ class CronJobController:
             live = None if ref.uid in seen else await env.fetch(JOB, ref.name, ref.namespace)
             if live is not None and live.metadata.uid == ref.uid:
                 return Result(again_s=1.0)
-        return reconcile(cron, jobs, now=env.now)
+        return await confirmed(reconcile(cron, jobs, now=env.now), env, CRON_JOB, cron.metadata)

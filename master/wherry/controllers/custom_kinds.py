@@ -22,6 +22,10 @@ class CustomObject(View, frozen=True):
     kind: str = ""
 
 
+class Unserved(CustomObject, frozen=True):
+    """An object that leaves the cache because its kind is no longer served. It may still be stored."""
+
+
 class _Names(View, frozen=True):
     plural: str = ""
     kind: str = ""

@@ -49,6 +49,7 @@ from wherry.controllers.history import (
     revision_name,
     surplus,
 )
+from wherry.controllers.live import confirmed
 from wherry.controllers.ownership import claimant_keys
 from wherry.controllers.replication import count_available
 from wherry.controllers.rollout import ROLLING_UPDATE, Bounds, resolve
@@ -418,6 +419,7 @@ class DaemonSetController:
             name_taken=taken is not None,
             wait_s=lambda node: self._backoff.wait_s((scope, node), env.now),
         )
+        result = await confirmed(result, env, DAEMON_SET, ds.metadata)
         gone = {action.uid for action in result.actions if isinstance(action, Delete)}
         for pod in pods:
             if pod.status.phase == "Failed" and pod.metadata.uid in gone:

@@ -33,7 +33,6 @@ from wherry.controllers.framework import (
     Action,
     Caches,
     Create,
-    Delete,
     Environment,
     Index,
     Patch,
@@ -46,6 +45,8 @@ from wherry.controllers.framework import (
     own_key,
     reference,
 )
+from wherry.controllers.guarded import delete
+from wherry.controllers.live import confirmed
 from wherry.controllers.ownership import claim, claimant_keys
 from wherry.controllers.replication import still_there
 from wherry.controllers.revision import (
@@ -284,8 +285,7 @@ def _clean_up(this: _Pass) -> None:
     for rs in surplus[: max(0, len(alive) - limit)]:
         settled = rs.status.observed_generation >= rs.metadata.generation
         if settled and not rs.status.replicas and not rs.replicas:
-            meta = rs.metadata
-            this.actions.append(Delete(REPLICA_SET, meta.namespace, meta.name, meta.uid))
+            this.actions.append(delete(REPLICA_SET, rs.metadata))
 
 
 def _finish(
@@ -354,7 +354,7 @@ class DeploymentController:
             return Result(claims if alive else ())
         taken = cache.get(f"{d.metadata.namespace}/{replica_set_name(d)}")
         new = find_new(d, sets)
-        return reconcile(
+        result = reconcile(
             d,
             sets,
             now=env.now,
@@ -362,6 +362,7 @@ class DeploymentController:
             name_taken=taken is not None and taken is not new,
             failure=env.failure,
         )
+        return await confirmed(result, env, DEPLOYMENT, d.metadata)
 
 
 def _unfinished(env: Environment, rs: ReplicaSet) -> int:

@@ -41,7 +41,6 @@ from wherry.controllers.framework import (
     Controller,
     Create,
     Delete,
-    DeleteAll,
     Emit,
     Finalize,
     Json,
@@ -56,7 +55,7 @@ WORKERS: Final = 5
 PARALLEL: Final = 64
 """Most calls of one pass under way at once."""
 PAGE: Final = 500
-"""Objects that one call lists or deletes."""
+"""Objects that one call lists."""
 RECHECK_S: Final = 5.0
 """When to look again at a key whose writes the caches do not show yet and nothing woke."""
 UNAVAILABLE_S: Final = 1.0
@@ -274,8 +273,6 @@ class Driver:
                     await self._patch(key, action)
                 case Delete():
                     await self._delete(key, action)
-                case DeleteAll():
-                    await self._delete_all(key, action)
                 case Finalize():
                     await self._finalize(action)
 
@@ -345,22 +342,6 @@ class Driver:
             key, action.kind, object_key, action.uid, now_s=self._clock.monotonic()
         )
         self._succeeded(action.telling, action.name)
-
-    async def _delete_all(self, key: str, action: DeleteAll) -> None:
-        token = ""
-        while True:
-            try:
-                token = await self._api.delete_collection(
-                    action.kind,
-                    action.namespace,
-                    limit=PAGE,
-                    continue_token=token,
-                    propagation="Background",
-                )
-            except StatusError as error:
-                raise self._failed(key, None, error, "") from error
-            if not token:
-                return
 
     async def _finalize(self, action: Finalize) -> None:
         namespace = orjson.loads(await self._api.get(NAMESPACE, action.name))

@@ -37,6 +37,8 @@ from wherry.controllers.framework import (
     reference,
     split_key,
 )
+from wherry.controllers.guarded import delete
+from wherry.controllers.live import BEHIND
 from wherry.controllers.node_lifecycle import NODE_INDEX, node_name_index
 from wherry.controllers.pod_memo import FEWEST_PODS, PodMemo
 from wherry.controllers.topology_hints import ZONE, add_by_cpu, add_near, is_auto, zone_shares
@@ -457,9 +459,11 @@ class EndpointSliceController:
         slices = env.caches[ENDPOINT_SLICE].by_index(SERVICE_NAME, key)
         service: Service | None = env.caches[SERVICE].get(key)
         if service is None:
-            namespace, _ = split_key(key)
+            namespace, name = split_key(key)
             gone = [s.metadata for s in slices if not s.metadata.deleting]
-            return Result([Delete(ENDPOINT_SLICE, namespace, m.name, m.uid) for m in gone])
+            if gone and await env.fetch(SERVICE, name, namespace) is not None:
+                return BEHIND
+            return Result([delete(ENDPOINT_SLICE, meta) for meta in gone])
         if not service.spec.selector or service.spec.type == "ExternalName":
             return Result()
         if service.metadata.deleting:

@@ -31,7 +31,6 @@ from wherry.controllers.endpoints import (
 from wherry.controllers.framework import (
     Action,
     Create,
-    Delete,
     Environment,
     Json,
     Patch,
@@ -40,6 +39,8 @@ from wherry.controllers.framework import (
     own_key,
     split_key,
 )
+from wherry.controllers.guarded import delete
+from wherry.controllers.live import BEHIND
 from wherry.controllers.pod_memo import FEWEST_PODS, PodMemo
 from wherry.controllers.views import Endpoints, EndpointSubset
 
@@ -192,7 +193,9 @@ class EndpointsController:
             ours = have is not None and have.metadata.labels.get(MANAGED_BY) == _MANAGER
             if have is None or not ours or have.metadata.deleting:
                 return Result()
-            return Result([Delete(ENDPOINTS, namespace, name, have.metadata.uid)])
+            if await env.fetch(SERVICE, name, namespace) is not None:
+                return BEHIND
+            return Result([delete(ENDPOINTS, have.metadata)])
         ignored = not service.spec.selector or service.spec.type == "ExternalName"
         if ignored or service.metadata.deleting:
             return Result()

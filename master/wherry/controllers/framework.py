@@ -94,14 +94,6 @@ class Delete:
 
 
 @dataclass(frozen=True, slots=True)
-class DeleteAll:
-    """Delete all objects of a kind in a namespace."""
-
-    kind: Kind
-    namespace: str
-
-
-@dataclass(frozen=True, slots=True)
 class Finalize:
     """Take the `kubernetes` finalizer off a Namespace's spec, which lets it go."""
 
@@ -109,7 +101,7 @@ class Finalize:
     uid: str
 
 
-Action = Create | Patch | Delete | DeleteAll | Finalize | Emit
+Action = Create | Patch | Delete | Finalize | Emit
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,8 @@ An owner is looked for in the namespace of the object that names it, since no ow
 across namespaces. Objects that own each other would wait for each other for ever in the
 foreground: of a circle in which all wait, each may go.
 
-An owner of a kind that is not served counts as solid, because nothing proves it gone.
+An owner of a kind that is not served counts as solid, unless a watch has reported its deletion.
+That its definition is gone proves nothing: the object may still be stored, and return with it.
 Source: kubernetes `pkg/controller/garbagecollector`.
 """
 
@@ -44,6 +45,7 @@ from wherry.controllers.framework import (
     Source,
     reference,
 )
+from wherry.controllers.live import BEHIND, live_custom_kinds
 from wherry.controllers.owner_graph import OwnerGraph, owner_uids
 from wherry.controllers.ownership import without_owners
 from wherry.kinds.catalogue import KINDS
@@ -189,6 +191,12 @@ def _waits_for(caches: Caches, graph: OwnerGraph, first: ObjectMeta, uid: str) -
     return False
 
 
+async def _knows_all_kinds(env: Environment, meta: ObjectMeta) -> bool:
+    """Tell whether the cache has every definition that is older than this version of an object."""
+    revision = env.caches[CUSTOM_RESOURCE_DEFINITION].revision
+    return revision >= int(meta.resource_version) or await live_custom_kinds(env) is not None
+
+
 class GarbageCollector:
     """Runs `reconcile` for every object of every kind but Events, which own and are owned by nothing."""
 
@@ -280,6 +288,8 @@ class GarbageCollector:
         if not all(self._graph.kind_of(env.caches, ref) for ref in meta.owner_references):
             self._unresolved.add(key)
         if meta.deleting:
+            if ORPHAN in meta.finalizers and not await _knows_all_kinds(env, meta):
+                return BEHIND
             return reconcile(kind, meta, (), await self._left(env, meta))
         if all(self._looks_solid(env.caches, meta, ref) for ref in meta.owner_references):
             return Result()
@@ -323,11 +333,9 @@ class GarbageCollector:
 
     async def _state(self, env: Environment, meta: ObjectMeta, ref: OwnerReference) -> OwnerState:
         """Ask the server what has become of an owner."""
-        if ref.uid in self._graph.deleted:
-            return OwnerState.ABSENT
         kind = self._graph.kind_of(env.caches, ref)
         if kind is None:
-            return OwnerState.SOLID
+            return OwnerState.ABSENT if ref.uid in self._graph.deleted else OwnerState.SOLID
         namespace = meta.namespace if kind.namespaced else ""
         place = (kind, namespace, ref.name, ref.uid)
         if place in self._absent:

@@ -1,8 +1,8 @@
-"""Patches that hold only while the object is as the controller saw it, and events. Pure."""
+"""Patches and deletions that hold only while the object is as the controller saw it, and events. Pure."""
 
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
-from wherry.controllers.framework import Emit, Json, Patch, reference
+from wherry.controllers.framework import Delete, Emit, Json, Patch, reference
 
 
 def patch(kind: Kind, meta: ObjectMeta, body: Json, subresource: str = "") -> Patch:
@@ -13,6 +13,11 @@ def patch(kind: Kind, meta: ObjectMeta, body: Json, subresource: str = "") -> Pa
 def patch_status(kind: Kind, meta: ObjectMeta, status: Json) -> Patch:
     """Merge fields into the status of this version of an object."""
     return patch(kind, meta, {"status": status}, "status")
+
+
+def delete(kind: Kind, meta: ObjectMeta) -> Delete:
+    """Delete this version of an object."""
+    return Delete(kind, meta.namespace, meta.name, meta.uid, revision=meta.resource_version)
 
 
 def remove_finalizer(kind: Kind, meta: ObjectMeta, finalizer: str) -> Patch:

@@ -17,7 +17,8 @@ import orjson
 
 from wherry.api.kinds import CONTROLLER_REVISION, Kind
 from wherry.api.objects import ObjectMeta
-from wherry.controllers.framework import Action, Create, Delete, Json, Patch, controller_reference
+from wherry.controllers.framework import Action, Create, Json, Patch, controller_reference
+from wherry.controllers.guarded import delete
 from wherry.controllers.revision import normalized, template_hash
 from wherry.controllers.views import ControllerRevision
 
@@ -134,7 +135,7 @@ def surplus(history: History, in_use: Collection[str], limit: int) -> list[Actio
         return []
     unused = [r.metadata for r in history.old if r.metadata.name not in in_use]
     return [
-        Delete(CONTROLLER_REVISION, meta.namespace, meta.name, meta.uid)
+        delete(CONTROLLER_REVISION, meta)
         for meta in unused[: max(0, len(unused) - limit)]
         if not meta.deleting
     ]

@@ -56,6 +56,7 @@ from wherry.controllers.job_tracking import (
     tally,
     valid_index,
 )
+from wherry.controllers.live import confirmed
 from wherry.controllers.ownership import claim, claimant_keys
 from wherry.controllers.replication import cost_of_deletion, still_there
 
@@ -442,7 +443,7 @@ class JobController:
         if claims:
             alive = await still_there(JOB, job.metadata, env)
             return Result(_tracking(claims, candidates) if alive else ())
-        return reconcile(job, mine, now=env.now)
+        return await confirmed(reconcile(job, mine, now=env.now), env, JOB, job.metadata)
 
 
 def _tracking(claims: Iterable[Action], pods: Iterable[Pod]) -> list[Action]:

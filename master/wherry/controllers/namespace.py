@@ -5,6 +5,14 @@ A Namespace that is deleted stays, Terminating, because its *spec* has the final
 NetworkPolicy that guards it. What the namespace contains is listed from the server itself,
 never from a cache: the finalizer may go only when nothing is left that anybody could have
 acknowledged. The conditions say what the namespace waits for.
+
+A list names the namespace, and the name may belong to a successor by then:
+
+    controller   reads shop (uid 1, terminating)                            lists shop: data
+    others                                     shop goes; shop (uid 2) and data are created
+
+So the namespace is read *after* its content. If it is still the terminating one, all that was
+listed is its own, and each object is deleted by its uid. A deletecollection cannot carry one.
 Source: kubernetes `pkg/controller/namespace/deletion`.
 """
 
@@ -13,15 +21,14 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from wherry.api.errors import NotFoundError
-from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, NAMESPACE, POD, Kind
+from wherry.api.kinds import EVENT, NAMESPACE, POD, Kind
 from wherry.api.objects import Condition, Meta
 from wherry.controllers.conditions import condition, find, to_json, without
-from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND
 from wherry.controllers.framework import (
     Action,
     Caches,
-    DeleteAll,
+    Delete,
     Environment,
     Finalize,
     Index,
@@ -30,6 +37,7 @@ from wherry.controllers.framework import (
     Source,
     own_key,
 )
+from wherry.controllers.live import BEHIND, live_custom_kinds, same_spec
 from wherry.controllers.views import Namespace
 from wherry.kinds.catalogue import KINDS
 
@@ -37,7 +45,8 @@ FINALIZER: Final = "kubernetes"
 AGAIN_S: Final = 5.0
 """When to look again at content that goes in its own time; a deletion wakes it sooner."""
 _WAKE_S: Final = 0.05
-_BEHIND_S: Final = 0.5
+_RETRIED: Final = 64
+"""Deletions of each kind that are tried after a refusal: a dead webhook would refuse thousands."""
 _FINE: Final = {
     "NamespaceDeletionDiscoveryFailure": (
         "ResourcesDiscovered",
@@ -76,16 +85,18 @@ def reconcile(
         now: The date.
 
     Returns:
-        Deletions of the kinds of which not everything is going yet; or conditions that say what
+        Deletions of what is not going yet; or conditions that say what
         remains; or the finalizer's removal when nothing does.
     """
     meta = namespace.metadata
     remaining = {kind: objects for kind, objects in content.items() if objects}
-    deletions = [
-        DeleteAll(kind, meta.name)
-        for kind, objects in remaining.items()
-        if not all(o.metadata.deleting for o in objects)
-    ]
+    deletions: list[Action] = []
+    for kind, objects in remaining.items():
+        staying = [o.metadata for o in objects if not o.metadata.deleting]
+        deletions += [
+            Delete(kind, meta.name, each.name, each.uid, propagation="Background")
+            for each in (staying[:_RETRIED] if failure else staying)
+        ]
     if deletions and not failure:
         return Result(deletions, again_s=0.0)
     stays = remaining or len(namespace.spec.finalizers) > 1 or meta.finalizers
@@ -162,18 +173,6 @@ def _emptied(caches: Caches, old: Any, new: Any) -> Sequence[str]:
     return (old.metadata.namespace,) if deleting else ()
 
 
-async def _custom_kinds(env: Environment) -> list[Kind] | None:
-    """Return the custom kinds that a namespace may hold; None while the cache may miss one."""
-    try:
-        defined = await env.fetch_all(CUSTOM_RESOURCE_DEFINITION, "")
-    except NotFoundError:  # an API server of the last release
-        defined = ()
-    revision = env.caches[CUSTOM_RESOURCE_DEFINITION].revision
-    if any(int(each.metadata.resource_version) > revision for each in defined):
-        return None
-    return [kind for kind in custom_kinds(env.caches) if kind.namespaced]
-
-
 class NamespaceController:
     """Empties and finalizes namespaces."""
 
@@ -196,8 +195,11 @@ class NamespaceController:
             return Result()
         content = {POD: await env.fetch_all(POD, key)}
         if not content[POD]:
-            custom = await _custom_kinds(env)
+            custom = await live_custom_kinds(env)
             if custom is None:
-                return Result(again_s=_BEHIND_S)
-            content = {kind: await env.fetch_all(kind, key) for kind in (*self._kinds, *custom)}
+                return BEHIND
+            kinds = [kind for kind in (*self._kinds, *custom) if kind.namespaced]
+            content = {kind: await env.fetch_all(kind, key) for kind in kinds}
+        if not await same_spec(env, NAMESPACE, namespace.metadata):
+            return BEHIND
         return reconcile(namespace, content, failure=env.failure, now=env.now)

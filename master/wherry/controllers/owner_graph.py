@@ -9,7 +9,7 @@ from typing import Any
 
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta, OwnerReference
-from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kind, group_kind
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, Unserved, custom_kind, group_kind
 from wherry.controllers.framework import Caches, Kinds
 
 
@@ -26,7 +26,7 @@ class OwnerGraph:
         self._built_in = Kinds()
         self._dependents: dict[str, dict[str, None]] = {}
         self.deleted: set[str] = set()
-        """Uids of custom objects that were seen to go, while they have dependents. The server
+        """Uids of custom objects whose deletion was seen, while they have dependents. The server
         cannot be asked for them once their definition is gone too."""
 
     def follow(self, kind: Kind, old: Any, new: Any) -> None:
@@ -39,7 +39,8 @@ class OwnerGraph:
             if not self._dependents[uid]:
                 del self._dependents[uid]
                 self.deleted.discard(uid)
-        if new is None and kind == EVERY_CUSTOM_KIND and old.metadata.uid in self._dependents:
+        deleted = new is None and kind == EVERY_CUSTOM_KIND and not isinstance(old, Unserved)
+        if deleted and old.metadata.uid in self._dependents:
             self.deleted.add(old.metadata.uid)
 
     def key(self, kind: Kind, obj: Any) -> str:

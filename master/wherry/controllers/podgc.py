@@ -20,6 +20,7 @@ from wherry.controllers.framework import (
     Result,
     Source,
 )
+from wherry.controllers.live import live_node
 from wherry.controllers.node_lifecycle import NODE_INDEX, node_name_index
 from wherry.controllers.pod_disruption import mark
 from wherry.controllers.zones import node_ready
@@ -75,6 +76,12 @@ def _remove(pod: Pod) -> Delete:
     return Delete(POD, meta.namespace, meta.name, meta.uid, grace_s=0)
 
 
+def _out_of_service(node: Node | None) -> bool:
+    if node is None or node_ready(node):
+        return False
+    return any(taint.key == OUT_OF_SERVICE for taint in node.spec.taints)
+
+
 def _node_keys(_caches: Caches, old: Node | None, new: Node | None) -> Sequence[str]:
     return (_KEY,) if old is None or new is None else ()
 
@@ -114,9 +121,9 @@ class PodGC:
             if env.now - since >= QUARANTINE_S and await env.fetch(NODE, name) is None:
                 gone.add(name)
         out = {
-            n.metadata.name
-            for n in nodes.values()
-            if not node_ready(n) and any(t.key == OUT_OF_SERVICE for t in n.spec.taints)
+            name
+            for name in sorted({p.spec.node_name for p in pods if p.metadata.deleting})
+            if _out_of_service(nodes.get(name)) and _out_of_service(await live_node(env, name))
         }
         actions = reconcile(
             pods,

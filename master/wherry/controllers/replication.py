@@ -40,6 +40,7 @@ from wherry.controllers.framework import (
     own_key,
     reference,
 )
+from wherry.controllers.live import confirmed
 from wherry.controllers.ownership import claim
 from wherry.controllers.views import ReplicaSet, ReplicaSetStatus, ReplicationController
 
@@ -420,9 +421,10 @@ async def _pass(owner: Replicator, env: Environment, related: Mapping[str, int])
         if not env.current or not await still_there(owner.kind, owner.meta, env):
             return Result()
         return Result(claims)  # count again when the cache shows them
-    return reconcile(
+    result = reconcile(
         owner, mine, now=env.now, current=env.current, failure=env.failure, related=related
-    ).paced(len(mine))
+    )
+    return (await confirmed(result, env, owner.kind, owner.meta)).paced(len(mine))
 
 
 async def still_there(kind: Kind, meta: ObjectMeta, env: Environment) -> bool:

@@ -15,13 +15,13 @@ from wherry.api.secret_token import SecretClaims
 from wherry.controllers.framework import (
     NOTHING,
     Caches,
-    Delete,
     Environment,
     Index,
     Patch,
     Result,
     Source,
 )
+from wherry.controllers.guarded import delete
 from wherry.controllers.views import Secret
 
 _TYPE: Final = "kubernetes.io/service-account-token"
@@ -70,7 +70,7 @@ class ServiceAccountTokenController:
         # Past the cache: an account and its Secret often come from one file.
         account = await env.fetch(SERVICE_ACCOUNT, meta.annotations.get(_NAME, ""), meta.namespace)
         if account is None or uid not in ("", account.metadata.uid):
-            return Result([Delete(SECRET, meta.namespace, meta.name, meta.uid, revision=revision)])
+            return Result([delete(SECRET, meta)])
         actual = (await env.fetch_object(SECRET, meta.name, meta.namespace)).get("data", {})
         texts = {"namespace": meta.namespace, "ca.crt": self._ca}
         if not actual.get("token"):

@@ -47,6 +47,7 @@ from wherry.controllers.history import (
     revision_name,
     surplus,
 )
+from wherry.controllers.live import BEHIND, deletes, same_spec
 from wherry.controllers.ownership import claimant_keys
 from wherry.controllers.replication import count_available
 from wherry.controllers.rollout import ROLLING_UPDATE, resolve
@@ -313,12 +314,16 @@ def _shrink(this: _Pass) -> bool:
 
 
 def _roll(this: _Pass) -> None:
-    """Take one step of a rolling update: first pods that serve nobody, then working ones."""
+    """Take one step of a rolling update: first pods that serve nobody, then working ones.
+
+    A pod that is not ready still has its state: a database without a quorum has no ready member. So
+    these too are replaced only `maxUnavailable` at a time, and the next waits for the successor.
+    """
     rolling, wanted = this.rolling, this.wanted
     if rolling is None:
         return
     most = max(1, resolve(rolling.max_unavailable, len(wanted), up=False))
-    away = sum(not (n in this.pods and this.serves(n)) for n in wanted)
+    away = sum(not this.serves(n) for n in wanted)
     name = this.update.metadata.name
     old = [
         n
@@ -327,9 +332,11 @@ def _roll(this: _Pass) -> None:
         and this.pods[n].active
         and this.pods[n].metadata.labels.get(POD_REVISION) != name
     ]
+    waiting = set(old)
     broken = [n for n in old if not this.pods[n].ready]  # within minReadySeconds it has traffic
     working = [n for n in old if this.serves(n)]
-    for ordinal in (*broken, *working[: max(0, most - away)]):
+    replacing = sum(n not in waiting and not this.serves(n) for n in wanted[rolling.partition :])
+    for ordinal in (*broken[: max(0, most - replacing)], *working[: max(0, most - away)]):
         this.delete(ordinal)
 
 
@@ -412,7 +419,7 @@ class StatefulSetController:
         pods, revisions = found
         namespace, count = sts.metadata.namespace, sts.status.collision_count or 0
         name = revision_name(sts.metadata, sts.spec.template, count)
-        return reconcile(
+        result = reconcile(
             sts,
             pods,
             _claims(sts, pods, env.caches),
@@ -421,6 +428,13 @@ class StatefulSetController:
             current=env.current,
             name_taken=env.caches[CONTROLLER_REVISION].get(f"{namespace}/{name}") is not None,
         )
+        # An owner that is gone, or a pod that is scaled away, takes a claim with it.
+        owns = any(
+            isinstance(a, Patch) and a.kind == PERSISTENT_VOLUME_CLAIM for a in result.actions
+        )
+        if (owns or deletes(result)) and not await same_spec(env, STATEFUL_SET, sts.metadata):
+            return BEHIND
+        return result
 
 
 def _claims(sts: StatefulSet, pods: Iterable[Pod], caches: Caches) -> dict[str, ObjectMeta]:

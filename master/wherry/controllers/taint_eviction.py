@@ -25,6 +25,7 @@ from wherry.controllers.framework import (
     Source,
     reference,
 )
+from wherry.controllers.live import BEHIND, deletes, live_node
 from wherry.controllers.node_lifecycle import NODE_INDEX, node_name_index
 from wherry.controllers.pod_disruption import mark
 
@@ -171,4 +172,9 @@ class TaintEvictionController:
         before = self._first_seen.get(key, {})
         seen = {taint_id(t): before.get(taint_id(t), env.now) for t in taints}
         self._first_seen[key] = seen
-        return reconcile(env.caches[POD].by_index(NODE_INDEX, key), taints, seen, now=env.now)
+        result = reconcile(env.caches[POD].by_index(NODE_INDEX, key), taints, seen, now=env.now)
+        if deletes(result):
+            live = await live_node(env, key)
+            if live is None or _no_execute(live) != taints:
+                return BEHIND
+        return result

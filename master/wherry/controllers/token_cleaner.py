@@ -12,13 +12,13 @@ from wherry.api.kinds import SECRET
 from wherry.api.times import parse_time
 from wherry.controllers.framework import (
     NOTHING,
-    Delete,
     Environment,
     Index,
     Result,
     Source,
     own_key,
 )
+from wherry.controllers.guarded import delete
 from wherry.controllers.views import Secret
 
 TOKEN: Final = "bootstrap.kubernetes.io/token"  # noqa: S105  # a type
@@ -50,5 +50,4 @@ class TokenCleaner:
             return NOTHING
         if until_s > env.now:
             return Result(again_s=until_s - env.now)
-        meta = secret.metadata
-        return Result([Delete(SECRET, meta.namespace, meta.name, meta.uid)])
+        return Result([delete(SECRET, secret.metadata)])  # somebody may have given it more time

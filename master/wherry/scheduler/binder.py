@@ -59,6 +59,18 @@ async def set_unschedulable(
     await api.patch(POD, meta.name, orjson.dumps(body), meta.namespace, subresource="status")
 
 
+async def still_waits(api: Api, info: PodInfo) -> bool:
+    """Ask the API server whether a pod still needs room; the cache may show one that is gone.
+
+    Raises:
+        StatusError: the server refused; `NotFoundError` where the pod is gone.
+        UnavailableError: no server answers.
+    """
+    meta = info.pod.metadata
+    live = msgspec.json.decode(await api.get(POD, meta.name, meta.namespace), type=Pod)
+    return live.metadata.uid == meta.uid and live.active and not live.spec.node_name
+
+
 async def evict(api: Api, victim: PodInfo, scheduler_name: str, now: float) -> None:
     """Delete a pod to make room, with condition DisruptionTarget, which tells its controller why.
 

@@ -12,7 +12,7 @@ from wherry.api.errors import NotFoundError, StatusError, UnavailableError
 from wherry.api.kinds import POD
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
-from wherry.scheduler.binder import evict, set_unschedulable
+from wherry.scheduler.binder import evict, set_unschedulable, still_waits
 from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.nomination import Nominations
 from wherry.scheduler.preemption import Preemption
@@ -67,6 +67,14 @@ class Reporter:
     async def _evict(self, info: PodInfo, room: Preemption) -> bool:
         """Evict the victims; where one could not be, the pod looks again."""
         name = info.pod.spec.scheduler_name
+        try:
+            waits = await still_waits(self._api, info)
+        except (StatusError, UnavailableError) as error:
+            log.info("%s: nothing evicted: %s", info.key, error)
+            waits = False
+        if not waits:
+            self._nominations.remove(info.uid)
+            return False
         for victim in room.victims:
             try:
                 await evict(self._api, victim, name, self._clock.now())

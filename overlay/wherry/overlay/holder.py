@@ -179,8 +179,11 @@ class LeaseHolder:
             case Take(subnet, reclaim):
                 name = lease_name(network.paired(subnet))
                 if reclaim is not None:
-                    name = reclaim.metadata.name
-                    await self._api.delete(kinds.SUBNET_LEASE, name, uid=reclaim.metadata.uid)
+                    meta = reclaim.metadata  # its holder may renew it after the list
+                    name = meta.name
+                    await self._api.delete(
+                        kinds.SUBNET_LEASE, name, uid=meta.uid, revision=meta.resource_version
+                    )
                 wanted = self._lease_object(name, node, attributes)
                 raw = await self._api.create(kinds.SUBNET_LEASE, msgspec.json.encode(wanted))
                 log.info("leased %s", name, extra={"node": self._config.node})

@@ -55,11 +55,6 @@ class Recorder:
         raw: bytes = await self._api.delete(kind, name, *args, **named)
         return raw
 
-    async def delete_collection(self, kind: Kind, namespace: str, **named: Any) -> str:
-        self.calls.append(("deletecollection", kind.kind, namespace))
-        token: str = await self._api.delete_collection(kind, namespace, **named)
-        return token
-
 
 class Cluster:
     """An API server with the controllers on it, and hands to play scheduler, agents and users."""
@@ -430,9 +425,9 @@ def test_a_namespace_gets_its_account_and_goes_with_everything_in_it(server: Any
         for kind in kinds.KINDS:
             if kind.namespaced:
                 assert cluster.all(kind, "shop") == [], kind
-        collections = [kind for verb, kind, _ in cluster.api.calls if verb == "deletecollection"]
-        assert collections[0] == "Pod"
-        assert "Deployment" in collections[1:]
+        _, *deleted = [kind for verb, kind, _ in cluster.api.calls if verb == "delete"]
+        assert deleted[:2] == ["Pod", "Pod"]
+        assert "Deployment" in deleted[2:]
 
     play(server, story, root_ca="PEM")
 

@@ -4,10 +4,10 @@ from typing import Any
 
 from workload_objects import NOW, meta, view
 
-from wherry.api.kinds import CONFIG_MAP, EVENT, POD, SECRET
+from wherry.api.kinds import CONFIG_MAP, EVENT, POD, SECRET, Kind
 from wherry.api.objects import Meta
 from wherry.api.times import format_time
-from wherry.controllers.framework import DeleteAll, Finalize, Patch, Result
+from wherry.controllers.framework import Delete, Finalize, Patch, Result
 from wherry.controllers.namespace import reconcile
 from wherry.controllers.views import Namespace
 
@@ -27,6 +27,10 @@ def namespace(*conditions: dict[str, str]) -> Namespace:
 
 def obj(name: str, **fields: Any) -> Meta:
     return view(Meta, {"metadata": meta(name, **fields)})
+
+
+def deleted(kind: Kind, name: str) -> Delete:
+    return Delete(kind, "shop", name, f"uid-{name}", propagation="Background")
 
 
 def told(result: Result) -> dict[str, tuple[str, str, str]]:
@@ -65,11 +69,15 @@ FINE = {
 }
 
 
-def test_whole_collections_are_deleted_where_something_is_not_going() -> None:
+def test_what_is_not_going_yet_is_deleted_by_its_uid() -> None:
     going = obj("p", deletionTimestamp=DATE)
     content = {CONFIG_MAP: [obj("a"), obj("b")], SECRET: [going], EVENT: [obj("e"), going]}
     result = reconcile(namespace(), content, now=NOW)
-    assert result.actions == [DeleteAll(CONFIG_MAP, "shop"), DeleteAll(EVENT, "shop")]
+    assert result.actions == [
+        deleted(CONFIG_MAP, "a"),
+        deleted(CONFIG_MAP, "b"),
+        deleted(EVENT, "e"),
+    ]
     assert result.again_s == 0.0
 
 
@@ -107,7 +115,13 @@ def test_a_refused_deletion_is_said_and_repeated() -> None:
         "ContentDeletionFailed",
         "Failed to delete all resource types, 1 remaining: no",
     )
-    assert result.actions[1:] == [DeleteAll(POD, "shop")]
+    assert result.actions[1:] == [deleted(POD, "p")]
+
+
+def test_after_a_refusal_only_some_deletions_are_tried() -> None:
+    content = {POD: [obj(f"p{n}") for n in range(100)]}
+    assert len(reconcile(namespace(), content, now=NOW).actions) == 100
+    assert len(reconcile(namespace(), content, failure="no", now=NOW).actions[1:]) == 64
 
 
 def test_an_empty_namespace_is_finalized() -> None:

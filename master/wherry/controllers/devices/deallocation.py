@@ -18,13 +18,12 @@ from wherry.controllers.devices.pod_claims import POD_CLAIM_NAME
 from wherry.controllers.framework import (
     NOTHING,
     Caches,
-    Delete,
     Environment,
     Result,
     Source,
     own_key,
 )
-from wherry.controllers.guarded import patch_status, remove_finalizer
+from wherry.controllers.guarded import delete, patch_status, remove_finalizer
 
 _RECHECK_S: Final = 300.0
 """A consumer may come and go without ever appearing in the cache."""
@@ -67,7 +66,7 @@ class DeallocationController:
         if meta.deleting:
             return Result([remove_finalizer(CLAIM, meta, DELETE_PROTECTION)] if protected else [])
         spent = await _is_spent(meta, env)
-        return Result([Delete(CLAIM, meta.namespace, meta.name, meta.uid)] if spent else [])
+        return Result([delete(CLAIM, meta)] if spent else [])
 
 
 async def _is_spent(claim: ObjectMeta, env: Environment) -> bool:

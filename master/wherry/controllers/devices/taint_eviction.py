@@ -24,6 +24,7 @@ from wherry.controllers.framework import (
     own_key,
 )
 from wherry.controllers.guarded import normal
+from wherry.controllers.live import BEHIND, same_spec
 from wherry.controllers.pod_disruption import mark
 from wherry.controllers.taint_eviction import NO_EXECUTE, TaintId, taint_id, tolerated_until
 
@@ -74,7 +75,14 @@ class DeviceTaintEvictionController:
         due = min((date for date in dates if date is not None), default=None)
         if due is None or not env.current:
             return NOTHING
-        return Result(again_s=due - env.now) if due > env.now else Result(list(_evict(claim, env)))
+        if due > env.now:
+            return Result(again_s=due - env.now)
+        actions = list(_evict(claim, env))
+        pools = sorted({f"{each.driver}/{each.pool}" for each, _ in tainted}) if actions else ()
+        for each in [s for pool in pools for s in env.caches[SLICE].by_index(_POOL, pool)]:
+            if not await same_spec(env, SLICE, each.metadata):
+                return BEHIND
+        return Result(actions)
 
 
 def _taints(result: DeviceResult, caches: Caches) -> list[Taint]:

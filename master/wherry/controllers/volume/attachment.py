@@ -6,7 +6,7 @@ volume. Two rules protect the data:
 * A ReadWriteOnce volume gets no second attachment while the first one exists.
 * A volume stays attached while its Node lists it in `volumesInUse`. A dead node never takes that
   back, so the rule ends after six minutes if the node is not ready, and at once with the taint
-  `node.kubernetes.io/out-of-service`.
+  `node.kubernetes.io/out-of-service`. The Node is read from the API server before each detach.
 
 The key is the volume's unique name, because several PersistentVolumes may mean one disk.
 Source: kubernetes `pkg/controller/volume/attachdetach`.
@@ -34,6 +34,7 @@ from wherry.controllers.framework import (
     Source,
 )
 from wherry.controllers.guarded import normal, patch_status, warning
+from wherry.controllers.live import live_node
 from wherry.controllers.volume.indices import (
     PODS_BY_CLAIM,
     VOLUMES_BY_CLAIM,
@@ -133,6 +134,7 @@ class AttachDetachController:
             for node, since in unwanted.items()
             if not (meta := actual[node].metadata).deleting
             and _may_detach(key, caches[NODE].get(node), env.now - since)
+            and _may_detach(key, await live_node(env, node), env.now - since)
         ]
         if (caches[CSI_DRIVER].get(source.driver) or CSIDriver()).spec.attach_required:
             claimed = [use for use in uses if caches[CLAIM].get(use.volume.claim_key)]

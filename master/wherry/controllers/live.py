@@ -1,0 +1,60 @@
+"""Live reads that a controller makes before it deletes. Pure.
+
+A cache says where to look. It may be minutes behind, and each cache lags on its own, so together
+they can show a state that never existed. A pass decides on the caches, and only if it is about to
+delete does it ask the API server whether the reason still holds. A pass that deletes nothing costs
+no request.
+"""
+
+from typing import Final
+
+import msgspec
+
+from wherry.api.errors import NotFoundError
+from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, NODE, Kind
+from wherry.api.objects import Node, ObjectMeta
+from wherry.controllers.custom_kinds import custom_kinds
+from wherry.controllers.framework import Delete, Environment, Result
+
+BEHIND: Final = Result(again_s=0.5)
+"""The result of a pass that found its caches out of date."""
+
+
+def deletes(result: Result) -> bool:
+    """Tell whether a pass deletes anything."""
+    return any(isinstance(action, Delete) for action in result.actions)
+
+
+async def same_spec(env: Environment, kind: Kind, cached: ObjectMeta) -> bool:
+    """Tell whether the API server still has this object, with the spec that the cache shows."""
+    live = await env.fetch(kind, cached.name, cached.namespace)
+    return live is not None and _spec_version(live.metadata) == _spec_version(cached)
+
+
+def _spec_version(meta: ObjectMeta) -> tuple[str, int, bool]:
+    return meta.uid, meta.generation, meta.deleting
+
+
+async def confirmed(result: Result, env: Environment, kind: Kind, owner: ObjectMeta) -> Result:
+    """Return `result`, unless it deletes because of a spec that its owner no longer has."""
+    return result if not deletes(result) or await same_spec(env, kind, owner) else BEHIND
+
+
+async def live_node(env: Environment, name: str) -> Node | None:
+    """Read a Node from the API server."""
+    try:
+        return msgspec.convert(await env.fetch_object(NODE, name, ""), Node)
+    except NotFoundError:
+        return None
+
+
+async def live_custom_kinds(env: Environment) -> list[Kind] | None:
+    """Return the custom kinds that are served; None while the cache may miss one."""
+    try:
+        defined = await env.fetch_all(CUSTOM_RESOURCE_DEFINITION, "")
+    except NotFoundError:  # an API server of an earlier release
+        defined = ()
+    revision = env.caches[CUSTOM_RESOURCE_DEFINITION].revision
+    if any(int(each.metadata.resource_version) > revision for each in defined):
+        return None
+    return custom_kinds(env.caches)
