@@ -57,7 +57,9 @@ class World:
         masters: int = 3,
         nodes: int = 3,
         hop_s: tuple[float, float] = (0.0002, 0.004),
+        lease_s: float = 15.0,
     ) -> None:
+        self._lease_s = lease_s
         self.seed = seed
         self.rng = Random(seed)
         self.masters = [f"m{i + 1}" for i in range(masters)]
@@ -157,7 +159,12 @@ class World:
     async def _controllers(self, host: str, life: Life) -> None:
         identity = f"{host}_{self.rng.getrandbits(32):08x}"
         api = self._checked_api(life, host, MANAGER)
-        config = ControllerManagerConfig(identity)
+        config = ControllerManagerConfig(
+            identity,
+            lease_s=self._lease_s,
+            renew_s=self._lease_s * 2 / 3,
+            retry_s=self._lease_s * 2 / 15,
+        )
         await ControllerManager(
             config, api, clock=self.clock, rng=self.chance(), acting_as=api.acting_as
         ).run()

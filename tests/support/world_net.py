@@ -33,12 +33,20 @@ class Network:
         self._changed = asyncio.Event()
         self.late_s: dict[tuple[str, str], float] = {}
         """How late the client of a (host, user) sees each batch of a watch."""
+        self.late_kind_s: dict[Kind, float] = {}
+        """How late every client sees each batch of a watch of one kind."""
+        self.slow_s: dict[str, float] = {}
+        """The longest that a request from a host is held up on its way."""
 
     def cut(self, one: str, other: str) -> None:
         """Let nothing pass between two hosts."""
         self._cut.add(frozenset((one, other)))
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
+
+    def mend(self, one: str, other: str) -> None:
+        """Undo one cut."""
+        self._cut.discard(frozenset((one, other)))
 
     def heal(self) -> None:
         """Undo every cut."""
@@ -51,6 +59,11 @@ class Network:
     def delay_s(self) -> float:
         """Draw the duration of one hop."""
         return self._rng.uniform(*self._hop_s)
+
+    async def hold_up(self, host: str) -> None:
+        """Delay some requests of a slow host, so that much can happen between two of its calls."""
+        if host in self.slow_s and self._rng.random() < 0.2:
+            await asyncio.sleep(self._rng.uniform(0.0, self.slow_s[host]))
 
     async def hop(self, one: str, other: str) -> None:
         """Travel from one host to another; a packet that meets a cut is lost, and that shows late."""
@@ -178,6 +191,7 @@ class RemoteApi:
         door, life, api = self._door()
         try:
             async with asyncio.timeout(CALL_S):
+                await self._network.hold_up(self._host)
                 await self._network.hop(self._host, door.host)
                 result = await answer_of(life, call(api))
                 await self._network.hop(door.host, self._host)
@@ -208,7 +222,8 @@ class RemoteApi:
                 except StopAsyncIteration:
                     return
                 await self._network.hop(door.host, self._host)
-                await asyncio.sleep(self._network.late_s.get((self._host, self._user), 0.0))
+                late_s = self._network.late_s.get((self._host, self._user), 0.0)
+                await asyncio.sleep(late_s + self._network.late_kind_s.get(kind, 0.0))
                 self._life.check()
                 yield batch
         except UnavailableError:

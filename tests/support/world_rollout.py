@@ -276,7 +276,7 @@ def digest(world: World, story: Story) -> str:
 
 
 @contextmanager
-def _unwrapped() -> Iterator[None]:
+def unwrapped() -> Iterator[None]:
     """Let the one exception inside nested groups be seen."""
     try:
         yield
@@ -295,7 +295,7 @@ def run(seed: int, *, nodes_die: bool = False, trace: bool = False) -> Story:
     """
     story = Story(seed, nodes_die, trace)
     try:
-        with _unwrapped():
+        with unwrapped():
             virtual_loop.run(tell(story))
     except BaseException as error:
         error.add_note(f"replay: {story.replay}")
