@@ -4,7 +4,7 @@ Each row has a level, and the worst is the exit code, as monitoring plugins have
 that is not OK names a cause and what helps.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final
@@ -19,6 +19,7 @@ _CERTIFICATE_WARNING_S: Final = 21 * _DAY_S  # a master renews 30 days before th
 _CERTIFICATE_WARNING: Final = 0.08  # of its life; a node renews while more than a tenth is left
 _CA_WARNING_S: Final = 90 * _DAY_S
 _UNSAVED_S: Final = 7 * _DAY_S
+_OWN_TOPICS: Final = ("disk", "quota", "clock")
 
 
 class Level(IntEnum):
@@ -107,8 +108,9 @@ class Row:
 
 def judge(facts: Facts) -> list[Row]:
     """Return the rows of the report."""
-    topics = (_processes, _disk, _quota, _clock, _certificates, _masters, _backups, _problems)
-    return [row for topic in topics for row in topic(facts)]
+    topics = (_processes, _disk, _quota, _clock, _certificates, _masters, _backups)
+    rows = [row for topic in topics for row in topic(facts)]
+    return [*rows, *_problems(facts, {row.topic for row in rows if row.level})]
 
 
 def worst(rows: Sequence[Row]) -> Level:
@@ -159,12 +161,12 @@ def _processes(facts: Facts) -> Iterator[Row]:
             yield Row(one.name, Level.CRITICAL, text)
 
 
-def _problems(facts: Facts) -> Iterator[Row]:
-    """Yield what the processes report, each sentence once."""
+def _problems(facts: Facts, told: Collection[str]) -> Iterator[Row]:
+    """Yield what the processes report: each sentence once, and none whose topic is `told`."""
     said: set[str] = set()
     for process in (Process("wherry up", problems=facts.problems), *facts.processes):
-        for text in process.problems.values():
-            if text not in said:
+        for name, text in process.problems.items():
+            if text not in said and not (name in told and name in _OWN_TOPICS):
                 said.add(text)
                 yield Row(process.name, Level.WARNING, text)
 

@@ -69,6 +69,16 @@ class ScheduledSnapshots:
         self._clock = clock
         self._rng = rng
         self._member = replica.config.name
+        self._failing = False
+
+    def problem(self) -> str | None:
+        """Return a sentence for `/problems` while snapshots fail."""
+        if not self._failing:
+            return None
+        return (
+            f"the store cannot save its scheduled snapshot in {self._directory}: make room there, "
+            "or choose another --snapshot-dir; the store's log has the cause"
+        )
 
     async def run(self) -> None:
         """Save snapshots until cancelled."""
@@ -82,7 +92,9 @@ class ScheduledSnapshots:
                 if self._due():
                     await self.save()
                     backoff.reset()
+                self._failing = False
             except (ConfigError, OSError, UnavailableError) as error:
+                self._failing = not isinstance(error, UnavailableError)  # not the directory's fault
                 pause_s = backoff.next_s()
                 log.error(  # noqa: TRY400  # the message says it all
                     "cannot save a snapshot; the older ones are kept",
@@ -114,7 +126,9 @@ class ScheduledSnapshots:
         await self._store.range(Range(b"\0", count_only=True))
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in self._directory.glob(f".{self._member}-*.part"):
-            path.unlink(missing_ok=True)  # a process that was killed left it
+            left = parse_name(path.name[1:].rsplit(".", 2)[0])
+            if left is not None and left.member == self._member:  # not m1-b's, if this is m1
+                path.unlink(missing_ok=True)  # a process that was killed left it
         self._check_space()
         async with contextlib.aclosing(snapshot_bytes(self._replica)) as pieces:
             saved = Saved(self._member, int(self._clock.now()), self._replica.state.revision)
@@ -122,7 +136,7 @@ class ScheduledSnapshots:
             path = self._directory / format_name(saved)
             await archive.save(path, _chain(first, pieces))
         log.info("saved a snapshot", extra={"file": str(path), "revision": saved.revision})
-        for old in superfluous(self._saved(), self._schedule.retention, saved.at_s):
+        for old in superfluous(self._saved(), self._schedule.retention, saved):
             (self._directory / format_name(old)).unlink(missing_ok=True)
         return path
 

@@ -82,7 +82,21 @@ def is_due(saved: Sequence[Saved], interval_s: int, offset: int, now_s: float) -
     return not any(last_s <= one.at_s <= now_s for one in saved)
 
 
-def superfluous(saved: Sequence[Saved], retention: int, now_s: float) -> list[Saved]:
-    """Return those to delete: the oldest, after those from the future."""
-    newest_first = sorted(saved, key=lambda one: (one.at_s <= now_s, one.at_s), reverse=True)
-    return newest_first[retention:]
+def superfluous(saved: Sequence[Saved], retention: int, latest: Saved) -> list[Saved]:
+    """Return those to delete once `latest` is saved: the oldest, after those from the future.
+
+    A snapshot is deleted only for later ones of the same history. Where the revision went back, the
+    store was lost and began empty, and the snapshots from before may be all that is left of the
+    cluster. They stay until an administrator removes them, and so does the first one after them,
+    which goes on showing the drop when the new revisions have overtaken the old.
+    """
+    past = sorted((one for one in saved if one.at_s <= latest.at_s), key=_in_order)
+    drops = [n for n in range(1, len(past)) if past[n].revision < past[n - 1].revision]
+    kept = past[: max(drops, default=-1) + 1]
+    own = [one for one in saved if one not in kept and one.revision <= latest.revision]
+    own.sort(key=lambda one: (one.at_s <= latest.at_s, one.at_s), reverse=True)
+    return own[retention:]
+
+
+def _in_order(saved: Saved) -> tuple[int, int]:
+    return saved.at_s, saved.revision

@@ -124,7 +124,7 @@ def test_no_revision_is_used_twice():
 
 
 def test_an_alarm_of_the_old_disk_is_not_restored(master, tmp_path):
-    append(master, [encode_command(Alarm(NOBODY, 1, NOSPACE, True))])  # noqa: FBT003
+    append(master, [encode_command(Alarm(NOBODY, 1, NOSPACE, True))])
     assert state(master).alarms
     run("backup", tmp_path / "b.tar", "--data-dir", master)
     run("restore", tmp_path / "b.tar", "--data-dir", tmp_path / "new")
@@ -237,6 +237,7 @@ def test_a_backup_is_not_written_over_what_it_saves(master, name):
 
 def with_files_up_to(size_bytes: int, *words: object) -> None:
     """Run a command whose writes fail as on a full disk; Python ignores SIGXFSZ."""
+    run(words[0], "--help")  # imports it: the limit would cut a .pyc file short
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, limits[1]))
     try:

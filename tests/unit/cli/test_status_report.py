@@ -80,8 +80,8 @@ def answering(*answers: bool) -> dict[str, object]:
         (valid(-12 * HOUR, 12 * HOUR), 0, "expires in 12 hours"),
         (valid(-3600 * DAY, 50 * DAY, "ca.crt"), 1, "a new authority"),
         ({"certificates": [Certificate("a.crt", None)]}, 2, "cannot read a.crt"),
-        (answering(True, True, False), 1, "2 of 3 voters answer, not m3"),  # noqa: FBT003
-        (answering(True, False), 2, "no majority"),  # noqa: FBT003
+        (answering(True, True, False), 1, "2 of 3 voters answer, not m3"),
+        (answering(True, False), 2, "no majority"),
         ({"backup": None}, 0, "none: run 'wherry backup FILE'"),
         ({"snapshot": None}, 1, "nothing was saved for 3 days"),
         ({"snapshot": Saved("s", NOW + 400 * DAY)}, 1, "nothing was saved for 3 days"),

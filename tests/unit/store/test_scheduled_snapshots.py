@@ -129,3 +129,34 @@ def test_a_disk_that_would_be_too_full_is_spared(tmp_path: Path) -> None:
         assert list((tmp_path / "s").iterdir()) == []
 
     run(main())
+
+
+def test_what_another_member_is_writing_stays(tmp_path: Path) -> None:
+    async def main() -> None:
+        world = StoreWorld(("m1",), Random(1))
+        world.start_all()
+        await until(lambda: world.replicas["m1"].ready)
+        await snapshots(world, "m1", tmp_path).save()
+        await world.stop()
+
+    others = tmp_path / ".m1-b-19700101T000000Z-1.snap.7.part"
+    others.touch()
+    run(main())
+    assert others.exists()
+
+
+def test_a_directory_that_cannot_be_written_is_a_problem_until_it_can(tmp_path: Path) -> None:
+    async def main() -> None:
+        world = StoreWorld(("m1",), Random(1))
+        world.start_all()
+        keeper = snapshots(world, "m1", in_the_way)
+        task = asyncio.ensure_future(keeper.run())
+        await until(lambda: "--snapshot-dir" in (keeper.problem() or ""), within_s=HOUR, step_s=1)
+        in_the_way.unlink()
+        await until(lambda: keeper.problem() is None, within_s=HOUR, step_s=1)
+        task.cancel()
+        await world.stop()
+
+    in_the_way = tmp_path / "snapshots"
+    in_the_way.touch()
+    run(main())

@@ -49,8 +49,20 @@ def test_members_take_turns(interval_s: int, offsets: list[int]) -> None:
 
 def test_the_oldest_go_and_before_them_those_from_the_future() -> None:
     found = at(*range(NOON - 6, NOON + 1), NOON + HOUR)
-    assert superfluous(found, 5, NOON) == at(NOON - 5, NOON - 6, NOON + HOUR)
-    assert superfluous(found[:5], 5, NOON) == []
+    assert superfluous(found, 5, *at(NOON)) == at(NOON - 5, NOON - 6, NOON + HOUR)
+    assert superfluous(found[:5], 5, *at(NOON)) == []
+
+
+@pytest.mark.parametrize("begins_s", [NOON + HOUR, 0], ids=["right clock", "clock of 1970"])
+def test_snapshots_of_a_store_that_began_empty_replace_none_of_the_lost_one(begins_s: int) -> None:
+    good = [Saved("m1", NOON - number, 900 - number) for number in range(5)]
+    found = list(good)
+    for number in range(20 if begins_s else 9):  # with the right clock, beyond the old revisions
+        found.append(Saved("m1", begins_s + number, 100 * number))
+        gone = superfluous(found, 5, found[-1])
+        found = [one for one in found if one not in gone]
+    assert set(good) <= set(found)
+    assert len(found) <= 11
 
 
 @given(st.from_regex(r"[a-z0-9]([-a-z0-9]{0,20}[a-z0-9])?", fullmatch=True),
