@@ -82,3 +82,26 @@ def test_three_masters(tmp_path: Path) -> None:
         for name in masters:
             saved = made.data(name) / "snapshots"
             until(lambda saved=saved: list(saved.glob("*.snap")), f"{name} saves by itself")
+
+
+def test_the_backup_of_a_joined_master_is_a_lone_one_that_others_join(tmp_path: Path) -> None:
+    with machines(tmp_path, 2) as made:
+        file, data = str(tmp_path / "m2.tar"), ("--data-dir", str(made.data("m2")))
+        first(made)
+        made.become_master("m2", "m1")
+        assert made.kubectl("m1", "create", "configmap", "before")
+        made.done("m2", "backup", file, *data)
+        assert made.kubectl("m1", "create", "configmap", "after")
+        made.stop("m1")
+        status = made.run("m2", "status", *data)
+        assert status.returncode == 2
+        assert "no majority: 1 of 2 voters answer, not m1" in status.stdout
+        assert "is in use by 'wherry up'" in made.run("m2", "restore", file, *data).stderr
+        made.stop("m2")
+        assert "Keep m1 stopped" in made.done("m2", "restore", file, *data)
+        made.up("m2")
+        assert made.members("m2") == {"m2": False}
+        (made.data("m1") / "store").rename(made.data("m1") / "store.old")
+        made.become_master("m1", "m2", "node")
+        found = until(lambda: config_maps(made, "m1"), "m1 serves")
+        assert ("configmap/before" in found, "configmap/after" in found) == (True, False)
