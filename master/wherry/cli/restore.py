@@ -12,6 +12,7 @@ A run that was killed is completed by the next one. Nothing else in the director
 
 import errno
 import itertools
+import os
 import socket
 from collections.abc import Mapping
 from contextlib import ExitStack
@@ -82,9 +83,10 @@ def command(flags: Flags) -> None:
         try:
             kept = _restore(directory, plan, origin, host)
         except OSError as error:
+            why = os.strerror(error.errno) if error.errno else error
             raise ConfigError(
-                f"cannot restore to {directory}: {error.strerror or error}; nothing that was there "
-                "is lost: see to the disk, and run 'wherry restore' again"
+                f"cannot restore to {directory}: {why}; nothing that was there is lost: see to "
+                "the disk, and run 'wherry restore' again"
             ) from error
     click.echo(
         f"Restored master {host.name} ({host.address}) to {directory}: {state.live_count} keys, "

@@ -151,7 +151,10 @@ def _processes(facts: Facts) -> Iterator[Row]:
         )
         yield Row("processes", Level.CRITICAL, text)
     elif not facts.processes:
-        text = f"{facts.holder} has the directory and lists no processes: ask again later"
+        text = (
+            f"{facts.holder} has the directory and lists no processes: ask again later, or restart "
+            "'wherry up' if it is of an earlier release"
+        )
         yield Row("processes", Level.WARNING, text)
     elif ready := [one.name for one in facts.processes if not one.not_ready]:
         yield Row("processes", Level.OK, f"{facts.holder} runs {', '.join(ready)}")

@@ -25,7 +25,7 @@ from wherry.store.tools.inspection import load
 _PIECE_S: Final = 30.0  # a member that sends nothing for so long is given up
 _QUORUM_S: Final = 5.0
 _SYNC_BYTES: Final = 16 << 20
-_NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
+_NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
 
 
 class Status(msgspec.Struct, frozen=True, rename="camel"):
@@ -129,6 +129,7 @@ async def save(path: Path, pieces: AsyncIterator[bytes]) -> None:
     """
     temporary = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:
+        temporary.unlink(missing_ok=True)  # of a killed process with our pid; it has its own mode
         with os.fdopen(os.open(temporary, _NEW, 0o600), "wb", 0) as file:  # it holds every Secret
             unsynced = 0
             async for piece in pieces:
