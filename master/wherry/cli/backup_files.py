@@ -10,10 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-import yaml
-
 from wherry.api.errors import ConfigError
 from wherry.cli.backup_contents import OUTSIDE, Flags, LastStart
+from wherry.process.config_file import parse_config
 
 _OWN: Final = (
     "pki",
@@ -139,5 +138,5 @@ def _references(data: bytes) -> Iterator[tuple[str, str]]:
                     yield str(key), item
                 yield from walk(item)
 
-    with suppress(yaml.YAMLError):  # the process that reads it says what is wrong
-        yield from walk(list(yaml.load_all(data, yaml.BaseLoader)))
+    with suppress(ValueError):  # the process that reads it says what is wrong
+        yield from walk(parse_config(data, dict[str, Any], lambda _repeated: None))

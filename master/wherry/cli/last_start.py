@@ -7,16 +7,18 @@ runs. `wherry up` itself never reads them.
 import logging
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import click
 import msgspec
-import yaml
 from click.core import ParameterSource
 
+from wherry.api.yaml_text import spell
 from wherry.cli import machine_file
 from wherry.cli.backup_contents import LAST_START, Flags, LastStart
 from wherry.cli.layout import Host
 from wherry.cli.lists import read_masters
+from wherry.process.config_file import parse_config
 from wherry.process.files import atomic_write
 
 log = logging.getLogger(__name__)
@@ -51,13 +53,15 @@ def known_start(directory: Path) -> LastStart:
     if (recorded := read_last_start(directory)) is not None:
         return recorded
     flags: Flags = {flag: str(value) for flag, value in read_masters(directory).flags.items()}
-    with suppress(FileNotFoundError, yaml.YAMLError, msgspec.ValidationError):
-        text = (directory / machine_file.FILE_NAME).read_bytes()
-        values = yaml.load(text, yaml.BaseLoader)  # noqa: S506  # it makes only strings
-        flags |= msgspec.convert(values, Flags)
-    for flag, value in flags.items():
-        if flag.endswith("-arg") and isinstance(value, str):
-            flags[flag] = [value]
+    values: dict[str, Any] = {}
+    with suppress(FileNotFoundError, ValueError):
+        data = (directory / machine_file.FILE_NAME).read_bytes()
+        values = parse_config(data, dict[str, Any], log.debug)
+    for flag, value in values.items():
+        if isinstance(value, list):
+            flags[flag] = [spell(each) for each in value]
+        elif value is not None:
+            flags[flag] = [spell(value)] if flag.endswith("-arg") else spell(value)
     return LastStart(flags, str(directory), "/")
 
 

@@ -190,6 +190,7 @@ def test_every_flag_with_a_path_is_saved_or_known_not_to_be():
 
 def test_a_directory_of_an_earlier_release_has_no_record_of_its_flags(master, tmp_path):
     (master / LAST_START).unlink()
+    write(master / "machine.yaml", "role: [master]\ningress: true\nkubelet-arg: max-pods=9\n")
     append(master, [encode_command(Txn(NOBODY, (), (PutOp(b"/s", b"k8s:enc:aesgcm:v1:k:x"),)))])
     file, keys = tmp_path / "b.tar", write(tmp_path / "keys", "kind: EncryptionConfiguration")
     assert "no key for them" in run("backup", file, "--data-dir", master)
@@ -198,7 +199,14 @@ def test_a_directory_of_an_earlier_release_has_no_record_of_its_flags(master, tm
     said = run("restore", file, "--data-dir", tmp_path / "new")
     assert "lacks the flags" in said
     assert f"{keys} is restored as {tmp_path}/new/files{keys}" in said
-    assert "ports-from: '7000'" in (tmp_path / "new/machine.yaml").read_text()
+    assert yaml.safe_load((tmp_path / "new/machine.yaml").read_text()) == {
+        "ports-from": "7000",
+        "role": ["master"],
+        "ingress": "true",
+        "kubelet-arg": ["max-pods=9"],
+        "name": "m",
+        "address": "127.0.0.1",
+    }
 
 
 def lose_log(master: Path) -> None:
