@@ -19,7 +19,9 @@ pytestmark = pytest.mark.integration
 
 DEADLINE_S = 120
 WITH_CONFIG = sorted(
-    set(SUBCOMMANDS) - {"image", "init", "join", "kubeconfig", "secrets-encrypt", "why", "token"}
+    set(SUBCOMMANDS)
+    - {"image", "init", "join", "kubeconfig", "secrets-encrypt", "why", "token"}
+    - {"backup", "restore", "status"}
 )
 CLIENTS = {
     "scheduler": [],
