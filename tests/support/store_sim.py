@@ -148,7 +148,7 @@ class SimDisk:
         content = self._files.get(name)
         if content is None:
             raise FileNotFoundError(name)
-        data = bytes(content.data).ljust(content.reserved, b"\0")
+        data = bytes(content.data).ljust(min(content.reserved, 4096), b"\0")  # some of the zeros
         return data[offset:] if size < 0 else data[offset : offset + size]
 
     def size(self, name: str) -> int:
@@ -159,7 +159,7 @@ class SimDisk:
         if self.full:
             raise OSError(errno.ENOSPC, "No space left on device")
         content = self._files[name] = _Content()
-        content.reserved = min(reserve_bytes, 4096)
+        content.reserved = reserve_bytes
         return SimFile(self, content)
 
     def open_at(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
@@ -168,7 +168,7 @@ class SimDisk:
         content.data += bytes(end - len(content.data))  # the zeros that were reserved
         content.durable = len(content.data)
         content.batch = min(content.batch, end)
-        content.reserved = max(end, min(reserve_bytes, 4096))
+        content.reserved = max(end, reserve_bytes)
         return SimFile(self, content)
 
     def replace(self, name: str, new_name: str) -> None:

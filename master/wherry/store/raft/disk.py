@@ -6,9 +6,10 @@ synced, and that can tear the last write.
 
 import asyncio
 import contextlib
+import errno
 import fcntl
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
@@ -18,6 +19,12 @@ from wherry.process.files import sync_directory
 T = TypeVar("T")
 _AHEAD_BYTES: Final = 256 << 10
 _SMALL_BYTES: Final = 64 << 10
+_FREE_SPACE: Final = "Free space on that disk"
+_REMEDIES: Final[Mapping[int | None, str]] = {
+    errno.ENOSPC: _FREE_SPACE,
+    errno.EDQUOT: _FREE_SPACE,
+    errno.EROFS: "Check the disk (dmesg), mount it read-write",
+}
 
 
 class CorruptError(ConfigError):
@@ -36,9 +43,10 @@ def _final(doing: str, path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
+        remedy = _REMEDIES.get(error.errno, "See to the disk")
         failure = DiskError(
             f"cannot {doing} {path}: {error.strerror}; this member stops, for what it wrote may "
-            "be lost. See to the disk and start it again: it goes by what is really there, and "
+            f"be lost. {remedy} and start it again: it goes by what is really there, and "
             "takes the rest from the other members"
         )
         failure.errno = error.errno
@@ -81,7 +89,7 @@ class Disk(Reader, Protocol):
     """One flat directory. Creating, replacing and deleting names is durable on return."""
 
     def create(self, name: str, reserve_bytes: int = 0) -> DiskFile:
-        """Make an empty file, its space reserved; replaces one of the same name."""
+        """Make an empty file, which has its name only once its space is reserved; replaces one."""
         ...
 
     def open_at(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
@@ -153,7 +161,8 @@ class Directory:
             path.mkdir(parents=True, exist_ok=True, mode=0o700)
             self._lock = os.open(path / "LOCK", os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
         except OSError as error:
-            raise ConfigError(f"cannot use {path}: {error.strerror}") from error
+            remedy = f". {_REMEDIES[error.errno]}" if error.errno in _REMEDIES else ""
+            raise ConfigError(f"cannot use {path}: {error.strerror}{remedy}") from error
         try:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
@@ -181,10 +190,17 @@ class Directory:
         """See `Disk`."""
         flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
         path = self.path / name
+        unfinished = self.path / f"{name}.new" if reserve_bytes else path
         with _final("create", path):
-            fd = os.open(path, flags, 0o600)
-            self._reserve(fd, reserve_bytes)
-            os.fsync(fd)
+            fd = os.open(unfinished, flags, 0o600)
+            try:
+                self._reserve(fd, reserve_bytes)
+                os.fsync(fd)
+                unfinished.replace(path)
+            except OSError:
+                os.close(fd)
+                unfinished.unlink()
+                raise
             sync_directory(self.path)
         return _File(path, fd, 0, reserve_bytes)
 
@@ -193,7 +209,10 @@ class Directory:
         path = self.path / name
         with _final("open", path):
             fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
-            os.ftruncate(fd, end)  # an old torn record must not come to life behind new ones
+            # An old torn record must not come to life behind new ones. Truncating would give up
+            # the reserved space, which a full disk does not give back.
+            rest = os.pread(fd, max(0, os.fstat(fd).st_size - end), end)
+            _File(path, fd, end, 0).append(bytes(len(rest.rstrip(b"\0"))))
             self._reserve(fd, max(end, reserve_bytes))
             os.fsync(fd)  # what a killed process wrote may still be in the page cache only
         return _File(path, fd, end, reserve_bytes)

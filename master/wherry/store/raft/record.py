@@ -25,6 +25,7 @@ from typing import Final
 import msgspec
 
 from wherry.store.raft.disk import CorruptError, Reader
+from wherry.store.raft.served import FILE_NAME as SERVED
 
 _HEAD: Final = struct.Struct("<IIBQQ")
 HEAD_BYTES: Final = _HEAD.size
@@ -33,7 +34,17 @@ _CRC: Final = struct.Struct("<I")
 META, HARD, ENTRY, CUT, FIRST, RESET, VOTER, NEXT, TIME = range(1, 10)
 MAX_PAYLOAD: Final = 16 << 20
 FORMAT: Final = 1
-_BESIDE_A_LOG: Final = (".snap", ".part", ".tmp")  # see `snapshot.py`
+_BESIDE_A_LOG: Final = (".snap", ".part", ".tmp", SERVED)  # see `snapshot.py`, `served.py`
+
+
+def data_lost(finding: str) -> CorruptError:
+    """Return the refusal of a directory that lost data: the finding, and the way back."""
+    return CorruptError(
+        f"{finding}; this member's disk lost data. The only master: restore a backup "
+        "(wherry restore FILE) or a snapshot (wherry store snapshot restore), see docs/backup.md. "
+        "A member of several: remove its data directory (store/), and it will rejoin and be given "
+        "everything by the others"
+    )
 
 
 def parts(kind: int, a: int, b: int, payload: bytes) -> tuple[bytes, bytes, bytes]:
@@ -77,7 +88,7 @@ def segment_names(names: Sequence[str]) -> list[str]:
     for before, name in pairwise(found):
         following = segment_name(number_of(before) + 1)
         if name != following:
-            raise CorruptError(f"{following} offset 0: the segment is missing, but {name} is there")
+            raise data_lost(f"{following} offset 0: the segment is missing, but {name} is there")
     return found
 
 
@@ -109,6 +120,7 @@ def identity(disk: Reader) -> Meta | None:
                 found = msgspec.msgpack.decode(payload, type=Meta)
     if found is None:
         require_new(disk.names())
+        require_reserved(disk)
     return found
 
 
@@ -122,11 +134,20 @@ def require_new(names: Sequence[str]) -> None:
     """
     left = [name for name in names if name.endswith(_BESIDE_A_LOG)]
     if left:
-        raise CorruptError(
-            f"{segment_name(1)} offset 0: the log is missing, but {left[-1]} is there; with other "
-            "members, remove the data directory, and this one will be given everything; without, "
-            "restore a backup, or that snapshot (wherry store snapshot restore)"
-        )
+        name = next(iter(segment_names(names)), segment_name(1))
+        raise data_lost(f"{name} offset 0: the log is missing, but {left[-1]} is there")
+
+
+def require_reserved(disk: Reader) -> None:
+    """Check that a log without records is new: a new segment has its space reserved.
+
+    Raises:
+        CorruptError: it was emptied.
+    """
+    for name in segment_names(disk.names()):
+        if not disk.size(name):
+            refusal = data_lost(f"{name} offset 0: the log is empty")
+            raise CorruptError(f"{refusal}. If the store never held anything, remove that file")
 
 
 def torn_bytes(name: str, data: bytes, position: int, *, last: bool) -> int:
@@ -141,11 +162,7 @@ def torn_bytes(name: str, data: bytes, position: int, *, last: bool) -> int:
     rest = data[position:].rstrip(b"\0")
     may_be_torn = last or NEXT_RECORD.startswith(rest)
     if rest and (not may_be_torn or _valid_record_in(data, position + 1, position + len(rest))):
-        raise CorruptError(
-            f"{name} offset {position}: bad checksum in the middle of the log; "
-            "this member's disk lost data: remove its data directory, and it will be "
-            "given everything by the other members"
-        )
+        raise data_lost(f"{name} offset {position}: bad checksum in the middle of the log")
     return len(rest)
 
 

@@ -20,6 +20,7 @@ from typing import Final
 import msgspec
 
 from wherry.store.raft.disk import CorruptError, Disk, DiskFile, Reader
+from wherry.store.raft.record import data_lost
 
 log = logging.getLogger(__name__)
 
@@ -192,7 +193,7 @@ def newest_valid(disk: Disk, names: Iterable[SnapshotId]) -> SnapshotId | None:
         else:
             return one
     if damaged is not None:
-        raise damaged
+        raise data_lost(str(damaged)) from damaged
     return None
 
 

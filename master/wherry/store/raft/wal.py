@@ -6,7 +6,9 @@ acknowledges an entry, counts it as its own, or votes, only after it.
 
 A torn tail (power loss) is cut off on opening. A bad record with valid ones behind it is
 corruption: the store does not start, for what was acknowledged may be gone. So is a segment
-that is missing: NEXT is written once the following one is durable, and before it is used.
+that is missing: NEXT is written once the following one is durable, and before it is used. So is
+a last segment that is shorter than its reserved space, for no crash shortens a file; and a log that
+ends before the entry in the file SERVED (`served.py`).
 
 `fresh` means that the disk is new, so the member may have forgotten votes and acknowledgements. Until
 a leader has sent it everything, its vote counts only if all members vote (`core.py`).
@@ -34,14 +36,18 @@ from wherry.store.raft.record import (
     TIME,
     VOTER,
     Meta,
+    data_lost,
     number_of,
     parts,
     records,
     require_new,
+    require_reserved,
     segment_name,
     segment_names,
     torn_bytes,
 )
+from wherry.store.raft.served import FILE_NAME as SERVED
+from wherry.store.raft.served import read_served
 
 log = logging.getLogger(__name__)
 
@@ -102,44 +108,78 @@ class Wal:
         self._more = False  # the segment read last says that there is another
         self._begins = 0  # where the log says that it begins
         self._claimed = False  # what was read says whose log it is
+        self._served = read_served(disk)
         names = segment_names(disk.names())
+        unlinked: list[tuple[str, int]] = []
         for name in names:
             if self._segments and not self._more:
-                self._link(self._segments[-1][0], self._position)
+                unlinked.append((self._segments[-1][0], self._position))
             self._position = self._replay(name, last=name == names[-1])
-        if self._more:
-            raise CorruptError(
-                f"{segment_name(number_of(names[-1]) + 1)} offset 0: the segment is missing, "
-                f"but {names[-1]} says that there is one"
-            )
-        if self._begins and not self.entries:  # of others a snapshot may hold what is missing
-            raise CorruptError(
-                f"{names[0]} offset 0: the log holds no entry, and says that it begins "
-                f"at entry {self._begins}: a segment before is missing"
-            )
-        if not self._claimed:
-            require_new(disk.names())
+        self._check_whole(names)
         if names:
             self._file: DiskFile = disk.open_at(names[-1], self._position, segment_bytes)
             if not self._position:  # created, but nothing of it was durable
                 self._begin()
+                self._write()
+            for name, end in unlinked:
+                self._link(name, end)
         else:
             self._file = self._create(1)
 
     # ---- recovery
 
+    def _check_whole(self, names: list[str]) -> None:
+        """Refuse a log of which the beginning, the end or everything is missing."""
+        if self._more:
+            raise data_lost(
+                f"{segment_name(number_of(names[-1]) + 1)} offset 0: the segment is missing, "
+                f"but {names[-1]} says that there is one"
+            )
+        if self._begins and not self.entries:  # of others a snapshot may hold what is missing
+            raise data_lost(
+                f"{names[0]} offset 0: the log holds no entry, and says that it begins "
+                f"at entry {self._begins}: a segment before is missing"
+            )
+        if not self._claimed:
+            require_new(self._disk.names())
+            require_reserved(self._disk)
+        last = self.entries[-1][1] if self.entries else 0
+        if self._served is not None and last < self._served.index:
+            raise data_lost(
+                f"{names[-1]} offset {self._position}: the log ends at entry {last}, "
+                f"but {SERVED} says that it has reached entry {self._served.index}"
+            )
+
     def _replay(self, name: str, *, last: bool) -> int:
         data = self._disk.read(name)
         self._segments.append((name, 0))
-        self._more = False
+        announced, self._more = self._more, False
         position = 0
         for offset, kind, a, b, payload in records(data):
             self._take(name, offset, kind, a, b, payload)
             position = offset + HEAD_BYTES + len(payload)
         torn = torn_bytes(name, data, position, last=last)
+        if last and not self._more:
+            self._check_end(name, data, position, announced=announced)
         if torn:
             log.warning("cut torn tail", extra={"file": name, "offset": position, "bytes": torn})
         return position
+
+    def _check_end(self, name: str, data: bytes, position: int, *, announced: bool) -> None:
+        """Refuse a last segment that was shortened or emptied; its good records end at `position`.
+
+        Releases that write no SERVED truncate the segment behind its last record when they open it,
+        and may announce one that is still empty. Of their logs only a cut through a record is sure.
+        """
+        served, size = self._served is not None, self._disk.size(name)
+        cut_record = any(data[max(position, size - HEAD_BYTES) :])
+        if size < self._segment_bytes and (cut_record or (served and position)):
+            raise data_lost(
+                f"{name} offset {position}: the segment was shortened to {size} bytes, "
+                f"of {self._segment_bytes} that were reserved"
+            )
+        if served and announced and not position:
+            raise data_lost(f"{name} offset 0: the segment is empty, but it has been written")
 
     def _take(self, name: str, position: int, kind: int, a: int, b: int, payload: bytes) -> None:
         if kind == ENTRY:
@@ -170,7 +210,7 @@ class Wal:
 
     def _take_entry(self, name: str, position: int, entry: Entry) -> None:
         if self.entries and entry[1] != self.entries[-1][1] + 1:
-            raise CorruptError(
+            raise data_lost(
                 f"{name} offset {position}: entry {entry[1]} follows {self.entries[-1][1]}"
             )
         self._add(entry)
@@ -247,6 +287,11 @@ class Wal:
         if abs(now_ms - self.written_ms) >= _STAMP_MS:
             self.written_ms = now_ms
             self._record(TIME, now_ms)
+
+    @property
+    def room_bytes(self) -> int:
+        """Return how much can be written before another segment is needed."""
+        return self._segment_bytes - self._position
 
     @property
     def durable(self) -> bool:

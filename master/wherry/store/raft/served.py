@@ -1,0 +1,37 @@
+"""The file SERVED: evidence, apart from the log, that a member has served from its directory.
+
+A log cannot show that its own end is missing: an emptied first segment looks like a new disk, and
+zeros in the place of the last entries look like reserved space. So a member that is ready records
+beside the log how far the log reaches at least, and `wal.py` refuses a log that falls short of it.
+The file is brought up to date once a minute and when the member stops; it is never ahead of the log.
+"""
+
+from typing import Final
+
+import msgspec
+
+from wherry.store.raft.disk import Reader
+
+FILE_NAME: Final = "SERVED"
+
+
+class Served(msgspec.Struct, frozen=True):
+    """The file's content, as JSON.
+
+    Attributes:
+        index: The log has reached this entry.
+        first_size_bytes: Of the data when the file was first written; see `space.default_quota`.
+    """
+
+    index: int = 0
+    first_size_bytes: int | None = None
+
+
+def read_served(disk: Reader) -> Served | None:
+    """Return the file's content; None without the file. A damaged one still proves service."""
+    try:
+        return msgspec.json.decode(disk.read(FILE_NAME), type=Served)
+    except FileNotFoundError:
+        return None
+    except (msgspec.DecodeError, UnicodeError):
+        return Served()
