@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 import pytest
+from hollow_cluster import until
 from store_process import ETCDCTL_PATIENT, Processes, cluster
 
 pytestmark = pytest.mark.integration
@@ -174,14 +175,16 @@ def test_every_member_serves_and_is_listed() -> None:
 
 
 def test_a_quota_and_the_way_out_of_its_alarm() -> None:
-    """As etcd's manual has it: write until it is full, make room, end the alarm."""
+    """As etcd's manual has it: write until it is full, make room; the alarm ends by itself."""
     made = Processes(1, flags=("--quota-backend-bytes", "200000"))
     with contextlib.closing(made):
         made.start_all()
         etcdctl = Etcdctl(made)
         value = "x" * 20_000
         refused = next(
-            out for out in (etcdctl("put /full", value)[1] for _ in range(50)) if out != "OK\n"
+            out
+            for out in (etcdctl(f"put /full{n or ''}", value)[1] for n in range(50))
+            if out != "OK\n"
         )
         assert "etcdserver: mvcc: database space exceeded" in refused
         listed = r"memberID:(\d+) alarm:NOSPACE \n"
@@ -192,8 +195,9 @@ def test_a_quota_and_the_way_out_of_its_alarm() -> None:
         assert "alarm:NOSPACE" in str(status["Status"]["errors"])
         assert etcdctl("get /full --keys-only") == (True, "/full\n\n")
         assert not etcdctl("lease grant 60")[0]
-        assert etcdctl(f"compaction {status['Status']['header']['revision']}")[0]
-        assert etcdctl("defrag")[0]
         assert re.fullmatch(listed, etcdctl("alarm disarm")[1])
-        assert etcdctl("alarm list") == (True, "")
+        assert not etcdctl("put /full", "1")[0], "nothing has changed"
+        assert etcdctl("del --prefix /full")[0]
+        assert etcdctl("defrag")[0]
+        until(lambda: etcdctl("alarm list") == (True, ""), "the end of the alarm")
         assert etcdctl("put /full", "1") == (True, "OK\n")

@@ -29,7 +29,8 @@ from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.rest.cors import parse_origins
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
-from wherry.apiserver.serving.stores import open_store
+from wherry.apiserver.serving.space import MonitoredStore, SpaceMonitor
+from wherry.apiserver.serving.stores import open_store, socket_directory
 from wherry.http.message import DEFAULT_LIMITS, Limits
 from wherry.kinds.pod_network import network_config
 from wherry.pki.tls import TlsFiles
@@ -216,11 +217,15 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
     encryption = Encryption(flags.encryption_provider_config)
     opened = open_store(endpoints, tls, clock=clock, rng=rng)
     await opened.prepare()
-    store = TransformingStore(
+    plain = TransformingStore(
         opened.store, encryption, skip_unreadable=flags.unsafe_skip_unreadable_objects
     )
+    space = SpaceMonitor(opened.store, socket_directory(endpoints))
+    runtime.health.add_problem("store", space.problem)
+    store = MonitoredStore(plain, space)
+    own = MonitoredStore(plain, space, essential=True)  # default roles, this master's address
     registry = Registry(store, clock=clock, rng=rng, config=config)
-    gate = set_up(flags.access, registry, store, ca_file=flags.client_ca_file, clock=clock, rng=rng)
+    gate = set_up(flags.access, registry, own, ca_file=flags.client_ca_file, clock=clock, rng=rng)
     server = ApiServer(
         ServerConfig(
             tls=tls,
@@ -246,7 +251,7 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
         registry,
         gate,
         clock=clock,
-        bootstrap=Bootstrap(registry, store, bootstrap_config, rng=rng).run,
+        bootstrap=Bootstrap(registry, own, bootstrap_config, rng=rng).run,
         rng=rng,
         audit=audit,
     )
@@ -255,6 +260,7 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
     try:
         async with asyncio.TaskGroup() as tasks:
             beside = [tasks.create_task(_settle(registry)), tasks.create_task(gate.run())]
+            beside.append(tasks.create_task(space.run()))
             if opened.reload is not None:
                 beside.append(tasks.create_task(opened.reload.run()))
             try:

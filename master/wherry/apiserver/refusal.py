@@ -11,12 +11,17 @@ from wherry.api.errors import (
     InvalidError,
     NotFoundError,
     TimeoutStatusError,
+    UnavailableError,
 )
 from wherry.kinds.resource import Resource
 
 MODIFIED = (
     "the object has been modified; please apply your changes to the latest version and try again"
 )
+
+
+class StoreDiskError(UnavailableError):
+    """The store does not answer, and its disk cannot be written; the message has the remedy."""
 
 
 def not_found(resource: Resource, name: str) -> NotFoundError:
@@ -87,8 +92,10 @@ def internal(why: str) -> InternalError:
     return InternalError(f"Internal error occurred: {why}", causes=[Cause("", why)])
 
 
-def unknown_outcome(resource: Resource, name: str) -> TimeoutStatusError:
+def unknown_outcome(resource: Resource, name: str, cause: UnavailableError) -> TimeoutStatusError:
     """Say that a write may or may not have happened."""
     kind = resource.kind
     message = f'the store did not confirm the write of {kind.qualified} "{name}" in time; it may have happened'
+    if isinstance(cause, StoreDiskError):
+        message += f": {cause}"
     return TimeoutStatusError(message, name=name, kind=kind.plural, group=kind.group)

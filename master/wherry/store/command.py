@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+from collections.abc import Awaitable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final, Literal
@@ -21,12 +22,13 @@ from wherry.store.etcd import EtcdServer
 from wherry.store.etcd_door import EtcdOptions
 from wherry.store.join import join
 from wherry.store.membership import cluster_id
+from wherry.store.memory_limit import memory_limit_bytes
 from wherry.store.metrics import register
 from wherry.store.net import Sockets, parse_cluster
 from wherry.store.page import RevisionPage, page_beside
 from wherry.store.peer import NetworkLink
 from wherry.store.peer_trust import PeerTrust
-from wherry.store.raft.disk import Directory
+from wherry.store.raft.disk import CorruptError, Directory
 from wherry.store.raft.machine import Joined, RaftConfig
 from wherry.store.raft.record import identity
 from wherry.store.renewal import keep_renewed
@@ -34,8 +36,8 @@ from wherry.store.replica import Replica
 from wherry.store.scheduled_snapshots import ScheduledSnapshots
 from wherry.store.server import StoreServer
 from wherry.store.snapshot_flags import SnapshotFlags
-from wherry.store.space import Quota
 from wherry.store.tools.command import StoreCommand
+from wherry.store.upkeep import Upkeep
 
 _TIDY_S: Final = 2.0
 _TIDY_AT_MOST: Final = 5  # of these it waits for the end of a sweep
@@ -74,8 +76,9 @@ class Flags:
     ] = 500
     quota_backend_bytes: Annotated[
         int,
-        "Keys and values, with history; beyond, alarm NOSPACE. Negative: no bound.",
-    ] = Quota().backend_bytes
+        "Keys and values, with history; beyond, writes are refused. 0: a fifth of the memory, and "
+        "at least twice the data that an upgrade or a restore found. Negative: no bound.",
+    ] = 0
     compaction_interval: Annotated[float, "In s."] = 300.0
     compaction_retain: Annotated[int, "Revisions that are kept."] = 10_000
     snapshots: SnapshotFlags
@@ -118,7 +121,6 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         link = NetworkLink(
             name, config.cluster, others, peer_network, flags.listen_peer, runtime.rng, address
         )
-        compaction = Compaction(flags.compaction_interval, flags.compaction_retain)
         flags.socket.parent.mkdir(parents=True, exist_ok=True)
         page = RevisionPage(page_beside(flags.socket))
         replica = Replica(
@@ -127,16 +129,16 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             link,
             runtime.clock,
             runtime.rng,
-            compaction,
-            Quota(flags.quota_backend_bytes or Quota().backend_bytes),  # 0: the default, as in etcd
-            disk.free_bytes,
-            page.publish,
+            Compaction(flags.compaction_interval, flags.compaction_retain),
+            free_bytes=disk.free_bytes,
+            publish=page.publish,
         )
+        upkeep = Upkeep(replica, disk, flags.quota_backend_bytes, memory_limit_bytes())
         local = f"unix://{flags.socket}"
         listen = [local, flags.listen_client_rpc] if flags.listen_client_rpc else [local]
         server = StoreServer(replica, network, listen)
         register(replica)
-        runtime.health.add_check("raft", replica.why_not_ready)
+        upkeep.register(runtime.health)
         store = StoreClient([local], network, runtime.rng)
         saving = ScheduledSnapshots(
             replica,
@@ -150,6 +152,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(server.run())
+                tasks.create_task(upkeep.run())
                 tasks.create_task(_settle(replica))
                 tasks.create_task(_tidy(replica))
                 tasks.create_task(saving.run())
@@ -162,10 +165,23 @@ def command(process: ProcessOptions, flags: Flags) -> None:
                     tasks.create_task(EtcdServer(replica, store, options).run())
         finally:
             await store.close()
+            upkeep.close()
             page.close()
             disk.close()
 
-    run(main, process)
+    run(lambda runtime: _naming(flags.data_dir, main(runtime)), process)
+
+
+async def _naming(directory: Path, serving: Awaitable[None]) -> None:
+    """Say which directory a damaged file is in."""
+    try:
+        await serving
+    except* CorruptError as damage:
+        raise CorruptError(f"{directory}: {_first(damage)}") from damage
+
+
+def _first(error: BaseException) -> BaseException:
+    return _first(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
 
 
 def _written(disk: Directory) -> tuple[str, Joined | None]:

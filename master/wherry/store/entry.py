@@ -53,7 +53,8 @@ MAX_COMMAND_BYTES = 1536 * 1024  # etcd's --max-request-bytes
 NOSPACE = 1  # the alarm under which nothing is written but deletions; etcd's number
 MAX_SEQ_WINDOW = 65536  # commands of one session whose results are remembered at most
 KEY_NOT_FOUND = "key_not_found"
-NO_SPACE = "no_space"
+NO_SPACE = "no_space"  # detail: one of the two below; 0: the alarm NOSPACE
+OVER_QUOTA, DISK_FULL = 1, 2
 LEASE_NOT_FOUND = "lease_not_found"
 LEASE_EXISTS = "lease_exists"
 COMPACTED = "compacted"  # detail: the compact revision
@@ -303,11 +304,18 @@ def _op_results(done: Sequence[OpDone]) -> list[OpResult]:
     ]
 
 
+SPACE_EXCEEDED: Final = "etcdserver: mvcc: database space exceeded"
+_WHY_NO_SPACE: Final = {
+    OVER_QUOTA: f"{SPACE_EXCEEDED}: the store's data is above its quota. Delete objects that are "
+    "not needed, or raise --quota-backend-bytes on every master; writes then resume by themselves",
+    DISK_FULL: f"{SPACE_EXCEEDED}: the disk of a master is full or nearly so. Free space in the "
+    "file system of its data directory ('wherry status' names it); writes then resume by themselves",
+}
 _REFUSALS: Final[Mapping[str, Callable[[int], Exception]]] = {
     LEASE_NOT_FOUND: lambda _: LeaseNotFoundError("etcdserver: requested lease not found"),
     LEASE_EXISTS: lambda _: LeaseExistsError("etcdserver: lease already exists"),
     KEY_NOT_FOUND: lambda _: KeyNotFoundError("etcdserver: key not found"),
-    NO_SPACE: lambda _: NoSpaceError("etcdserver: mvcc: database space exceeded"),
+    NO_SPACE: lambda detail: NoSpaceError(_WHY_NO_SPACE.get(detail, SPACE_EXCEEDED)),
     COMPACTED: CompactedError,
     FUTURE_REVISION: lambda _: FutureRevisionError(
         "etcdserver: mvcc: required revision is a future revision"

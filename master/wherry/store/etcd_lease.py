@@ -6,8 +6,9 @@ from typing import Final
 import grpc
 
 from wherry.api.errors import UnavailableError
+from wherry.store.entry import SPACE_EXCEEDED
 from wherry.store.etcd_door import Context, Door, RefusedError, served
-from wherry.store.kv import LeaseNotFoundError, Range
+from wherry.store.kv import LeaseNotFoundError, NoSpaceError, Range
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 MAX_TTL_S: Final = 9_000_000_000
@@ -25,6 +26,8 @@ class Lease(rpc_pb2_grpc.LeaseServicer):
         """Grant a lease, of the id that is asked for or of one that the store chooses."""
         if request.TTL > MAX_TTL_S:
             raise RefusedError(grpc.StatusCode.OUT_OF_RANGE, "etcdserver: too large lease TTL")
+        if self.door.replica.shortage.refusing:  # as etcd; the API server's grants go on
+            raise NoSpaceError(SPACE_EXCEEDED)
         ttl_s = max(MIN_TTL_S, request.TTL)
         lease = await self.door.store.lease_grant(ttl_s, request.ID)
         return rpc_pb2.LeaseGrantResponse(header=self.door.header(), ID=lease, TTL=ttl_s)

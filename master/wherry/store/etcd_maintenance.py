@@ -42,7 +42,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
         errors = [] if member.leader else ["etcdserver: no leader"]
         errors += [
             f"memberID:{number} alarm:{_ALARMS.get(kind, kind)} "  # as etcd prints an AlarmMember
-            for number, kind in sorted(replica.state.alarms)
+            for number, kind in replica.alarms()
         ]
         return rpc_pb2.StatusResponse(
             header=self.door.header(),
@@ -63,15 +63,13 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
         if request.action == rpc_pb2.AlarmRequest.GET:
             await self.door.store.range(Range(b"\0", count_only=True))
             raised = [
-                one
-                for one in sorted(self.door.replica.state.alarms)
-                if request.alarm in (rpc_pb2.NONE, one[1])
+                one for one in self.door.replica.alarms() if request.alarm in (rpc_pb2.NONE, one[1])
             ]
         else:
             if request.alarm not in _ALARMS:
                 raise ValueError("etcdserver: unknown alarm")
             active = request.action == rpc_pb2.AlarmRequest.ACTIVATE
-            known = (request.memberID, request.alarm) in self.door.replica.state.alarms
+            known = (request.memberID, request.alarm) in self.door.replica.alarms()
             raised = [(request.memberID, request.alarm)] if active or known else []
             if request.alarm in (NOSPACE, rpc_pb2.CORRUPT):
                 await self.door.store.alarm(request.memberID, request.alarm, active=active)

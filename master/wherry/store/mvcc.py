@@ -133,6 +133,11 @@ class MvccState(Keyspace):
         outcome = session.results[origin.seq] = self._perform(command)
         return outcome
 
+    def remembered(self, origin: Origin) -> Outcome | None:
+        """Return the result of a command that was applied, while its client may ask again."""
+        session = self._sessions.get(origin.session)
+        return session.results.get(origin.seq) if session else None
+
     def _perform(self, command: Command) -> Outcome:
         outcome: Outcome
         match command:
@@ -317,6 +322,15 @@ class MvccState(Keyspace):
             return Refused(FUTURE_REVISION)
         self.compact_revision = revision
         return Done(self.revision)
+
+    def history_bytes(self, revision: int) -> int:
+        """Return how much a compaction up to `revision` would free."""
+        return sum(
+            len(event.prev.key) + len(event.prev.value)
+            for events in self.kept_events(self.compact_revision, revision)
+            for event in events
+            if event.prev is not None
+        )
 
     # ---- snapshots
 

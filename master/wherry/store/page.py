@@ -13,6 +13,7 @@ another store can take its place.
 """
 
 import contextlib
+import errno
 import mmap
 import os
 import select
@@ -36,8 +37,10 @@ def page_beside(path: str | Path) -> Path:
 class RevisionPage:
     """The writer's side; nothing is published at first.
 
+    On a full disk there is no file, and readers ask the store.
+
     Raises:
-        ConfigError: there cannot be such a file.
+        ConfigError: there cannot be such a file for another reason.
     """
 
     def __init__(self, path: Path) -> None:
@@ -51,7 +54,9 @@ class RevisionPage:
             finally:
                 os.close(fd)
         except OSError as error:
-            raise ConfigError(f"cannot create {path}: {error.strerror}") from error
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise ConfigError(f"cannot create {path}: {error.strerror}") from error
+            self._map = mmap.mmap(-1, _SIZE)
         self._words = memoryview(self._map).cast("Q")
         self._words[_WRITER] = os.getpid()
 

@@ -6,6 +6,9 @@ never come; callers have a deadline.
 
 Only the leader measures the time of leases and proposes their end; it also proposes
 compaction. Both are commands, so that all replicas do the same.
+
+A command for which there is no space (`space.py`) is refused by the member that receives it, or by
+the leader, and never reaches the log.
 """
 
 import asyncio
@@ -20,12 +23,19 @@ from wherry.api.clock import Clock
 from wherry.store import rpc
 from wherry.store.compaction import Compaction, Compactor
 from wherry.store.entry import (
+    DISK_FULL,
+    NO_SPACE,
     NOBODY,
     NOSPACE,
+    OVER_QUOTA,
     Alarm,
+    Command,
     Compact,
     Expire,
     Outcome,
+    Refused,
+    Transact,
+    Txn,
     decode_command,
     encode_command,
     validate,
@@ -46,13 +56,21 @@ from wherry.store.raft.disk import Disk
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.machine import Lost, RaftConfig
 from wherry.store.raft.node import RaftNode
-from wherry.store.space import Quota, Space, shortage
+from wherry.store.space import (
+    Quota,
+    Shortage,
+    Space,
+    shortage,
+    snapshot_room_bytes,
+    worth_compacting,
+)
 from wherry.store.watch import WatchHub
 
 log = logging.getLogger(__name__)
 _STEP_S = 0.1  # of the housekeeping ...
 _IDLE_STEP_S = 0.5  # ... when there is nothing that it would have to be in time for
 _PROPOSE_AGAIN_S = 1.0  # an Expire or Compact that got lost is proposed again
+_HISTORY_S = 3.0  # near the quota, history is kept for at least so long: watchers catch up
 
 _QUESTIONS = rpc.Propose | rpc.ReadIndex | rpc.KeepAlive | rpc.LeaseGet | rpc.ChangeMembers
 OutcomeReply = Callable[[Outcome | Lost], None]
@@ -103,6 +121,7 @@ class Replica:
             on_payload=self._on_payload,
             on_join=lambda name, peer, reply: self._members.join(name, peer, reply),
             now=clock.now,
+            may_snapshot=self._may_snapshot,
         )
         self._questions = Questions(self.node, clock, rng)
         self._members = Members(self.node, self._questions.ask, clock, rng)
@@ -110,6 +129,10 @@ class Replica:
         self._compactor = Compactor(compaction or Compaction(), clock.monotonic())
         self.quota = quota or Quota()
         self.free_bytes = free_bytes
+        self.shortage = Shortage()
+        self.last_applied = 0  # as `node.applied`, but it outlives `run`
+        self._history_mark = (0, clock.monotonic())  # a revision, and when it was current
+        self._old_alarms: tuple[int, set[tuple[int, int]]] = (0, set())  # a term, its first alarms
         self._publish = publish
         self._lessor = Lessor()
         self._leases_of_term = 0  # the term in which the lessor was filled
@@ -176,6 +199,8 @@ class Replica:
         if isinstance(parsed, Expire):
             raise ValueError("etcdserver: only the leader ends leases")  # noqa: TRY004  # the client's fault
         validate(parsed)
+        if self._refused(parsed, reply):
+            return
         if self.node.is_leader:
             self.node.propose(command, reply)
             return
@@ -184,6 +209,22 @@ class Replica:
             reply(answer.outcome if isinstance(answer, rpc.Result) else lost(answer))
 
         self._questions.ask(lambda number: rpc.Propose(number, command), answered)
+
+    def _refused(self, command: Command, reply: OutcomeReply) -> bool:
+        """Answer a command for which there is no space; return whether it is one."""
+        if self.shortage.refusing:
+            self.look_at_space()  # the next write after there is room succeeds
+        if not (isinstance(command, Txn | Transact) and self.shortage.refuses(command)):
+            return False
+        refusal = Refused(NO_SPACE, DISK_FULL if self.shortage.refuses_for_disk else OVER_QUOTA)
+
+        def caught_up(index: int | Lost) -> None:
+            # This may be the repetition of a command that was applied while there was space.
+            known = self.state.remembered(command.origin)
+            reply(index if isinstance(index, Lost) else known or refusal)
+
+        self.read_index(caught_up)
+        return True
 
     def read_index(self, reply: IndexReply) -> None:
         """Call `reply` when the state here holds everything acknowledged before this call."""
@@ -294,7 +335,9 @@ class Replica:
             return
         match question:
             case rpc.Propose():
-                self.node.propose(question.command, lambda got: answer(result_answer(number, got)))
+                self._propose_forwarded(
+                    question.command, lambda got: answer(result_answer(number, got))
+                )
             case rpc.ReadIndex():
                 self.node.read_index(
                     lambda got: answer(index_answer(number, got)), Vouch(member, question.term)
@@ -312,6 +355,10 @@ class Replica:
                     passed_on=True,
                 )
 
+    def _propose_forwarded(self, command: bytes, reply: OutcomeReply) -> None:
+        if not (self.shortage.refusing and self._refused(decode_command(command), reply)):
+            self.node.propose(command, reply)
+
     # ---- after entries were applied, and from time to time
 
     def _show_revision(self) -> None:
@@ -323,17 +370,19 @@ class Replica:
         self._led_elsewhere.set()
         self._members.step()
         self._questions.give_up()
+        self.look_at_space()
 
     def _on_applied(self) -> None:
         self._show_revision()
         self.hub.advance()
         self.state.sweep()
         self._members.step()
+        self.last_applied = self.node.applied
+        if self.shortage.refusing or self.quota.exceeded(self.state.size_bytes):
+            self.look_at_space()
         if self.node.is_leader:
-            now = self._clock.monotonic()
-            self._sync_leases(now)
-            if self.quota.exceeded(self.state.size_bytes):
-                self._see_to_space(now, None)
+            self._sync_leases(self._clock.monotonic())
+            self._end_old_alarms()
 
     def _sync_leases(self, now: float) -> None:
         if self._leases_of_term != self.node.term:
@@ -350,11 +399,13 @@ class Replica:
             self._questions.give_up()
             self._members.step()
             sweeping = self.state.sweep()
+            self.look_at_space()
+            self._shed_history(now)
             if self.node.is_leader and self.node.ready:
                 self._sync_leases(now)
                 self._end_leases(now)
                 self._compact(now)
-                self._see_to_space(now, self.free_bytes() if self.free_bytes else None)
+                self._end_old_alarms()
             else:
                 self._compactor.postpone(now)
 
@@ -368,16 +419,60 @@ class Replica:
         if revision is not None:
             self._propose_own("compact", encode_command(Compact(NOBODY, revision)), now)
 
-    def _see_to_space(self, now: float, free_bytes: int | None) -> None:
-        state = self.state
+    # ---- space
+
+    def look_at_space(self) -> None:
+        """Bring `shortage` up to date."""
+        state, node = self.state, self.node
         space = Space(
-            state.size_bytes, state.swept, self.config.segment_bytes, free_bytes, self.node.spare
+            state.size_bytes,
+            state.swept,
+            self.config.segment_bytes,
+            self.free_bytes() if self.free_bytes else None,
+            spare=node.spare,
+            log_room_bytes=node.log_room_bytes,
         )
-        why = shortage(self.quota, space, state.alarms)
-        if why is not None:
-            log.warning("alarm NOSPACE", extra={"why": why})
-            alarm = Alarm(NOBODY, self.member_id, NOSPACE, active=True)
-            self._propose_own("alarm", encode_command(alarm), now)
+        self.shortage = shortage(self.quota, space, self.shortage)
+
+    def _may_snapshot(self) -> bool:
+        """A member that the cluster needs takes no snapshot that would fail, and so stop it."""
+        needed = snapshot_room_bytes(self.state.size_bytes)
+        return self.free_bytes is None or self.free_bytes() > needed or self.node.spare
+
+    def _shed_history(self, now: float) -> None:
+        """Compact early near the quota: a deletion frees nothing before it is compacted.
+
+        Followers do so too, for their quota may be smaller than the leader's.
+        """
+        state, (revision, since) = self.state, self._history_mark
+        if now - since < _HISTORY_S:
+            return
+        self._history_mark = (state.revision, now)
+        due = self.shortage.near_quota and state.swept and revision > state.compact_revision
+        if due and worth_compacting(self.quota, state.size_bytes, state.history_bytes(revision)):
+            self.propose(encode_command(Compact(NOBODY, revision)), lambda _: None)
+
+    def _end_old_alarms(self) -> None:
+        """End the alarms NOSPACE that this leader found when its term began.
+
+        Leaders of older releases raise one for lack of space and never end it. If the cause
+        lasts, `shortage` refuses writes in its place.
+        """
+        if not self.node.ready:
+            return
+        if self._old_alarms[0] != self.node.term:
+            found = {alarm for alarm in self.state.alarms if alarm[1] == NOSPACE}
+            self._old_alarms = (self.node.term, found)
+        old = self._old_alarms[1]
+        old &= self.state.alarms
+        for member, kind in sorted(old):
+            command = encode_command(Alarm(NOBODY, member, kind, active=False))
+            self._propose_own(f"alarm {member:x}", command, self._clock.monotonic())
+
+    def alarms(self) -> list[tuple[int, int]]:
+        """Return (member, kind) of the alarms, with NOSPACE while this member refuses writes."""
+        own = {(self.member_id, NOSPACE)} if self.shortage.refusing else set()
+        return sorted(self.state.alarms | own)
 
     def _propose_own(self, kind: str, command: bytes, now: float) -> None:
         """Propose a command, unless the same one is under way."""

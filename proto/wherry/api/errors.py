@@ -21,6 +21,7 @@ WherryError
 |   +-- BadGatewayError        502 BadGateway        the node's agent does not answer
 |   +-- ServiceUnavailableError 503 ServiceUnavailable  no store or no quorum: retry
 |   +-- TimeoutStatusError     504 Timeout
+|   +-- InsufficientStorageError 507 InsufficientStorage  the store is out of space
 +-- InvalidQuantityError    a quantity string cannot be read
 +-- InvalidSelectorError    a label or field selector cannot be read
 +-- UnavailableError        a peer did not answer; it may recover: retried with back-off
@@ -264,6 +265,13 @@ class TimeoutStatusError(StatusError):
 
     code = 504
     reason = "Timeout"
+
+
+class InsufficientStorageError(StatusError):
+    """The store is out of space, and nothing was written. Kubernetes has no such reason."""
+
+    code = 507
+    reason = "InsufficientStorage"
 
 
 def is_of_another(error: StatusError) -> bool:

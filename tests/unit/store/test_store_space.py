@@ -1,6 +1,8 @@
-"""The alarm NOSPACE: when it is raised, what it refuses, how it ends."""
+"""A store that is out of space: when it refuses writes, which go on, how that ends."""
 
 import asyncio
+from dataclasses import replace
+from pathlib import Path
 from random import Random
 
 import pytest
@@ -8,116 +10,248 @@ from store_world import StoreWorld
 from virtual_loop import run, until
 
 from wherry.store.client import StoreClient
-from wherry.store.entry import NOSPACE
-from wherry.store.kv import DeleteRange, NoSpaceError, Put, Range
-from wherry.store.replica import Replica
-from wherry.store.space import Quota, Space, shortage
+from wherry.store.entry import (
+    NOBODY,
+    NOSPACE,
+    Origin,
+    Outcome,
+    Refused,
+    Register,
+    Registered,
+    Transacted,
+    encode_command,
+    transaction,
+)
+from wherry.store.kv import DeleteRange, Nested, NoSpaceError, Op, Put, Range
+from wherry.store.memory_limit import memory_limit_bytes
+from wherry.store.raft.machine import Lost, RaftConfig
+from wherry.store.space import ESSENTIAL, Quota, Shortage, Space, default_quota, shortage
 
 MB = 1 << 20
-QUOTA = Quota(16 * MB)
+QUOTA = Quota(100 * MB)
+ONE, THREE = ("m1",), ("m1", "m2", "m3")
+NONE = Shortage()
+NEAR = Shortage(near_quota=True)
+OVER = Shortage(near_quota=True, over_quota=True)
+DISK = Shortage(low_disk=True, refuses_for_disk=True)
+LOG_FULL = replace(DISK, log_full=True)
+
+
+def held(size: int, *, swept: bool = True) -> Space:
+    return Space(size, swept, 8 * MB, None, False)
+
+
+def left(free: int, *, spare: bool = False, room: int = MB) -> Space:
+    return Space(2 * MB, True, 8 * MB, free, spare, room)
+
+
+SHORTAGES = {
+    "at 80%": (held(80 * MB), NONE, NONE),
+    "above 80%": (held(80 * MB + 1), NONE, NEAR),
+    "back at 80%": (held(80 * MB), NEAR, NEAR),
+    "well below": (held(78 * MB), NEAR, NONE),
+    "at the quota": (held(100 * MB), NEAR, NEAR),
+    "over it": (held(100 * MB + 1), NEAR, OVER),
+    "over it, but compacted a moment ago": (held(101 * MB, swept=False), NEAR, NEAR),
+    "a compaction alone ends nothing": (held(101 * MB, swept=False), OVER, OVER),
+    "back at the quota": (held(100 * MB), OVER, OVER),
+    "shrunk": (held(99 * MB), OVER, NEAR),
+    "room for a segment and a snapshot": (left(11 * MB), DISK, NONE),
+    "not for both": (left(11 * MB - 1), NONE, DISK),
+    "others go on without this member": (left(0, spare=True), NONE, Shortage(low_disk=True)),
+    "the segment ends, and there is room for one": (left(8 * MB, room=0), NONE, DISK),
+    "and there is none": (left(MB, room=0), NONE, LOG_FULL),
+}
+
+
+@pytest.mark.parametrize(("space", "before", "want"), SHORTAGES.values(), ids=SHORTAGES)
+def test_shortage(space: Space, before: Shortage, want: Shortage) -> None:
+    assert shortage(QUOTA, space, before) == want
+
+
+def test_a_negative_quota_is_no_bound() -> None:
+    assert shortage(Quota(-1), held(1 << 40), NONE) == NONE
 
 
 @pytest.mark.parametrize(
-    ("quota", "space", "alarms", "why"),
+    ("op", "essential", "refused_in"),
     [
-        (QUOTA, Space(16 * MB, True, 8 * MB, None, True), (), None),
-        (QUOTA, Space(16 * MB + 1, True, 8 * MB, None, True), (), "16777217 bytes are held"),
-        (QUOTA, Space(17 * MB, False, 8 * MB, None, True), (), None),
-        (QUOTA, Space(17 * MB, True, 8 * MB, None, True), ((7, NOSPACE),), None),
-        (QUOTA, Space(17 * MB, True, 8 * MB, None, True), ((7, 2),), "the quota is 16777216"),
-        (Quota(-1), Space(1 << 40, True, 8 * MB, None, True), (), None),
-        (QUOTA, Space(2 * MB, True, 8 * MB, 11 * MB, False), (), None),
-        (QUOTA, Space(2 * MB, True, 8 * MB, 11 * MB - 1, False), (), "the disk has"),
-        (QUOTA, Space(MB, True, 8 * MB, 0, True), (), None),
-        (QUOTA, Space(MB, True, 8 * MB, 0, False), ((7, NOSPACE),), None),
-    ],
-    ids=[
-        "at the quota",
-        "over it",
-        "over it, but compacted a moment ago",
-        "known",
-        "another alarm",
-        "no bound",
-        "room for a segment and a snapshot",
-        "not for both",
-        "others go on without this member",
-        "a full disk, known",
+        (Put(b"k", b"v"), False, [OVER, DISK, LOG_FULL]),
+        (Nested([], [], [Put(b"k", b"", ignore_value=True)]), False, [OVER, DISK, LOG_FULL]),
+        (Put(b"k", b"v"), True, [LOG_FULL]),
+        (DeleteRange(b"k"), False, []),
     ],
 )
-def test_shortage(
-    quota: Quota, space: Space, alarms: tuple[tuple[int, int], ...], why: str | None
-) -> None:
-    found = shortage(quota, space, alarms)
-    assert (found is None) if why is None else (found is not None and why in found)
+def test_what_is_refused(op: Op, essential: bool, refused_in: list[Shortage]) -> None:
+    command = transaction(NOBODY, [ESSENTIAL] if essential else [], [op], [])
+    states = (NONE, NEAR, OVER, DISK, LOG_FULL)
+    assert [each for each in states if each.refuses(command)] == refused_in
 
 
-async def fill(client: StoreClient) -> int:
+@pytest.mark.parametrize(
+    ("memory", "found", "want"),
+    [(1500, 0, 300), (100, 0, 64), (100_000, 0, 8192), (1500, 100, 300), (1500, 400, 800)],
+)
+def test_the_default_quota_in_mib(memory: int, found: int, want: int) -> None:
+    assert default_quota(memory * MB, found * MB) == Quota(want * MB)
+
+
+@pytest.mark.parametrize(
+    ("cgroup", "limits"),
+    [
+        ("0::/a/b", {"a/b/memory.max": "max", "a/memory.max": "5000"}),
+        ("0::/", {"memory.max": "5000"}),
+        ("4:cpu,memory:/a\n0::/", {"memory/a/memory.limit_in_bytes": "5000"}),
+        ("4:memory:/docker/outside", {"memory/memory.limit_in_bytes": "5000"}),
+    ],
+)
+def test_a_cgroup_limits_the_memory(tmp_path: Path, cgroup: str, limits: dict[str, str]) -> None:
+    assert memory_limit_bytes(tmp_path) > 100 * MB
+    files = {"proc/self/cgroup": cgroup} | {f"sys/fs/cgroup/{k}": v for k, v in limits.items()}
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    assert memory_limit_bytes(tmp_path) == 5000
+
+
+async def started(names: tuple[str, ...]) -> tuple[StoreWorld, str]:
+    """Return a world and its leader."""
+    world = StoreWorld(names, Random(1))
+    world.start_all()
+    await until(lambda: all(replica.ready for replica in world.replicas.values()))
+    return world, world.leader() or ""
+
+
+async def fill(client: StoreClient, why: str) -> int:
     """Write until that is refused; return how often it was not."""
     for number in range(1000):
         try:
             await client.txn([], [Put(b"/big/%d" % number, bytes(10_000))])
-        except NoSpaceError:
+        except NoSpaceError as error:
+            assert why in str(error)  # noqa: PT017
             return number
     raise AssertionError("nothing was refused")
 
 
-@pytest.mark.parametrize("names", [("m1",), ("m1", "m2", "m3")], ids=["one", "three"])
-def test_a_full_store_takes_deletions_only_until_the_alarm_is_ended(names: tuple[str, ...]) -> None:
-    def bound(_name: str, replica: Replica) -> None:
-        replica.quota = Quota(300_000)
+@pytest.mark.parametrize(
+    ("names", "small"), [(ONE, "leader"), (THREE, "leader"), (THREE, "follower")]
+)
+def test_above_the_quota_writes_are_refused_until_the_data_has_shrunk(
+    names: tuple[str, ...], small: str
+) -> None:
+    """One member has the smaller quota; the client asks a follower, if there is one."""
 
     async def main() -> None:
-        world = StoreWorld(names, Random(1))
-        world.on_start = bound
-        world.start_all()
-        client = world.client("m1")
-        assert 30 <= await fill(client) < 40
-        state = world.replicas["m1"].state
-        ((member, kind),) = state.alarms
-        assert kind == NOSPACE
-        leader = world.leader()
-        assert leader is not None
-        assert member == world.replicas[leader].member_id
+        world, leader = await started(names)
+        asked = next((name for name in names if name != leader), leader)
+        bounded = world.replicas[leader if small == "leader" else asked]
+        bounded.quota = Quota(300_000)
+        client = world.client(asked)
+        assert 30 <= await fill(client, "--quota-backend-bytes") < 40
+        assert bounded.alarms() == [(bounded.member_id, NOSPACE)]
         assert (await client.range(Range(b"/big/1"))).count == 1
-        await client.alarm(member, NOSPACE, active=False)
-        await until(lambda: bool(state.alarms))  # nothing has changed: it is raised again
-        await client.txn([], [DeleteRange(b"/big/", b"/big0")])
-        await client.compact(state.revision)
-        await until(lambda: state.size_bytes == 0)
-        assert await fill(client) == 0
-        await client.alarm(member, NOSPACE, active=False)
+        assert (await client.txn([ESSENTIAL], [Put(b"/lease", b"1")])).succeeded
+        await client.lease_grant(15)
+        await asyncio.sleep(10)
+        assert await fill(client, "quota") == 0
+        await client.txn([], [DeleteRange(b"/big/1", b"/big/2")])
+        await until(lambda: not bounded.alarms())
         await client.txn([], [Put(b"/a", b"1")])
-        await asyncio.sleep(2)
-        assert not state.alarms
+        await asyncio.sleep(20)
+        assert len({replica.state.digest() for replica in world.replicas.values()}) == 1
         await world.stop()
 
     run(main())
 
 
-def test_a_member_alone_with_a_nearly_full_disk_says_so_before_it_is_full() -> None:
+def test_a_repeated_command_that_was_applied_is_not_called_refused() -> None:
     async def main() -> None:
-        for names, raised in ((("m1",), True), (("m1", "m2", "m3"), False)):
-            world = StoreWorld(names, Random(1))
-            world.on_start = lambda _name, replica: setattr(replica, "free_bytes", lambda: MB)
-            world.start_all()
-            await asyncio.sleep(5)
-            assert bool(world.replicas["m1"].state.alarms) is raised, names
-            await world.stop()
+        world, leader = await started(ONE)
+        replica, answers = world.replicas[leader], asyncio.Queue[Outcome | Lost]()
+        replica.quota = Quota(1000)
+        replica.propose(encode_command(Register()), answers.put_nowait)
+        session = await answers.get()
+        assert isinstance(session, Registered)
+        for seq, want in ((1, Transacted), (1, Transacted), (2, Refused)):
+            put = transaction(Origin(session.session, seq, 1), [], [Put(b"/a", bytes(2000))], [])
+            replica.propose(encode_command(put), answers.put_nowait)
+            assert isinstance(await answers.get(), want)
+        await world.stop()
 
     run(main())
 
 
+def test_a_member_alone_refuses_writes_and_snapshots_while_its_disk_is_full() -> None:
+    async def main() -> None:
+        world, leader = await started(ONE)
+        replica, client = world.replicas[leader], world.client(leader)
+        replica.free_bytes = lambda: 0
+        await until(lambda: replica.shortage.refusing)
+        assert await fill(client, "disk") == 0
+        for _ in range(100):
+            await client.txn([ESSENTIAL], [Put(b"/lease", b"1")])
+        assert snapshots(world) == []
+        replica.free_bytes = lambda: 1000 * MB
+        await client.txn([], [Put(b"/a", b"1")])
+        await until(lambda: bool(snapshots(world)))
+        await world.stop()
+
+    run(main())
+
+
+def snapshots(world: StoreWorld) -> list[str]:
+    return [name for name in world.disks["m1"].names() if name.endswith(".snap")]
+
+
 def test_the_last_two_of_three_cannot_be_spared() -> None:
     async def main() -> None:
-        world = StoreWorld(("m1", "m2", "m3"), Random(1))
-        world.on_start = lambda _name, replica: setattr(replica, "free_bytes", lambda: MB)
+        world, leader = await started(THREE)
+        for replica in world.replicas.values():
+            replica.free_bytes = lambda: MB
+        await asyncio.sleep(5)
+        assert {each.shortage for each in world.replicas.values()} == {Shortage(low_disk=True)}
+        await world.kill(next(name for name in world.names if name != leader))
+        await until(lambda: {each.shortage for each in world.replicas.values()} == {DISK})
+        await world.stop()
+
+    run(main())
+
+
+@pytest.mark.parametrize("names", [ONE, THREE], ids=["one", "three"])
+def test_a_leader_ends_the_alarm_that_it_finds(names: tuple[str, ...]) -> None:
+    """As the leader of an older release leaves it."""
+
+    async def main() -> None:
+        world, leader = await started(names)
+        client = world.client(leader)
+        await client.txn([], [Put(b"/before", b"1")])
+        await client.alarm(world.replicas[leader].member_id, NOSPACE, active=True)
+        await asyncio.sleep(5)
+        assert await fill(client, "database space exceeded") == 0
+        await world.kill(leader)
+        world.start(leader)
+        await asyncio.sleep(5)
+        await client.txn([], [Put(b"/after", b"1")])
+        assert (await client.range(Range(b"/before"))).count == 1
+        await world.stop()
+
+    run(main())
+
+
+def test_filling_a_store_writes_a_bounded_multiple_of_it_in_snapshots() -> None:
+    class World(StoreWorld):
+        def config(self, name: str) -> RaftConfig:
+            return replace(super().config(name), snapshot_count=10**6, snapshot_log_bytes=2000)
+
+    async def main() -> None:
+        world = World(ONE, Random(1))
         world.start_all()
-        await until(lambda: world.leader() is not None)
-        leader = world.leader()
-        other = next(name for name in world.names if name != leader)
-        await world.kill(other)
-        assert leader is not None
-        await until(lambda: bool(world.replicas[leader].state.alarms))
+        client, written = world.client("m1"), dict[str, int]()
+        for number in range(300):
+            await client.txn([], [Put(b"/%d" % number, bytes(1000))])
+            await asyncio.sleep(0.01)
+            written |= {name: world.disks["m1"].size(name) for name in snapshots(world)}
+        assert 300_000 < sum(written.values()) < 7 * 300_000
         await world.stop()
 
     run(main())

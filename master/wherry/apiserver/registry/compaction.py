@@ -11,7 +11,7 @@ import asyncio
 import logging
 from collections.abc import Iterable, Sequence
 
-from wherry.api.errors import UnavailableError
+from wherry.api.errors import InsufficientStorageError, UnavailableError
 from wherry.store.kv import (
     CompactedError,
     Compare,
@@ -24,6 +24,7 @@ from wherry.store.kv import (
     Store,
     Target,
 )
+from wherry.store.space import ESSENTIAL
 
 _LOG = logging.getLogger(__name__)
 _KEY = b"compact_rev_key"
@@ -74,13 +75,13 @@ class Compactor:
             await asyncio.sleep(self._interval_s)
             try:
                 await self.round()
-            except UnavailableError as error:
+            except (UnavailableError, InsufficientStorageError) as error:
                 _LOG.info("nothing compacted: %s", error)
 
     async def round(self) -> None:
         """Advance the key and compact, unless another API server has done that."""
         answer = await self._store.txn(
-            [Compare(_KEY, Target.VERSION, "=", self._version)],
+            [Compare(_KEY, Target.VERSION, "=", self._version), ESSENTIAL],
             [Put(_KEY, b"%d" % self._revision)],
             [Range(_KEY)],
         )

@@ -13,6 +13,7 @@ import msgspec
 
 from wherry.api.errors import (
     ConflictError,
+    InsufficientStorageError,
     InternalError,
     ServiceUnavailableError,
     StatusError,
@@ -20,6 +21,7 @@ from wherry.api.errors import (
 )
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.cache import WatchCache
+from wherry.apiserver.registry.essential import is_essential
 from wherry.apiserver.registry.plan import Current, Guard, Plan, Stale, Transform
 from wherry.apiserver.registry.read import Reader
 from wherry.apiserver.verbs import Action
@@ -36,6 +38,7 @@ from wherry.store.kv import (
     Store,
     Target,
 )
+from wherry.store.space import ESSENTIAL
 
 _ATTEMPTS = 100
 """Each lost race means that somebody else has written, so this ends long before."""
@@ -74,7 +77,12 @@ class Writer:
                 if await self._reader.find(key) is not None:
                     raise refusal.already_exists(resource, name)
                 return Outcome(plan.value or b"", 0)
-            outcome = await self._perform(resource, name, key, plan, [absent, *plan.guards])
+            try:
+                outcome = await self._perform(action, plan, [absent, *plan.guards])
+            except InsufficientStorageError as error:
+                if await self._reader.find(key) is not None:  # as an agent expects at its start
+                    raise taken() from error
+                raise
             if isinstance(outcome, Outcome):
                 return outcome
         raise InternalError(f"{_ATTEMPTS} attempts to write {name!r} met another writer")
@@ -103,9 +111,7 @@ class Writer:
                 value = current.value if plan.value is None else plan.value
                 return Outcome(value, current.revision, deleted=plan.value is None)
             mine = Guard(Compare(key, Target.MOD, "=", current.revision))
-            outcome = await self._perform(
-                resource, name, key, plan, [mine, *plan.guards], last=current.value
-            )
+            outcome = await self._perform(action, plan, [mine, *plan.guards], last=current.value)
             if isinstance(outcome, Outcome):
                 return outcome
             if outcome is None:
@@ -124,33 +130,34 @@ class Writer:
         return _current(kv)
 
     async def _perform(
-        self,
-        resource: Resource,
-        name: str,
-        key: bytes,
-        plan: Plan,
-        guards: Sequence[Guard],
-        last: bytes = b"",
+        self, action: Action, plan: Plan, guards: Sequence[Guard], last: bytes = b""
     ) -> Outcome | KeyValue | None:
         """Run the transaction; on a lost race return the key as it is now.
 
         Raises:
             StatusError: the `lost` of the first guard that does not hold and has one.
             TimeoutStatusError: nobody can say whether it happened.
+            InsufficientStorageError: the store is out of space.
         """
+        resource, name, key = action.resource, action.name, action.key
+        compares = [guard.compare for guard in guards]
+        if is_essential(action, last, plan.value):
+            compares.append(ESSENTIAL)
         op: Op = DeleteRange(key) if plan.value is None else Put(key, plan.value, plan.lease)
         puts = [guard.put for guard in guards if guard.put is not None]
         keys = list(dict.fromkeys([key, *[guard.compare.key for guard in guards]]))
         try:
             answer = await self._store.txn(
-                [g.compare for g in guards], [op, *plan.also, *puts], [Range(each) for each in keys]
+                compares, [op, *plan.also, *puts], [Range(each) for each in keys]
             )
         except LeaseNotFoundError as error:
             raise ServiceUnavailableError(str(error), retry_after_s=1) from error
+        except ValueError as error:  # etcd: "too many operations in txn request"
+            raise refusal.internal(str(error)) from error
         except UnavailableError as error:
             settled = await self._settle(key, plan)
             if settled is None:
-                raise refusal.unknown_outcome(resource, name) from error
+                raise refusal.unknown_outcome(resource, name, error) from error
             return settled
         if answer.succeeded:
             deleted = plan.value is None

@@ -9,6 +9,9 @@ The checks have upstream's names: `etcd` is the store, `informer-sync` the cache
 `/healthz` leave both out: restarting an API server that waits for its store would not help. Anybody
 may send these requests, so the reason of a failure is in the log and not in the answer. Source:
 apiserver `server/healthz`.
+
+While the store takes no writes, `/readyz` answers 200 with a line `warn:` in the place of "ok".
+A failure would make load balancers drop every master, and with them the deletions that make room.
 """
 
 import json
@@ -22,13 +25,14 @@ PING: Final = "ping"
 _HEADERS: Final = [("X-Content-Type-Options", "nosniff"), NO_CACHE]
 
 
-def health(name: str, checks: Mapping[str, str], query: Query) -> Response:
+def health(name: str, checks: Mapping[str, str], query: Query, warning: str = "") -> Response:
     """Answer for all checks.
 
     Args:
         name: `healthz`, `livez` or `readyz`; only the last asks for more than `PING`.
         checks: By name what is wrong, "" if nothing is.
         query: `verbose` and `exclude`.
+        warning: Why writes fail; it names no paths or sizes.
     """
     excluded = set(query.texts("exclude"))
     lines, failed = list[str](), False
@@ -45,9 +49,12 @@ def health(name: str, checks: Mapping[str, str], query: Query) -> Response:
     if unknown := sorted(excluded - checks.keys()):
         quoted = ",".join(json.dumps(one) for one in unknown)
         lines.append(f"warn: some health checks cannot be excluded: no matches for {quoted}")
+    warned = bool(warning) and name == "readyz"
+    if warned:
+        lines.append(f"warn: {warning}")
     if failed:
         return _text(500, "\n".join([*lines, f"{name} check failed", ""]))
-    if not query.texts("verbose"):
+    if not (warned or query.texts("verbose")):
         return _text(200, "ok")
     return _text(200, "\n".join([*lines, f"{name} check passed", ""]))
 

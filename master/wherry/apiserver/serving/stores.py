@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from random import Random
 
 from wherry.api.clock import Clock
@@ -76,6 +77,12 @@ def open_store(endpoints: Sequence[str], tls: TlsFiles, *, clock: Clock, rng: Ra
     context = client_context(tls)
     store = StoreClient(list(endpoints), Sockets(client_tls=context), rng)
     return Opened(store, CertificateReload(context, tls))
+
+
+def socket_directory(endpoints: Sequence[str]) -> Path | None:
+    """Return the directory of the socket of this machine's store: the data directory."""
+    local = (Path(each.removeprefix("unix://")) for each in endpoints if each.startswith("unix://"))
+    return next((socket.parent for socket in local), None)
 
 
 def _host(endpoint: str) -> str:

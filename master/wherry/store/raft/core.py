@@ -803,10 +803,14 @@ class RaftCore(StockMember, Generic[R]):
 
     @property
     def spare(self) -> bool:
-        """Whether the voters that this leader hears of would be a majority without it."""
+        """Whether the voters that this member hears of would be a majority without it."""
         active, voters = self.progress.active, self.configuration.voters
-        others = [one for one in voters if one.id in active and one.key != self._config.name]
-        return len(others) > len(voters) // 2
+        others = [one for one in voters if one.key != self._config.name]
+        if self.is_leader:
+            up = [one for one in others if one.id in active]
+        else:  # followers say nothing to each other
+            up = [one for one in others if self._peers.get(one.key) in self._connected]
+        return len(up) > len(voters) // 2
 
     @property
     def progress(self) -> Progress:

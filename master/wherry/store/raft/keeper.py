@@ -17,13 +17,13 @@ from wherry.store.raft.core import RaftCore
 from wherry.store.raft.disk import CorruptError, Disk
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.machine import Machine, RaftConfig
+from wherry.store.raft.record import data_lost
 from wherry.store.raft.snapshot import SnapshotId
 from wherry.store.raft.wal import Wal
 
 log = logging.getLogger(__name__)
 R = TypeVar("R")
 _KEEP_SNAPSHOTS: Final = 2
-_MAX_LOG_BYTES: Final = 64 << 20  # of commands; then one is due, however large or few they are
 
 
 class Keeper(Generic[R]):
@@ -36,6 +36,7 @@ class Keeper(Generic[R]):
         link: To acknowledge pieces.
         core: Returns the member's core; None when it has stopped.
         installed: Called with the index that is applied, after a snapshot replaced the state.
+        may_snapshot: Whether one that is due is taken; else it is put off.
     """
 
     def __init__(
@@ -46,6 +47,7 @@ class Keeper(Generic[R]):
         link: PeerLink,
         core: Callable[[], RaftCore[R] | None],
         installed: Callable[[int], None],
+        may_snapshot: Callable[[], bool],
     ) -> None:
         self._config = config
         self._machine = machine
@@ -53,6 +55,7 @@ class Keeper(Generic[R]):
         self._link = link
         self._core = core
         self._installed = installed
+        self._may_snapshot = may_snapshot
         self._wal: Wal | None = None
         self._receiving: snapshot.Receiver | None = None
         self._received: tuple[str, snapshot.Receiver] | None = None
@@ -70,6 +73,9 @@ class Keeper(Generic[R]):
             CorruptError: the snapshots and the log do not give the whole state.
         """
         self._wal = wal
+        for name in self._disk.names():
+            if name in (snapshot.TEMPORARY, snapshot.RECEIVING):  # may be what fills the disk
+                self._disk.delete(name)
         known = snapshot.snapshots(self._disk)
         usable = snapshot.newest_valid(self._disk, known)
         check_reach(wal, usable, known)
@@ -96,12 +102,13 @@ class Keeper(Generic[R]):
     def _due(self, applied: int) -> bool:
         """Whether it is time: after so many entries, and when the log is half as large as the state.
 
-        So snapshots cost a bounded multiple of what is written; and the log is bounded.
+        With few entries: when the log has 64 MiB and a quarter of the state's size. So snapshots
+        cost a bounded multiple of what is written; and the log is bounded.
         """
-        if self.applied_bytes >= _MAX_LOG_BYTES:
-            return True
         enough = applied - self._index >= self._config.snapshot_count
-        return enough and self.applied_bytes >= self._bytes // 2
+        grown = enough and self.applied_bytes >= self._bytes // 2
+        large = self.applied_bytes >= max(self._config.snapshot_log_bytes, self._bytes // 4)
+        return (grown or large) and self._may_snapshot()
 
     def receive(self, member: str, chunk: msg.SnapshotChunk) -> None:
         """Take a piece of a snapshot that the leader sends."""
@@ -257,13 +264,13 @@ def check_reach(wal: Wal, usable: SnapshotId | None, known: Sequence[SnapshotId]
     first = wal.entries[0][1] if wal.entries else 1
     reached = usable.index if usable is not None else 1
     if first > reached:
-        raise CorruptError(
+        raise data_lost(
             f"the log begins at entry {first}, and the newest good snapshot ends at {reached}"
         )
     if usable is not None and usable != known[-1]:
         last = wal.entries[-1][1] if wal.entries else 1
         if wal.term_at(usable.index) != usable.term or last < known[-1].index:
-            raise CorruptError(
+            raise data_lost(
                 f"{known[-1].name} is damaged, and the log does not go on from {usable.name}"
             )
 

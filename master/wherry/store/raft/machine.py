@@ -78,6 +78,7 @@ class RaftConfig:
         tick_s: By how much a timeout may be late, and things due at once are put together.
         snapshot_count: Entries after which a snapshot is taken.
         segment_bytes: Size at which the log goes on in another file.
+        snapshot_log_bytes: Size of the commands after which one is taken, however few they are.
         peers: Where each of `members` listens, host:port; empty where the link needs none.
         joined: What stands on the disk of a member that has started before, or what one that
             came later was told; it wins over `members`, of which only the addresses count.
@@ -92,6 +93,7 @@ class RaftConfig:
     tick_s: float = 0.002
     snapshot_count: int = 10_000
     segment_bytes: int = SEGMENT_BYTES
+    snapshot_log_bytes: int = 64 << 20
     peers: tuple[str, ...] = ()
     joined: Joined | None = None
 

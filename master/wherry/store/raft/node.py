@@ -50,6 +50,7 @@ class RaftNode(Generic[R]):
         on_payload: Called with (member, bytes) of `send`.
         on_join: Called when somebody would join: see `link.Receiver.join`.
         now: The wall clock; see `Wal`.
+        may_snapshot: Whether a snapshot that is due is taken; else it is put off.
     """
 
     def __init__(
@@ -66,6 +67,7 @@ class RaftNode(Generic[R]):
         on_payload: Callable[[str, bytes], None] = lambda _member, _data: None,
         on_join: Callable[[str, str, Callable[[Joined | str], None]], None] | None = None,
         now: Callable[[], float] | None = None,
+        may_snapshot: Callable[[], bool] = lambda: True,
     ) -> None:
         config.check()
         self.config = config
@@ -86,7 +88,9 @@ class RaftNode(Generic[R]):
         self._rounds = Rounds(config.tick_s, self._due, self._flush)
         self._applied = 0
         self._waiting: list[tuple[int, ReadReply]] = []
-        self._keeper = Keeper(config, machine, disk, link, lambda: self._core, self._installed)
+        self._keeper = Keeper(
+            config, machine, disk, link, lambda: self._core, self._installed, may_snapshot
+        )
 
     # ---- proposals, reads, state
 
@@ -119,6 +123,11 @@ class RaftNode(Generic[R]):
     def log_length(self) -> int:
         """Return the number of entries kept."""
         return len(self._wal.entries) if self._wal else 0
+
+    @property
+    def log_room_bytes(self) -> int:
+        """Return what is left of the space that the log has reserved."""
+        return self._wal.room_bytes if self._wal else 0
 
     @property
     def ready(self) -> bool:
@@ -188,7 +197,7 @@ class RaftNode(Generic[R]):
 
     @property
     def spare(self) -> bool:
-        """Whether the cluster that this member leads could go on without it."""
+        """Whether the cluster could go on without this member."""
         return self._core is not None and self._core.spare
 
     @property

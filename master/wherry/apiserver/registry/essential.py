@@ -1,0 +1,30 @@
+"""Decides which writes go on while the store is out of space (`store/space.py`). Pure.
+
+They are those by which a cluster gets smaller, and those without which running workloads would
+suffer. None of them creates an object, except Leases.
+"""
+
+from typing import Final
+
+from wherry.api import kinds
+from wherry.apiserver.cache.storage import decode
+from wherry.apiserver.verbs import Action
+
+_LEASES: Final = (kinds.LEASE, kinds.SUBNET_LEASE)
+_KEPT_CURRENT: Final = (kinds.NODE, kinds.ENDPOINTS, kinds.ENDPOINT_SLICE)
+"""With a taint that cannot be removed, a healthy node would lose pods that nothing can replace."""
+_STATUS_GROWTH_BYTES: Final = 4096
+
+
+def is_essential(action: Action, old: bytes, new: bytes | None) -> bool:
+    """Tell whether a write goes on; `old` is empty for a new object, `new` None for a removal."""
+    kind = action.resource.kind
+    if new is None or kind in _LEASES:
+        return True
+    if not old:
+        return False
+    if kind in _KEPT_CURRENT or len(new) < len(old):  # without a finalizer or an owner, for example
+        return True
+    if action.subresource == "status" and len(new) - len(old) <= _STATUS_GROWTH_BYTES:
+        return True  # Jobs and volumes record in their status what they are about to release
+    return b'"deletionTimestamp"' in new and "deletionTimestamp" in decode(new)["metadata"]

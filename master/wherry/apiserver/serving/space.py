@@ -1,0 +1,145 @@
+"""Tells clients and administrators when the store takes no writes for lack of space.
+
+The API server stays ready meanwhile: reads and deletions work, and the way out leads through them.
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+from collections.abc import Awaitable, Sequence
+from pathlib import Path
+from typing import Final, TypeVar
+
+from wherry.api.errors import InsufficientStorageError, ServiceUnavailableError, UnavailableError
+from wherry.apiserver.refusal import StoreDiskError
+from wherry.store.entry import SPACE_EXCEEDED
+from wherry.store.kv import (
+    Compare,
+    NoSpaceError,
+    Op,
+    Put,
+    Range,
+    RangeResult,
+    Store,
+    Target,
+    TxnResult,
+)
+from wherry.store.space import ESSENTIAL
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+_PROBE_S: Final = 5.0
+_PROBE_REFUSED_S: Final = 1.0
+_NEVER: Final = Compare(ESSENTIAL.key + b"-not", Target.VERSION, "<", 0)
+_ALARM: Final = (
+    f"{SPACE_EXCEEDED}: the store has raised the alarm NOSPACE, for its quota or a full disk. Make "
+    "room (free space, or delete objects, compact and defragment), then run 'etcdctl alarm disarm'"
+)
+
+
+class SpaceMonitor:
+    """Knows whether, and why, a store refuses writes.
+
+    Args:
+        store: Is probed.
+        directory: Of the socket of this machine's store, if there is one.
+    """
+
+    def __init__(self, store: Store, directory: Path | None = None) -> None:
+        self._store = store
+        self._directory = directory
+        self._refusal: str | None = None
+
+    def problem(self) -> str | None:
+        """Return cause and remedy while writes fail."""
+        return self._refusal or self._read_only()
+
+    async def run(self) -> None:
+        """Probe until cancelled, by a transaction whose put is never performed."""
+        while True:
+            with contextlib.suppress(InsufficientStorageError, UnavailableError):
+                await self.explained(self._store.txn([_NEVER], [Put(_NEVER.key, b"")]))
+                if self._refusal is not None:
+                    log.info("the store takes writes again")
+                self._refusal = None
+            await asyncio.sleep(_PROBE_REFUSED_S if self._refusal else _PROBE_S)
+
+    async def explained(self, call: Awaitable[T]) -> T:
+        """Wait for a call of the store, and give cause and remedy to its failure.
+
+        Raises:
+            InsufficientStorageError: the store is out of space; nothing was written.
+            StoreDiskError: it does not answer, and its disk cannot be written.
+        """
+        try:
+            return await call
+        except NoSpaceError as error:
+            why = _ALARM if str(error) == SPACE_EXCEEDED else str(error)
+            if why != self._refusal:
+                log.warning("writes are refused: %s", why)
+            self._refusal = why
+            raise InsufficientStorageError(why) from error
+        except UnavailableError as error:
+            if cause := self._read_only() or self._full():
+                raise StoreDiskError(cause) from error
+            raise
+
+    def _disk(self) -> os.statvfs_result | None:
+        try:
+            return os.statvfs(self._directory) if self._directory else None
+        except OSError:
+            return None
+
+    def _read_only(self) -> str | None:
+        disk = self._disk()
+        if disk is None or not disk.f_flag & os.ST_RDONLY:
+            return None
+        return (
+            "the file system of this master's data directory is read-only, so its store cannot "
+            "run. Check the disk (dmesg) and mount it read-write; the store then starts again"
+        )
+
+    def _full(self) -> str | None:
+        disk = self._disk()
+        if disk is None or disk.f_bavail or not disk.f_blocks:
+            return None
+        return (
+            "the disk of this master's data directory is full. Free space there; "
+            "its store then starts again"
+        )
+
+
+class MonitoredStore:
+    """A `Store` that raises the errors of `SpaceMonitor.explained`.
+
+    With `essential` all its transactions go on while the store is out of space.
+    """
+
+    def __init__(self, store: Store, monitor: SpaceMonitor, *, essential: bool = False) -> None:
+        self._store = store
+        self._explained = monitor.explained
+        self._marks = [ESSENTIAL] if essential else []
+        self.known_revision = store.known_revision
+        self.watch = store.watch
+        self.lease_keepalive = store.lease_keepalive
+        self.lease_revoke = store.lease_revoke
+        self.compact = store.compact
+        self.close = store.close
+
+    async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
+        """See `Store.range`."""
+        return await self._explained(self._store.range(request, serializable=serializable))
+
+    async def txn(
+        self, compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op] = ()
+    ) -> TxnResult:
+        """See `Store.txn`."""
+        return await self._explained(self._store.txn([*compares, *self._marks], success, failure))
+
+    async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:
+        """See `Store.lease_grant`. Its failure is a Status: a request for an Event waits for it."""
+        try:
+            return await self._explained(self._store.lease_grant(ttl_s, lease))
+        except UnavailableError as error:
+            raise ServiceUnavailableError(f"the store is away: {error}", retry_after_s=1) from error
