@@ -174,10 +174,13 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 
 async def _naming(directory: Path, serving: Awaitable[None]) -> None:
     """Say which directory a damaged file is in."""
+    damage: BaseException | None = None
     try:
         await serving
-    except* CorruptError as damage:
-        raise CorruptError(f"{directory}: {_first(damage)}") from damage
+    except* CorruptError as group:
+        damage = _first(group)
+    if damage is not None:
+        raise CorruptError(f"{directory}: {damage}") from damage
 
 
 def _first(error: BaseException) -> BaseException:

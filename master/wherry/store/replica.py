@@ -469,6 +469,12 @@ class Replica:
             command = encode_command(Alarm(NOBODY, member, kind, active=False))
             self._propose_own(f"alarm {member:x}", command, self._clock.monotonic())
 
+    @property
+    def alarmed(self) -> bool:
+        """Whether the replicated state has an alarm NOSPACE that this member is not ending."""
+        ending = self._old_alarms[1] if self.node.is_leader else set()
+        return self.ready and any(kind == NOSPACE for _, kind in self.state.alarms - ending)
+
     def alarms(self) -> list[tuple[int, int]]:
         """Return (member, kind) of the alarms, with NOSPACE while this member refuses writes."""
         own = {(self.member_id, NOSPACE)} if self.shortage.refusing else set()

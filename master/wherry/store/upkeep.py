@@ -8,7 +8,6 @@ import msgspec
 
 from wherry.process.files import atomic_write
 from wherry.process.health import Check, Health
-from wherry.store.entry import NOSPACE
 from wherry.store.raft.disk import Directory
 from wherry.store.raft.served import FILE_NAME, Served, read_served
 from wherry.store.replica import Replica
@@ -46,7 +45,7 @@ class Upkeep:
         self._problems: dict[str, Check] = {
             "quota": lambda: quota_problem(replica.shortage, replica.quota),
             "disk": lambda: disk_problem(replica.shortage, str(disk.path)),
-            "alarm": lambda: _ALARM if any(a[1] == NOSPACE for a in replica.state.alarms) else None,
+            "alarm": lambda: _ALARM if replica.alarmed else None,
         }
         self._set_quota()
 
