@@ -98,7 +98,7 @@ def test_on_a_full_disk_deletions_go_on_and_writes_resume_with_room(tmp_path: Pa
         with pytest.raises(InsufficientStorageError, match="Free space"):
             asyncio.run(create_by_grpc(cluster))
         assert create(cluster, "/api/v1/namespaces", "doomed")[0] == 409
-        assert "Free space" in reported(cluster, "apiserver")
+        assert reported(cluster, "apiserver") == "", "the store beside it has said it"
         assert cluster.ask("/readyz")[0] == 200
         leases = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
         assert create(cluster, leases, "mine")[0] == 201
@@ -107,7 +107,8 @@ def test_on_a_full_disk_deletions_go_on_and_writes_resume_with_room(tmp_path: Pa
 
         (disk / "filler").unlink()
         assert create(cluster, MAPS, "after")[0] == 201
-        until(lambda: not reported(cluster, "store") + reported(cluster, "apiserver"), "no problem")
+        until(lambda: not reported(cluster, "store"), "the end of the problem")
+        until(lambda: cluster.ask("/readyz") == (200, "ok"), "the end of the warning")
         logs = {file.name: file.read_text() for file in (disk / "d/logs").glob("*.log")}
         assert [name for name, text in logs.items() if "Traceback" in text] == []
         assert logs["apiserver.log"].count("writes are refused") == 1
@@ -173,7 +174,7 @@ def test_the_alarm_of_a_real_etcd_is_explained_and_its_end_is_noticed() -> None:
 
             await alarm("ACTIVATE")
             probing = asyncio.ensure_future(monitor.run())
-            while not monitor.problem():
+            while not monitor.own_problem():
                 await asyncio.sleep(0.01)
             for write in (store.txn([], [Put(b"/a", b"1")]), store.lease_grant(15)):
                 with pytest.raises(InsufficientStorageError, match="etcdctl alarm disarm"):

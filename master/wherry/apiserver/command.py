@@ -221,7 +221,7 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
         opened.store, encryption, skip_unreadable=flags.unsafe_skip_unreadable_objects
     )
     space = SpaceMonitor(opened.store, socket_directory(endpoints))
-    runtime.health.add_problem("store", space.problem)
+    runtime.health.add_problem("store", space.own_problem)
     store = MonitoredStore(plain, space)
     own = MonitoredStore(plain, space, essential=True)  # default roles, this master's address
     registry = Registry(store, clock=clock, rng=rng, config=config)

@@ -309,7 +309,7 @@ _WHY_NO_SPACE: Final = {
     OVER_QUOTA: f"{SPACE_EXCEEDED}: the store's data is above its quota. Delete objects that are "
     "not needed, or raise --quota-backend-bytes on every master; writes then resume by themselves",
     DISK_FULL: f"{SPACE_EXCEEDED}: the disk of a master is full or nearly so. Free space in the "
-    "file system of its data directory ('wherry status' names it); writes then resume by themselves",
+    "file system of its data directory (see 'wherry status' there); writes then resume by themselves",
 }
 _REFUSALS: Final[Mapping[str, Callable[[int], Exception]]] = {
     LEASE_NOT_FOUND: lambda _: LeaseNotFoundError("etcdserver: requested lease not found"),

@@ -69,7 +69,8 @@ class RevisionPage:
         self.publish(0)
         self._words.release()
         self._map.close()
-        self._path.unlink(missing_ok=True)
+        with contextlib.suppress(OSError):  # the disk may have turned read-only
+            self._path.unlink()
 
 
 class RevisionView:

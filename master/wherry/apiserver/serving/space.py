@@ -5,9 +5,10 @@ The API server stays ready meanwhile: reads and deletions work, and the way out 
 
 import asyncio
 import contextlib
+import errno
 import logging
-import os
-from collections.abc import Awaitable, Sequence
+import tempfile
+from collections.abc import Awaitable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -36,6 +37,12 @@ _ALARM: Final = (
     f"{SPACE_EXCEEDED}: the store has raised the alarm NOSPACE, for its quota or a full disk. Make "
     "room (free space, or delete objects, compact and defragment), then run 'etcdctl alarm disarm'"
 )
+_DISK_FAILURES: Final[Mapping[int | None, str]] = {
+    errno.EROFS: "the file system of this master's data directory is read-only, so its store cannot "
+    "run. Check the disk (dmesg) and mount it read-write; the store then starts again",
+    errno.ENOSPC: "the disk of this master's data directory is full. Free space there; its store "
+    "then starts again",
+}
 
 
 class SpaceMonitor:
@@ -50,20 +57,25 @@ class SpaceMonitor:
         self._store = store
         self._directory = directory
         self._refusal: str | None = None
+        self._disk_failure: str | None = None
 
     def problem(self) -> str | None:
         """Return cause and remedy while writes fail."""
-        return self._refusal or self._read_only()
+        return self._refusal or self._disk_failure
+
+    def own_problem(self) -> str | None:
+        """Return the same, unless this machine reports it otherwise: for its disk or its only store."""
+        return None if self._store.known_revision() else self._refusal
 
     async def run(self) -> None:
         """Probe until cancelled, by a transaction whose put is never performed."""
         while True:
             with contextlib.suppress(InsufficientStorageError, UnavailableError):
                 await self.explained(self._store.txn([_NEVER], [Put(_NEVER.key, b"")]))
-                if self._refusal is not None:
+                if self.problem():
                     log.info("the store takes writes again")
-                self._refusal = None
-            await asyncio.sleep(_PROBE_REFUSED_S if self._refusal else _PROBE_S)
+                self._refusal = self._disk_failure = None
+            await asyncio.sleep(_PROBE_REFUSED_S if self.problem() else _PROBE_S)
 
     async def explained(self, call: Awaitable[T]) -> T:
         """Wait for a call of the store, and give cause and remedy to its failure.
@@ -81,33 +93,20 @@ class SpaceMonitor:
             self._refusal = why
             raise InsufficientStorageError(why) from error
         except UnavailableError as error:
-            if cause := self._read_only() or self._full():
-                raise StoreDiskError(cause) from error
+            self._disk_failure = _disk_failure(self._directory) if self._directory else None
+            if self._disk_failure is not None:
+                raise StoreDiskError(self._disk_failure) from error
             raise
 
-    def _disk(self) -> os.statvfs_result | None:
-        try:
-            return os.statvfs(self._directory) if self._directory else None
-        except OSError:
-            return None
 
-    def _read_only(self) -> str | None:
-        disk = self._disk()
-        if disk is None or not disk.f_flag & os.ST_RDONLY:
-            return None
-        return (
-            "the file system of this master's data directory is read-only, so its store cannot "
-            "run. Check the disk (dmesg) and mount it read-write; the store then starts again"
-        )
-
-    def _full(self) -> str | None:
-        disk = self._disk()
-        if disk is None or disk.f_bavail or not disk.f_blocks:
-            return None
-        return (
-            "the disk of this master's data directory is full. Free space there; "
-            "its store then starts again"
-        )
+def _disk_failure(directory: Path) -> str | None:
+    """Try to write: ext4 that turned read-only after an error does not say so in `statvfs`."""
+    try:
+        with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
+            file.write(b"\0")
+    except OSError as error:
+        return _DISK_FAILURES.get(error.errno)
+    return None
 
 
 class MonitoredStore:
