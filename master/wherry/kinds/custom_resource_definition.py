@@ -10,7 +10,7 @@ from typing import Any, Final
 from wherry.api import kinds
 from wherry.api.errors import Cause
 from wherry.kinds.custom import formats, jsonpath, status
-from wherry.kinds.custom.schema_rules import check_schema, places
+from wherry.kinds.custom.schema_rules import check_ahead, check_schema, places
 from wherry.kinds.custom.validation import check_kind, same
 from wherry.kinds.custom.version import value_at
 from wherry.kinds.resource import STATUS, Resource
@@ -168,16 +168,20 @@ def _parts(spec: Object, name: str) -> list[tuple[str, Object]]:
     ]
 
 
-def _version_causes(spec: Object, checked: Sequence[Object]) -> list[Cause]:
-    """Check the parts of all versions, except for the schemas of those that were `checked`."""
-    wrong: list[Cause] = []
+def _schemas(spec: Object, checked: Sequence[Object]) -> Iterator[tuple[str, Object, bool]]:
+    """Yield the path and schema of each version not `checked`, and whether it has a status."""
     for path, version in _parts(spec, "schema"):
         if not any(same(version, each) for each in checked):
             at = "spec.validation" if path == "spec" else f"{path}.schema"
             has_status = "status" in version.get("subresources", ())
-            wrong += check_schema(
-                f"{at}.openAPIV3Schema", _schema_of(version), has_status=has_status
-            )
+            yield f"{at}.openAPIV3Schema", _schema_of(version), has_status
+
+
+def _version_causes(spec: Object, checked: Sequence[Object]) -> list[Cause]:
+    """Check the parts of all versions, except for the schemas of those that were `checked`."""
+    wrong: list[Cause] = []
+    for path, schema, has_status in _schemas(spec, checked):
+        wrong += check_schema(path, schema, has_status=has_status)
     for name in ("subresources", "additionalPrinterColumns", "selectableFields"):
         for path, version in _parts(spec, name):
             wrong += _PARTS(path, {name: version[name]})
@@ -291,6 +295,14 @@ class CustomResourceDefinitionStrategy(Strategy):
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
         """Keep the storage version among the stored ones."""
         self.default(new)
+
+    def work_ahead(self, new: Object, old: Object | None) -> Iterator[None]:
+        """Check the schemas that changed."""
+        if new is old:  # only the status changes
+            return
+        checked = old["spec"].get("versions", []) if old else []
+        for path, schema, has_status in _schemas(new["spec"], checked):
+            yield from check_ahead(path, schema, has_status=has_status)
 
     def validate_create(self, obj: Object) -> list[Cause]:
         """Check all schemas."""

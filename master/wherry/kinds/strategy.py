@@ -6,7 +6,7 @@ The base class is the strategy of a kind without rules of its own. Objects have 
 types are right, nulls are gone.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, ClassVar
 
 from wherry.api.errors import Cause
@@ -70,6 +70,10 @@ class Strategy:
 
     def prepare_status(self, new: Object, old: Object) -> None:
         """Adjust a status update, after everything but the status was carried over."""
+
+    def work_ahead(self, new: Object, old: Object | None) -> Iterable[object]:  # noqa: ARG002
+        """Do the long work of a validation in steps, between which the server answers others."""
+        return ()
 
     def validate(self, obj: Object) -> list[Cause]:
         """Return everything that is wrong with the object."""

@@ -144,6 +144,10 @@ def cap(managed: Managed) -> Managed:
     return out
 
 
+MOST_CONFLICTS = 100
+"""A refusal names so many fields, and counts the others."""
+
+
 def conflict(conflicts: Sequence[Owned]) -> ConflictError:
     """Return the refusal of an apply: which of its fields others own."""
     found = sorted(
@@ -151,13 +155,15 @@ def conflict(conflicts: Sequence[Owned]) -> ConflictError:
         for owned in conflicts
         for path in paths(owned.fields)
     )
+    count, found = len(found), found[:MOST_CONFLICTS]
     causes = [Cause("FieldManagerConflict", f"conflict with {who}", path) for who, path in found]
-    if len(found) == 1:
+    if count == 1:
         who, path = found[0]
         why = f"Apply failed with 1 conflict: conflict with {who}: {path}"
     else:
         by_manager = "\n".join(_listed(who, found) for who in _unique(who for who, _ in found))
-        why = f"Apply failed with {len(found)} conflicts: {by_manager}"
+        why = f"Apply failed with {count} conflicts: {by_manager}"
+        why += f"\nand {count - len(found)} more" if count > len(found) else ""
     return ConflictError(why, causes=causes)
 
 

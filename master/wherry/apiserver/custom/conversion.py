@@ -7,8 +7,9 @@ The result of a read is remembered by the stored bytes, so further lists and wat
 decode an unchanged object nor call the webhook for it.
 """
 
+import asyncio
 from collections import OrderedDict
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from random import Random
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from wherry.api.errors import UnavailableError
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.storage import decode, encode, with_revision
 from wherry.apiserver.custom import review
+from wherry.apiserver.long_work import portions
 from wherry.apiserver.tunnel.outbound import Outbound
 from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.schema.problem import Report
@@ -27,6 +29,7 @@ Object = dict[str, Any]
 _TIMEOUT_S: Final = 30
 _REVIEW_BYTES: Final = 1 << 20
 """A list is converted in parts of this size: webhooks limit the size of requests."""
+_STEP_OBJECTS: Final = 200
 _REMEMBERED_BYTES: Final = 32 << 20
 
 
@@ -41,11 +44,20 @@ class Converter:
 
     async def shown(self, version: CustomVersion, stored: Sequence[bytes]) -> list[bytes]:
         """Return stored objects, which have their resourceVersion, in a version."""
+        shown: list[bytes] = []
+        sizes = (len(stored), _REVIEW_BYTES) if version.webhook else (_STEP_OBJECTS,)
+        for portion in portions(stored, *sizes):
+            if shown:
+                await asyncio.sleep(0)
+            shown += await self._shown_at_once(version, portion)
+        return shown
+
+    async def _shown_at_once(self, version: CustomVersion, stored: Sequence[bytes]) -> list[bytes]:
         found = {raw: self._shown.get((version, raw), b"") for raw in stored}
-        for part in _parts([raw for raw, known in found.items() if not known]):
-            objects = [_read(version, raw) for raw in part]
+        if missing := [raw for raw, known in found.items() if not known]:
+            objects = [_read(version, raw) for raw in missing]
             converted = await self.convert(version, objects, version.api_version)
-            for raw, obj in zip(part, converted, strict=True):
+            for raw, obj in zip(missing, converted, strict=True):
                 made = with_revision(encode(obj), int(obj["metadata"]["resourceVersion"]))
                 found[raw] = raw if made == raw else made  # shared with the watch cache
                 self._remember(version, raw, found[raw])
@@ -102,16 +114,3 @@ def _read(version: CustomVersion, raw: bytes) -> Object:
     if (schema := version.schemas.get(obj["apiVersion"])) is not None:
         obj = schema.default(schema.prune(obj, None, Report()))
     return obj
-
-
-def _parts(objects: Sequence[bytes]) -> Iterator[list[bytes]]:
-    part: list[bytes] = []
-    size = 0
-    for raw in objects:
-        if part and size + len(raw) > _REVIEW_BYTES:
-            yield part
-            part, size = [], 0
-        part.append(raw)
-        size += len(raw)
-    if part:
-        yield part

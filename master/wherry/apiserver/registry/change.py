@@ -1,6 +1,6 @@
 """Updates objects: replace, patch, apply, and the subresources that are parts of an object."""
 
-from collections.abc import Callable, Hashable
+from collections.abc import Awaitable, Callable, Hashable
 from functools import partial
 from typing import Any
 
@@ -10,6 +10,7 @@ from wherry.api.errors import AlreadyExistsError, InvalidError, NotFoundError
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Operation, Request
 from wherry.apiserver.cache.storage import encode
+from wherry.apiserver.long_work import computed, is_large, validated
 from wherry.apiserver.registry import (
     approval,
     deletion,
@@ -30,7 +31,7 @@ from wherry.kinds.resource import Resource
 from wherry.kinds.scale import SCALE_VIEW
 
 Object = dict[str, Any]
-Edit = Callable[[Object], Edited]
+Edit = Callable[[Object], Awaitable[Edited]]
 """Computes the changed object from the current one; called again after a conflict."""
 _APPLY_ATTEMPTS = 8
 """How often an object may appear and vanish under an apply."""
@@ -41,7 +42,7 @@ _WHOLE = ("", "scale")
 async def update(parts: Parts, ctx: Context, action: Action, obj: Object) -> Written:
     """See `Verbs.update`."""
 
-    def replace(old: Object) -> Edited:
+    async def replace(old: Object) -> Edited:
         prepare.check_uid(action, obj, old["metadata"]["uid"])
         return Edited(obj)
 
@@ -63,8 +64,9 @@ async def patch(
 ) -> Written:
     """See `Verbs.patch`."""
 
-    def patched(old: Object) -> Edited:
-        made = apply_patch(action, old, patch, patch_type)
+    async def patched(old: Object) -> Edited:
+        merge = partial(apply_patch, action, old, patch, patch_type)
+        made = await computed(merge, long=_is_large(patch))
         return Edited(made, refuse=refusal_of(made, patch, patch_type))
 
     if patch_type is PatchType.APPLY:
@@ -76,10 +78,12 @@ async def _apply(parts: Parts, ctx: Context, action: Action, patch: Any) -> Writ
     """Apply a configuration; the object is created where it is missing."""
     now = parts.clock.now()
     check_subresource(action)
-    config = managed.configuration(ctx, action, patch)
+    large = _is_large(patch)
+    config = await computed(partial(managed.configuration, ctx, action, patch), long=large)
 
-    def applied(old: Object) -> Edited:
-        return managed.apply(ctx, action, old, config, now=now)
+    async def applied(old: Object) -> Edited:
+        merge = partial(managed.apply, ctx, action, old, config, now=now)
+        return await computed(merge, long=large or _is_large(old))
 
     for _ in range(_APPLY_ATTEMPTS):
         try:
@@ -90,8 +94,8 @@ async def _apply(parts: Parts, ctx: Context, action: Action, patch: Any) -> Writ
         if ctx.may_create is not None:
             ctx.may_create()
         managed.check_absent(action, config)
-        first = applied({"metadata": {}})
-        obj = prepare.check_types(ctx, action.resource, first.object)
+        first = await applied({"metadata": {}})
+        obj = await computed(partial(_checked, ctx, action, first), long=large)
         try:
             return await create_checked(parts, ctx, action, obj, first.managers)
         except AlreadyExistsError:
@@ -120,14 +124,15 @@ async def _plan_part(
 ) -> Plan:
     """Plan a change of the subresource's fields only."""
     ctx, action, old = request.ctx, request.action, current.decode()
-    edited = edit(old)
-    sent = prepare.check_types(ctx, action.resource, edited.object, edited.refuse)
+    edited = await edit(old)
+    sent = await computed(partial(_checked, ctx, action, edited), long=is_large(current.value))
     sent = await _mutated(parts, request, sent, old, partial(conformed, action.resource))
     prepare.check_part(action, sent, old)
     match action.subresource:
         case "status":
             sent = approval.dated(action, sent, old, now=now)
-            new = prepare.update_status(action, sent, old)
+            check = partial(prepare.update_status, action, sent, old)
+            new = await validated(check, action.resource.strategy, old, old)
         case "approval":
             new = approval.decided(action, sent, old, now=now)
         case "ephemeralcontainers":
@@ -152,28 +157,33 @@ async def _plan_whole(
         return prepare.begin_update(action, conformed(resource, mutated), old)
 
     if action.subresource == "scale":
-        edited = edit(old if ctx.applies else scale.scale_of(resource, old))
+        edited = await edit(old if ctx.applies else scale.scale_of(resource, old))
         made = edited.object if ctx.applies else _checked(ctx, action, edited)
         scale.check_uid(action, made, old)
         new = made if ctx.applies else scale.scaled(action, old, made)
     else:
-        edited = edit(old)
-        new = _checked(ctx, action, edited)
+        edited = await edit(old)
+        new = await computed(partial(_checked, ctx, action, edited), long=is_large(current.value))
     sent = Edited(new, edited.managers, new["metadata"].get("managedFields"))
     prepare.begin_update(action, new, old)
-    new = managed.on_change(ctx, action, new, old, sent, now=now)
+    track = partial(managed.on_change, ctx, action, new, old, sent, now=now)
+    new = await computed(track, long=is_large(current.value))
     if action.subresource == "scale":
         asked, was = scale.scale_of(resource, new), scale.scale_of(resource, old)
         asked = await _mutated(parts, request, asked, was, partial(conformed, SCALE_VIEW))
         new = scale.scaled(action, new, asked) if request.mutated else new
     else:
         new = await _mutated(parts, request, new, old, settle)
-    _finish_update(action, new, old, current)
+    await validated(partial(_finish_update, action, new, old, current), resource.strategy, new, old)
     await parts.admission.validate(request, parts)
     allocation = await parts.addresses.allocate(resource, new, old, again=current.fresh)
     plan = plan_of(resource, new, old, current)
     also = parts.addresses.freed(resource, old) if plan.value is None else allocation.ops
     return Plan(plan.value, [*request.guards, *allocation.guards], also)
+
+
+def _is_large(value: Any) -> bool:
+    return is_large(orjson.dumps(value))
 
 
 def _finish_update(action: Action, new: Object, old: Object, current: Current) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
+import orjson
 from msgspec.structs import replace
 
 from wherry.api import kinds
@@ -13,6 +14,7 @@ from wherry.apiserver.admission.chain import Operation, Request
 from wherry.apiserver.admission.quota import is_counted
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.storage import encode
+from wherry.apiserver.long_work import computed, is_large, validated
 from wherry.apiserver.registry import managed, prepare
 from wherry.apiserver.registry.namespace_content import content_of
 from wherry.apiserver.registry.parts import Parts, conformed, written
@@ -29,7 +31,8 @@ _NAME_ATTEMPTS = 8
 
 async def create(parts: Parts, ctx: Context, action: Action, obj: Object) -> Written:
     """See `Verbs.create`. `obj` belongs to this from now on."""
-    obj = prepare.check_types(ctx, action.resource, obj)
+    check = partial(prepare.check_types, ctx, action.resource, obj)
+    obj = await computed(check, long=is_large(orjson.dumps(obj)))
     meta = obj["metadata"]
     generated = not (meta.get("name") or action.name) and meta.get("generateName")
     for attempt in range(_NAME_ATTEMPTS):
@@ -66,7 +69,8 @@ async def create_checked(
     """
     resource, now, uid = action.resource, parts.clock.now(), new_uid(parts.rng)
     meta = prepare.begin_create(action, obj, now=now, uid=uid)["metadata"]
-    managed.on_create(ctx, action, obj, managers)
+    large = is_large(orjson.dumps(obj))
+    await computed(partial(managed.on_create, ctx, action, obj, managers), long=large)
 
     def settle(mutated: Object) -> Object:
         return prepare.begin_create(action, conformed(resource, mutated), now=now, uid=uid)
@@ -77,7 +81,8 @@ async def create_checked(
     named = replace(action, name=request.object["metadata"].get("name", ""))
     if named.name != meta.get("name", ""):  # a webhook or policy has chosen another name
         request.action = named
-    prepare.finish_create(named, request.object)
+    finish = partial(prepare.finish_create, named, request.object)
+    await validated(finish, resource.strategy, request.object)
 
     make = partial(_plan, parts, request, named.name)
     if not is_counted(action, parts):

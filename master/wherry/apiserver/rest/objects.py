@@ -1,5 +1,6 @@
 """The verbs over REST: options and bodies in, objects and streams out."""
 
+import asyncio
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from dataclasses import replace
@@ -15,6 +16,7 @@ from wherry.api.objects import Decoder, Meta
 from wherry.apiserver.access.gate import Gate, authorize
 from wherry.apiserver.bodies.decode import decode_object, decode_options, decode_patch, strictly
 from wherry.apiserver.bodies.patch import operation_of, unknown_members
+from wherry.apiserver.long_work import computed, is_large
 from wherry.apiserver.rest.accept import OBJECT, TABLE, YAML, Form, negotiate, patch_type
 from wherry.apiserver.rest.query import (
     check_selectors,
@@ -29,16 +31,16 @@ from wherry.apiserver.rest.render import (
     YAML_TYPE,
     LiveLines,
     WatchRenderer,
+    as_yaml,
     collection,
     error_line,
     pieces,
     single,
-    to_yaml,
 )
 from wherry.apiserver.serving.metrics import Metrics
 from wherry.apiserver.verbs import Action, Context, Verbs, Written
 from wherry.client.api import PatchType, WatchEvent
-from wherry.http.message import JSON, NO_CACHE, Pieces, Query, Reply, Request, Response, Stream
+from wherry.http.message import JSON, NO_CACHE, Query, Reply, Request, Response, Stream
 from wherry.kinds.scale import SCALE_VIEW
 
 _NO_CACHE_ONLY = (NO_CACHE,)
@@ -101,15 +103,15 @@ class Objects:
             action,
             revision,
         )
-        return self._one(action, raw, form, query)
+        return await self._one(action, raw, form, query)
 
     async def _list(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
         form = negotiate(request.headers.get("accept", ""))
         resource = action.resource
         page = await self._verbs.list(ctx, action, list_options(query))
         include = include_object(query, form)
-        body = collection(resource, page, form, include=include, now=self._clock.now())
-        return _answer(200, body, form)
+        body = await collection(resource, page, form, include=include, now=self._clock.now())
+        return Response(200, body, YAML_TYPE if form.yaml else JSON, _NO_CACHE_ONLY)
 
     def _watch(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
         form = negotiate(request.headers.get("accept", ""))
@@ -146,7 +148,9 @@ class Objects:
         self._metrics.opened("rest", action.attributes)
         try:
             async for batch in events:
-                for piece in pieces(batch):
+                for index, piece in enumerate(pieces(batch)):
+                    if index:
+                        await asyncio.sleep(0)  # the first batch is a whole list
                     yield renderer.lines(piece, now=self._clock.now())
         except StatusError as error:
             yield error_line(error.to_status())
@@ -166,18 +170,20 @@ class Objects:
         else:
             written = await self._put(ctx, action, request)
         code = 201 if action.verb == "create" or written.created else 200
-        return self._one(action, written.object, form, query, code)
+        return await self._one(action, written.object, form, query, code)
 
     async def _put(self, ctx: Context, action: Action, request: Request) -> Written:
         resource = action.resource
         part = action.served
         body_kind = part.body if part is not None else None
-        obj, warnings = decode_object(
+        decode = partial(
+            decode_object,
             request.body,
             request.headers.get("content-type", ""),
             body_kind or resource.kind,
             field_validation=ctx.field_validation,
         )
+        obj, warnings = await computed(decode, long=is_large(request.body))
         ctx.warnings.extend(warnings if ctx.field_validation != "Ignore" else ())
         if action.verb == "update":
             return await self._verbs.update(
@@ -189,7 +195,8 @@ class Objects:
 
     async def _patch(self, ctx: Context, action: Action, request: Request) -> Written:
         kind = patch_type(request.headers.get("content-type", ""))
-        patch, found = decode_patch(request.body, kind)
+        decode = partial(decode_patch, request.body, kind)
+        patch, found = await computed(decode, long=is_large(request.body))
         if kind is PatchType.APPLY and found and ctx.field_validation == "Strict":
             why = "; ".join(strictly(found))
             raise BadRequestError(
@@ -212,7 +219,7 @@ class Objects:
         resource = action.resource
         written = await self._verbs.delete(ctx, action, options)
         if not written.deleted or resource.returns_deleted:
-            return self._one(action, written.object, form, query)
+            return await self._one(action, written.object, form, query)
         meta = _decode_meta(written.object).metadata
         details = {
             "name": meta.name or action.name,
@@ -228,7 +235,7 @@ class Objects:
             "details": {key: value for key, value in details.items() if value},
         }
         shown = YAML if form.yaml else OBJECT
-        return _answer(200, orjson.dumps(status), shown)
+        return await _answer(200, orjson.dumps(status), shown)
 
     async def _delete_collection(
         self, action: Action, request: Request, query: Query, ctx: Context
@@ -243,10 +250,10 @@ class Objects:
             options,
         )
         include = include_object(query, form)
-        body = collection(resource, page, form, include=include, now=self._clock.now())
-        return _answer(200, body, form)
+        body = await collection(resource, page, form, include=include, now=self._clock.now())
+        return Response(200, body, YAML_TYPE if form.yaml else JSON, _NO_CACHE_ONLY)
 
-    def _one(
+    async def _one(
         self,
         action: Action,
         raw: bytes,
@@ -255,7 +262,7 @@ class Objects:
         code: int = 200,
     ) -> Response:
         if form is OBJECT:
-            return _answer(code, raw, form)
+            return await _answer(code, raw, form)
         resource = action.resource
         if action.subresource == "scale":
             resource = SCALE_VIEW
@@ -263,7 +270,7 @@ class Objects:
             form = OBJECT  # a TokenRequest: nobody has columns for it
         include = include_object(query, form)
         body = single(resource, raw, form, include=include, now=self._clock.now())
-        return _answer(code, body, form)
+        return await _answer(code, body, form)
 
 
 def _write_context(action: Action, request: Request, query: Query, ctx: Context) -> Context:
@@ -286,7 +293,7 @@ def _options_body(request: Request) -> dict[str, Any]:
     return value
 
 
-def _answer(code: int, body: bytes | Pieces, form: Form) -> Response:
+async def _answer(code: int, body: bytes, form: Form) -> Response:
     if form.yaml:
-        return Response(code, to_yaml(bytes(body)), YAML_TYPE, _NO_CACHE_ONLY)
+        return Response(code, await as_yaml(body), YAML_TYPE, _NO_CACHE_ONLY)
     return Response(code, body, JSON, _NO_CACHE_ONLY)

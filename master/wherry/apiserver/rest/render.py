@@ -4,7 +4,8 @@ Objects arrive as bytes, and mostly leave as the same bytes in an envelope. Only
 decoded.
 """
 
-from collections.abc import Iterator, Sequence
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 from urllib.parse import parse_qs
 
@@ -14,8 +15,9 @@ import yaml
 
 from wherry.api.errors import NotAcceptableError
 from wherry.api.kinds import Kind
+from wherry.apiserver.long_work import computed, is_large, portions
 from wherry.apiserver.rest.accept import METADATA, METADATA_LIST, TABLE, Form
-from wherry.apiserver.rest.table import META, table
+from wherry.apiserver.rest.table import META, row, table
 from wherry.apiserver.verbs import Page
 from wherry.client.api import EventType, WatchEvent
 from wherry.http.message import JSON, Pieces, Reply, Response
@@ -27,6 +29,7 @@ _WARNING_CHARACTERS = 256
 _MOST_WARNINGS = 80
 PIECE_BYTES = 128 * 1024
 """A client that stalls costs one rendered piece of about this size."""
+_YAML_STEP_BYTES = 4 * 1024
 _INCLUDE = "Metadata"
 """What a table's rows carry of their objects unless the client says otherwise."""
 
@@ -63,33 +66,68 @@ def list_metadata(page: Page) -> dict[str, Any]:
     return metadata
 
 
-def collection(
+async def collection(
     resource: Resource, page: Page, form: Form, *, include: str, now: float
 ) -> bytes | Pieces:
-    """Render a page; `include` is a table's includeObject.
+    """Render a page as JSON or YAML, in steps; `include` is a table's includeObject.
 
     Raises:
         NotAcceptableError: the metadata of one object is asked for.
     """
+    metadata, kind, items = list_metadata(page), resource.kind, page.items
+    if form.kind == METADATA:
+        raise _another(METADATA, f"a list ({_go_type(kind)}List)")
+    envelope: dict[str, Any] = {"kind": resource.list_kind, "apiVersion": kind.api_version}
+    envelope |= {"metadata": metadata, "items": []}
     if form.kind == TABLE:
-        shown = table(
+        envelope = table(
             resource,
-            map(orjson.loads, page.items),
+            (),
             now=now,
-            include=include or _INCLUDE,
             revision=page.revision,
             continue_token=page.continue_token,
             remaining=page.remaining,
             api_version=form.api_version,
         )
-        return orjson.dumps(shown)
-    metadata, kind = list_metadata(page), resource.kind
-    if form.kind == METADATA:
-        raise _another(METADATA, f"a list ({_go_type(kind)}List)")
-    if form.kind == METADATA_LIST:
-        items = [partial(raw, form.api_version) for raw in page.items]
-        return _list(METADATA_LIST, form.api_version, metadata, items)
-    return _list(resource.list_kind, kind.api_version, metadata, page.items)
+        shown = (now, include or _INCLUDE, form.api_version)
+        items = await _each(lambda raw: _encoded(row(resource, orjson.loads(raw), *shown)), items)
+    elif form.kind == METADATA_LIST:
+        envelope |= {"kind": METADATA_LIST, "apiVersion": form.api_version}
+        items = await _each(lambda raw: partial(raw, form.api_version), items)
+    empty = orjson.dumps(envelope)
+    return await _yaml_list(empty, items) if form.yaml else _json_list(empty, items)
+
+
+def _encoded(value: Any) -> bytes:
+    """Return JSON to be kept: what orjson returns occupies a kilobyte at least."""
+    return bytes(memoryview(orjson.dumps(value)))
+
+
+async def _each(render: Callable[[bytes], bytes], items: Sequence[bytes]) -> list[bytes]:
+    rendered: list[bytes] = []
+    for portion in portions(items):
+        if rendered:
+            await asyncio.sleep(0)
+        rendered += map(render, portion)
+    return rendered
+
+
+async def as_yaml(raw: bytes) -> bytes:
+    """Return what `to_yaml` does, without stalling other requests."""
+    return await computed(lambda: to_yaml(raw), long=is_large(raw))
+
+
+async def _yaml_list(empty: bytes, items: Sequence[bytes]) -> bytes | Pieces:
+    """Append items to an envelope whose last field is an empty list."""
+    head = to_yaml(empty)
+    if not items:
+        return head
+    parts = [head.removesuffix(b" []\n") + b"\n"]
+    for portion in portions(items, most_bytes=_YAML_STEP_BYTES):
+        text = await as_yaml(b"[%b]" % b",".join(portion))
+        parts.append(text.removesuffix(b"...\n") if text.endswith(b"\n...\n") else text)
+        await asyncio.sleep(0)
+    return Pieces(parts)
 
 
 def _another(wanted: str, is_what: str) -> NotAcceptableError:
@@ -100,12 +138,8 @@ def _go_type(kind: Kind) -> str:
     return f"*{kind.group.partition('.')[0] or 'core'}.{kind.kind}"
 
 
-def _list(
-    kind: str, api_version: str, metadata: dict[str, Any], items: Sequence[bytes]
-) -> bytes | Pieces:
-    """Put the envelope around items: their bytes are left where they are."""
-    envelope = {"kind": kind, "apiVersion": api_version, "metadata": metadata, "items": []}
-    empty = orjson.dumps(envelope)
+def _json_list(empty: bytes, items: Sequence[bytes]) -> bytes | Pieces:
+    """Put items into an envelope whose last field is an empty list; their bytes are not copied."""
     if not items:
         return empty
     parts = [b","] * (2 * len(items) + 1)

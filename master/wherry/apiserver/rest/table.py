@@ -45,13 +45,14 @@ def table(
         "apiVersion": api_version,
         "metadata": metadata,
         "columnDefinitions": [column.to_dict() for column in shown],
-        "rows": [_row(resource, obj, now, include, api_version) for obj in objects],
+        "rows": [row(resource, obj, now, include, api_version) for obj in objects],
     }
 
 
-def _row(
+def row(
     resource: Resource, obj: dict[str, Any], now: float, include: str, api_version: str
 ) -> dict[str, Any]:
+    """Return the row of one object; arguments as for `table`."""
     out: dict[str, Any] = {"cells": resource.columns.cells(obj, now)}
     if include == "Object":
         out["object"] = obj

@@ -18,6 +18,8 @@ from wherry.kinds.cel.types import Type
 from wherry.kinds.rules import fields
 
 KEYWORD: Final = "x-kubernetes-validations"
+_CONJOINED: Final = 10
+"""Rules in one conjunction, which is compiled in one turn of the event loop."""
 _STEP: Final = re.compile(r"\.([^.\[\]]+)|\['((?:\\['\\]|[^'\\])*)'\]")
 
 
@@ -54,6 +56,14 @@ class Rule:
     @cached_property
     def _program(self) -> Program:
         return self.compile("rule")[1]
+
+    @cached_property
+    def compiles(self) -> bool:
+        """Compile the rule for `holds`, and tell whether that is possible."""
+        try:
+            return self._program is not None
+        except CompileError:
+            return False
 
     @cached_property
     def is_transition(self) -> bool:
@@ -134,26 +144,36 @@ class RuleSet:
     """Rules for the same value.
 
     Entering the engine costs more than a typical rule does, and nearly every object is valid. So
-    the rules are first evaluated as one conjunction, and singly only where that is not true.
+    the rules are first evaluated as conjunctions, and singly only where one is not true.
     """
 
     def __init__(self, rules: list[Rule]) -> None:
         self.rules = rules
-        self._apart = [rule for rule in rules if rule.optional]  # their oldSelf has another type
-        self._conjunction: Program | None = None
-        texts = [f"({rule.text}\n)" for rule in rules if not rule.optional]
-        if len(texts) > 1:
-            with suppress(CompileError):
-                self._conjunction = Rule({"rule": "&&".join(texts)}, rules[0].type).compile("rule")[
-                    1
-                ]
+        plain = [
+            rule for rule in rules if not rule.optional
+        ]  # the others' oldSelf has another type
+        groups = (plain[at : at + _CONJOINED] for at in range(0, len(plain), _CONJOINED))
+        self._conjunctions = [(_conjunction(group), group) for group in groups if len(group) > 1]
+
+    def first_evaluated(self) -> list[Rule]:
+        """Return what is evaluated for a valid value."""
+        covered = {rule for _, group in self._conjunctions for rule in group}
+        return [*(c for c, _ in self._conjunctions), *(r for r in self.rules if r not in covered)]
 
     def in_doubt(self, activation: Activation, budget: Budget) -> list[Rule]:
         """Return the rules that have to be evaluated singly."""
-        with suppress(ExpressionError):
-            if self._conjunction and self._conjunction.evaluate(activation, budget) is True:
-                return self._apart
-        return self.rules
+        held: list[Rule] = []
+        for conjunction, group in self._conjunctions:
+            with suppress(ExpressionError):
+                if conjunction.compiles and conjunction.holds(activation, budget):
+                    held += group
+        if len(held) == len(self.rules):
+            return []
+        return [rule for rule in self.rules if rule not in held]
+
+
+def _conjunction(rules: list[Rule]) -> Rule:
+    return Rule({"rule": "&&".join(f"({rule.text}\n)" for rule in rules)}, rules[0].type)
 
 
 def _shown(path: str) -> str:

@@ -15,6 +15,8 @@ from wherry.kinds.cel.rule import KEYWORD, Rule
 from wherry.kinds.cel.types import Schema, Type, type_of
 from wherry.kinds.rules import fields
 
+PLACES_PER_STEP: Final = 200
+"""Of a walk through a schema, which may have tens of thousands."""
 _PER_RULE: Final = 10_000_000
 _PER_SCHEMA: Final = 100_000_000
 _REASONS: Final = (
@@ -41,20 +43,25 @@ class _Place:
 
 def check(path: str, schema: Schema) -> list[Cause]:
     """Return what is wrong with the rules in a structural schema, which stands at `path`."""
-    wrong: list[Cause] = []
+    return [cause for step in check_in_steps(path, schema) for cause in step]
+
+
+def check_in_steps(path: str, schema: Schema) -> Iterator[list[Cause]]:
+    """Do what `check` does, and yield after each rule: one takes milliseconds to compile."""
     costs: dict[str, int] = {}
-    for place in _places(_Place(path, type_of(schema, resource=True))):
+    for count, place in enumerate(_places(_Place(path, type_of(schema, resource=True))), 1):
+        if count % PLACES_PER_STEP == 0:
+            yield []
         for index, source in enumerate(place.type.schema.get(KEYWORD, ())):
             at, rule = f"{place.path}.{KEYWORD}[{index}]", Rule(source, place.type)
-            wrong += list(_check_fields(at, rule)) or _check_expressions(at, rule, place, costs)
+            yield list(_check_fields(at, rule)) or list(_check_expressions(at, rule, place, costs))
     total = sum(costs.values())
     if total > _PER_SCHEMA:
         dearest = sorted(costs, key=costs.__getitem__, reverse=True)[:4]
-        wrong += [
+        yield [
             fields.forbidden(at, _CONTRIBUTED) for at in dearest if costs[at] >= _PER_SCHEMA / 100
         ]
-        wrong.append(_too_expensive(path, _TOTAL, total, _PER_SCHEMA))
-    return wrong
+        yield [_too_expensive(path, _TOTAL, total, _PER_SCHEMA)]
 
 
 def _places(place: _Place) -> Iterator[_Place]:

@@ -15,11 +15,11 @@ from wherry.api.errors import Cause
 from wherry.kinds.cel.cost import Budget
 from wherry.kinds.cel.errors import BudgetError, CostError, ExpressionError
 from wherry.kinds.cel.rule import KEYWORD, Rule, RuleSet, activation_of
-from wherry.kinds.cel.rule_check import check
+from wherry.kinds.cel.rule_check import check, check_in_steps
 from wherry.kinds.cel.types import Schema, Type, type_of
 from wherry.kinds.cel.values import Encoder, encoder_of
 
-__all__ = ["Validator", "check"]
+__all__ = ["Validator", "check", "check_in_steps"]
 
 
 class Validator:
@@ -30,6 +30,10 @@ class Validator:
 
     def __bool__(self) -> bool:
         return bool(self._root)
+
+    def compile_in_steps(self) -> Iterator[object]:
+        """Compile now what calls would compile at first use, and yield after each expression."""
+        return self._root.compile_in_steps()
 
     def __call__(self, value: Any, old: Any = None, path: str = "") -> list[Cause]:
         """Return the rules that a value breaks. It has passed the schema's other checks."""
@@ -62,6 +66,15 @@ class _Node:
     @cached_property
     def _encode(self) -> Encoder:
         return encoder_of(self._type)
+
+    def compile_in_steps(self) -> Iterator[object]:
+        yield from (rule.is_transition for rule in self._rules if "oldSelf" in rule.text)
+        if self._rules:
+            for paired, unchanged in ((False, False), (True, False), (True, True)):
+                rules = self._applying(paired=paired, unchanged=unchanged).first_evaluated()
+                yield from (rule.compiles for rule in rules)
+        for node in filter(None, (*self._properties.values(), self._element)):
+            yield from node.compile_in_steps()
 
     def validate(self, path: str, value: Any, old: Any, run: _Run, *, unchanged: bool) -> None:
         if value is None or run.stopped:
@@ -101,7 +114,8 @@ class _Node:
                 for rule in self._rules
                 if ((paired or rule.optional) if rule.is_transition else not unchanged)
             ]
-            self._sets[paired, unchanged] = RuleSet(rules)
+            equal = (known for known in self._sets.values() if known.rules == rules)
+            self._sets[paired, unchanged] = next(equal, None) or RuleSet(rules)
         return self._sets[paired, unchanged]
 
     def _evaluate(self, path: str, value: Any, old: Any, run: _Run, *, unchanged: bool) -> None:

@@ -45,6 +45,14 @@ class CustomStrategy(Strategy):
     def _rules(self) -> Validator:
         return Validator(self._structural.schema)
 
+    @cached_property
+    def _compiling(self) -> Iterator[object]:
+        return self._rules.compile_in_steps()
+
+    def work_ahead(self, new: Object, old: Object | None) -> Iterator[object]:  # noqa: ARG002
+        """Compile the rules at the first write; concurrent ones share the steps."""
+        return self._compiling
+
     def is_change(self, new: Object, old: Object) -> bool:
         """Count everything but the metadata."""
         return not same(new | {"metadata": None}, old | {"metadata": None})

@@ -7,10 +7,15 @@ Source of the messages: apiextensions-apiserver, `validation` and `schema`.
 """
 
 from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any, Final
+
+import orjson
 
 from wherry.api.errors import Cause
 from wherry.kinds.cel import validations
+from wherry.kinds.cel.rule_check import PLACES_PER_STEP
 from wherry.kinds.custom.pattern import compiled
 from wherry.kinds.custom.structural import (
     EMBEDDED,
@@ -46,20 +51,66 @@ _NOT_WITH_STATUS: Final = JUNCTORS | {"enum", "default", "minProperties", "maxPr
 """At the root, these would tie the status to the rest of the object."""
 _INT_OR_STRING: Final = [{"type": "integer"}, {"type": "string"}]
 """The one `anyOf` that may name types."""
+_checked: ContextVar[dict[tuple[str, bool], list[Cause]]] = ContextVar("checked schemas")
+
+
+@contextmanager
+def remembering() -> Iterator[None]:
+    """Within the block, each schema of one definition is checked once: ahead of its validation."""
+    token = _checked.set({})
+    try:
+        yield
+    finally:
+        _checked.reset(token)
 
 
 def check_schema(path: str, schema: Schema, *, has_status: bool) -> list[Cause]:
-    """Return what is wrong with an `openAPIV3Schema`; each stage relies on the one before."""
+    """Return what is wrong with an `openAPIV3Schema`."""
+    known = _checked.get({}).get((path, has_status))
+    if known is not None:
+        return known
+    return [cause for step in _steps(path, schema, has_status=has_status) for cause in step]
+
+
+def check_ahead(path: str, schema: Schema, *, has_status: bool) -> Iterator[None]:
+    """Find the result of `check_schema` in short steps, for it to return while `remembering`."""
+    checked = _checked.get()
+    if (path, has_status) in checked:
+        return
+    wrong: list[Cause] = []
+    for step in _steps(path, schema, has_status=has_status):
+        wrong += step
+        if len(wrong) >= fields.MOST:
+            break
+        yield
+    checked[path, has_status] = wrong[: fields.MOST]
+
+
+def _steps(path: str, schema: Schema, *, has_status: bool) -> Iterator[list[Cause]]:
+    """Yield what each step finds; a stage relies on the one before."""
+    found = False
+    for step in _structure(path, schema, has_status=has_status):
+        found = found or bool(step)
+        yield step
+    if found:
+        return
+    for step in validations.check_in_steps(path, schema):
+        found = found or bool(step)
+        yield step
+    if not found and b'"default":' in orjson.dumps(schema):  # most large schemas have none
+        yield from _defaults(path, Structural(schema, root=True))
+
+
+def _structure(path: str, schema: Schema, *, has_status: bool) -> Iterator[list[Cause]]:
     wrong = list(_root(path, schema, has_status=has_status))
-    for at, each in places(path, schema):
+    for count, (at, each) in enumerate(places(path, schema), 1):
         wrong += [*_words(at, each), *_type(at, each), *_list(at, each), *_branches(at, each)]
         if each is schema or each.get(EMBEDDED):
             wrong += _head(at, each)
-    return (
-        wrong
-        or validations.check(path, schema)
-        or list(_defaults(path, Structural(schema, root=True)))
-    )
+        if count % PLACES_PER_STEP == 0:
+            yield wrong
+            wrong = []
+    yield wrong
 
 
 def places(path: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
@@ -243,10 +294,10 @@ def _branches(path: str, schema: Schema) -> Iterator[Cause]:
             yield from _branches(at, each)
 
 
-def _defaults(path: str, node: Structural) -> Iterator[Cause]:
+def _defaults(path: str, node: Structural) -> Iterator[list[Cause]]:
     """Check defaults. As upstream, those below a map are checked only in the objects that get them."""
     if "default" in node.schema:
-        yield from _default(f"{path}.default", node, node.schema["default"])
+        yield _default(f"{path}.default", node, node.schema["default"])
     for name, child in node.properties.items():
         yield from _defaults(f"{path}.properties[{name}]", child)
     if "items" in node.schema:
