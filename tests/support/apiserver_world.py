@@ -60,6 +60,7 @@ async def running_apiserver(
     access: Callable[[Registry], Gate] | None = None,
     audit: AuditLog | None = None,
     fairness: bool = False,
+    counted: CollectorRegistry | None = None,
 ) -> AsyncIterator[Running]:
     """Run a server until the block ends; it is ready when the block begins.
 
@@ -87,7 +88,7 @@ async def running_apiserver(
         clock=clock,
         dialer=dialer,
         audit=audit,
-        metrics=Metrics(CollectorRegistry()),
+        metrics=Metrics(counted or CollectorRegistry()),
     )
     async with asyncio.TaskGroup() as tasks:
         task = tasks.create_task(server.run())

@@ -9,7 +9,8 @@ stops leading before anybody else may begin:
     0.1 s    it is stored: from here on others wait for lease_s
     renew_s  no later renewal was acknowledged: the holder stops, whatever it waits for
 
-because renew_s < lease_s, and every pause and attempt is cut at that moment.
+because renew_s < lease_s, and every pause and attempt is cut at that moment. A renewal is one
+write, which may take half of `renew_s`: a server that is merely slow must not cost the Lease.
 Source: client-go `tools/leaderelection`.
 
 `decide` is the pure rule; `LeaderElector` performs it.
@@ -19,6 +20,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
 from typing import Any, Final
@@ -26,7 +28,7 @@ from typing import Any, Final
 import orjson
 
 from wherry.api.clock import Clock
-from wherry.api.errors import NotFoundError, StatusError, UnavailableError
+from wherry.api.errors import ConflictError, NotFoundError, StatusError, UnavailableError
 from wherry.api.kinds import LEASE
 from wherry.api.objects import Decoder, Lease
 from wherry.api.times import format_micro_time
@@ -72,7 +74,7 @@ class LeaderElector:
         namespace: The Lease's namespace.
         lease_s: Silence after which others take over.
         renew_s: How long to go on trying to renew before giving up.
-        retry_s: Pause between attempts, of holder and candidates alike.
+        retry_s: Time from one attempt to the next, of holder and candidates alike.
         annotations: What the holder tells about itself in the Lease; "" removes what another said.
     """
 
@@ -133,24 +135,25 @@ class LeaderElector:
             began_s = self._clock.monotonic()
             if await self._try_once():
                 return began_s
-            await self._pause()
+            await self._pause(began_s)
 
     async def _lead_and_renew(self, lead: Callable[[], Awaitable[None]], held_s: float) -> None:
         async with asyncio.TaskGroup() as group:
             work = group.create_task(_call(lead), name=f"lead {self._name}")
             while not work.done():
-                renewed_s = await self._renew(held_s + self._renew_s)
+                renewed_s = await self._renew(held_s)
                 if renewed_s is None:
                     work.cancel()
                     break
                 held_s = renewed_s
 
-    async def _renew(self, until_s: float) -> float | None:
+    async def _renew(self, held_s: float) -> float | None:
         """Renew once; return when the attempt began, None when time is up or another leads."""
+        began_s = held_s
         try:
-            async with asyncio.timeout(until_s - self._clock.monotonic()):
+            async with asyncio.timeout(held_s + self._renew_s - self._clock.monotonic()):
                 while not self._held_by_other():
-                    await self._pause()
+                    await self._pause(began_s)
                     began_s = self._clock.monotonic()
                     if await self._try_once():
                         return began_s
@@ -162,21 +165,26 @@ class LeaderElector:
         holder = self._seen.lease.spec.holder_identity if self._seen else None
         return bool(holder) and holder != self._identity
 
-    async def _pause(self) -> None:
-        """Wait for the retry period and up to a fifth more, but leave time for an attempt."""
+    async def _pause(self, began_s: float) -> None:
+        """Wait until the retry period, and up to a fifth more, has passed since an attempt began."""
         most_s = min(self._retry_s * JITTER, (self._retry_s + self._renew_s) / 2)
-        await asyncio.sleep(self._rng.uniform(self._retry_s, most_s))
+        due_s = began_s + self._rng.uniform(self._retry_s, most_s)
+        await asyncio.sleep(max(0.0, due_s - self._clock.monotonic()))
 
     async def _try_once(self) -> bool:
         """Acquire or renew once; False when somebody else holds it or nobody answers."""
         try:
-            async with asyncio.timeout(self._retry_s):
+            async with asyncio.timeout(max(self._retry_s, self._renew_s / 2)):
                 return await self._try_write()
         except (StatusError, UnavailableError, TimeoutError) as error:
             log.debug("lease %s: %s", self._name, error)
             return False
 
     async def _try_write(self) -> bool:
+        if self.leading and self._seen is not None:
+            with suppress(ConflictError, NotFoundError):  # it is not as last seen: read it
+                await self._write(self._seen)
+                return True
         try:
             raw = await self._api.get(LEASE, self._name, self._namespace)
         except NotFoundError:
@@ -188,11 +196,15 @@ class LeaderElector:
         seen = self._seen
         if seen is None or not decide(seen, self._identity, now_s=self._clock.monotonic()):
             return False
-        new = orjson.loads(raw)
+        await self._write(seen)
+        return True
+
+    async def _write(self, seen: Observed) -> None:
+        """Write this candidate into the Lease, unless its resourceVersion has changed."""
+        new = orjson.loads(seen.raw)
         new["spec"] = self._spec(seen.lease)
         new["metadata"] = self._annotated(new["metadata"])
         self._observe(await self._api.update(LEASE, self._name, orjson.dumps(new), self._namespace))
-        return True
 
     def _annotated(self, meta: dict[str, Any]) -> dict[str, Any]:
         """Return the metadata with what this holder tells about itself."""
@@ -202,8 +214,10 @@ class LeaderElector:
 
     def _observe(self, raw: bytes) -> None:
         lease = _decode(raw)
-        if self._seen is None or self._seen.lease.spec != lease.spec:
-            self._seen = Observed(lease, raw, self._clock.monotonic())
+        since_s = self._clock.monotonic()
+        if self._seen is not None and self._seen.lease.spec == lease.spec:
+            since_s = self._seen.since_s
+        self._seen = Observed(lease, raw, since_s)
 
     def _spec(self, old: Lease | None) -> dict[str, object]:
         now = format_micro_time(self._clock.now())

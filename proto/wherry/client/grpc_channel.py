@@ -17,6 +17,7 @@ import grpc
 import grpc.aio
 
 from wherry.api.errors import ConfigError
+from wherry.client.grpc_renewals import Renewals
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
 
@@ -108,6 +109,7 @@ class Link:
         self._calls = 0
         self._watches: set[grpc.aio.Call] = set()
         self.stub: ClusterAsyncStub = ClusterStub(channel)
+        self._renewals = Renewals(self.stub)
         self.given_up = False
 
     @property

@@ -5,6 +5,7 @@
   it comes again after `done`.
 * `add_rate_limited` waits longer for a key that keeps failing: 5 ms, doubling, at most
   1000 s; `forget` ends that.
+* Workers of a long queue let other tasks run now and then, such as the renewal of a Lease.
 """
 
 import asyncio
@@ -14,6 +15,7 @@ from typing import Final
 
 FIRST_DELAY_S: Final = 0.005
 MOST_DELAY_S: Final = 1000.0
+_KEYS_PER_TURN: Final = 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +37,7 @@ class WorkQueue:
         self._rng = rng
         self._most_delay_s = most_delay_s
         self._queue: asyncio.Queue[str] = asyncio.Queue()
+        self._taken = 0
         self._dirty: set[str] = set()
         self._busy: set[str] = set()
         self._failures: dict[str, int] = {}
@@ -91,6 +94,9 @@ class WorkQueue:
 
     async def get(self) -> str:
         """Wait for a key and take it; the caller must call `done`."""
+        self._taken += 1
+        if self._taken % _KEYS_PER_TURN == 0 and not self._queue.empty():
+            await asyncio.sleep(0)  # a queue with keys never waits, nor does a pass without actions
         key = await self._queue.get()
         self._dirty.discard(key)
         self._busy.add(key)

@@ -23,11 +23,14 @@ class Link:
         self._api = api
         self.up = True
         self.hangs = False
+        self.delay_s = 0.0
 
     def __getattr__(self, name: str) -> Any:
         async def call(*args: Any, **kwargs: Any) -> Any:
             if self.hangs:
                 await asyncio.Event().wait()
+            if self.delay_s:
+                await asyncio.sleep(self.delay_s)
             if not self.up:
                 raise UnavailableError("cut")
             return await getattr(self._api, name)(*args, **kwargs)
@@ -174,6 +177,20 @@ def test_the_work_ends_when_the_leader_cannot_renew() -> None:
         cut_s = asyncio.get_running_loop().time()
         await until(lambda: not leaders)
         assert asyncio.get_running_loop().time() - cut_s < 15, "must stop before others may start"
+        a.task.cancel()
+
+    virtual_loop.run(main())
+
+
+def test_a_slow_server_does_not_cost_the_lease() -> None:
+    async def main() -> None:
+        leaders: set[str] = set()
+        a = Candidate(FakeApi(VirtualClock()), "a", leaders)
+        await until(lambda: leaders == {"a"})
+        a.link.delay_s = 4.5
+        for _ in range(600):
+            await asyncio.sleep(0.1)
+            assert leaders == {"a"}
         a.task.cancel()
 
     virtual_loop.run(main())

@@ -128,3 +128,16 @@ def test_a_key_that_pauses_comes_again_after_the_pause_and_holds_no_other_back()
         assert (await queue.get(), loop.time()) == ("a", pytest.approx(began + 2))
 
     virtual_loop.run(main())
+
+
+def test_a_long_queue_lets_other_tasks_run() -> None:
+    async def main() -> None:
+        queue = WorkQueue(Random(1))
+        for n in range(1000):
+            queue.add(str(n))
+        other = asyncio.ensure_future(asyncio.sleep(0))
+        for _ in range(200):
+            queue.done(await queue.get())
+        assert other.done()
+
+    virtual_loop.run(main())

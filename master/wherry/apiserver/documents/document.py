@@ -2,7 +2,6 @@
 
 import gzip
 import hashlib
-from functools import cached_property
 
 
 class Document:
@@ -13,8 +12,11 @@ class Document:
         self.content_type = content_type
         self.hash = hashlib.sha256(body).hexdigest().upper()
         self.etag = f'"{self.hash}"'
+        self._gzipped: bytes | None = None
 
-    @cached_property
+    @property
     def gzipped(self) -> bytes:
         """Return the body as `Content-Encoding: gzip` wants it, compressed at first use."""
-        return gzip.compress(self.body, compresslevel=5, mtime=0)
+        if self._gzipped is None:  # `cached_property` has one lock for all documents and threads
+            self._gzipped = gzip.compress(self.body, compresslevel=5, mtime=0)
+        return self._gzipped

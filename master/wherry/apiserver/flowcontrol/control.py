@@ -108,7 +108,12 @@ class FlowControl(Collector):
     def _configure(self) -> None:
         self._configured = self._changed()
         levels = defaults.LEVELS | _specs(self._level_cache)
-        self._schemas = Schemas(defaults.SCHEMAS | _specs(self._schema_cache), levels)
+        schemas = defaults.SCHEMAS | _specs(self._schema_cache)
+        self._schemas = Schemas(schemas, levels)
+        for gone in [
+            key for key in self._rejected if key[0] not in schemas or key[1] not in levels
+        ]:
+            del self._rejected[gone]
         self._seats.configure(levels)
         self._dispatch()
 
@@ -153,7 +158,7 @@ class FlowControl(Collector):
             gauge = GaugeMetricFamily(
                 f"apiserver_flowcontrol_{name}", about, labels=["priority_level"]
             )
-            for label, level in self._seats.levels.items():
+            for label, level in self._seats.levels.copy().items():
                 gauge.add_metric([label], getattr(level, attribute))
             yield gauge
         rejected = CounterMetricFamily(
@@ -161,7 +166,7 @@ class FlowControl(Collector):
             "Requests that got 429.",
             labels=["flow_schema", "priority_level", "reason"],
         )
-        for labels, count in self._rejected.items():
+        for labels, count in dict(self._rejected).items():
             rejected.add_metric(labels, count)
         yield rejected
 

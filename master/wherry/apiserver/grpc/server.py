@@ -2,7 +2,8 @@
 
 import asyncio
 import logging
-from typing import Final
+from collections.abc import Callable
+from typing import Any, Final
 
 import grpc
 import grpc.aio
@@ -39,8 +40,21 @@ _OPTIONS = (
 )
 
 
+class _Accepted(grpc.aio.ServerInterceptor):  # type: ignore[type-arg]  # generic only in the stubs
+    def __init__(self, tell: Callable[[], None]) -> None:
+        self._tell = tell
+
+    async def intercept_service(self, continuation: Any, handler_call_details: Any) -> Any:
+        """Tell of a call, and let it go on."""
+        self._tell()
+        return await continuation(handler_call_details)
+
+
 class GrpcServer:
-    """Listens, reloads its certificate when the files change, and drains."""
+    """Listens, reloads its certificate when the files change, and drains.
+
+    It calls `accepted` for each call that the library hands over.
+    """
 
     def __init__(
         self,
@@ -50,8 +64,10 @@ class GrpcServer:
         port: int,
         tls: TlsFiles,
         reuse_port: bool = False,
+        accepted: Callable[[], None] = lambda: None,
     ) -> None:
         self._service = service
+        self._interceptors = [_Accepted(accepted), UnreadableInterceptor(SERVICE)]
         self._host = host
         self._tls = tls
         self._reuse_port = reuse_port
@@ -70,7 +86,7 @@ class GrpcServer:
     async def run(self) -> None:
         """Serve until cancelled."""
         options = [*_OPTIONS, ("grpc.so_reuseport", int(self._reuse_port))]
-        server = grpc.aio.server(options=options, interceptors=[UnreadableInterceptor(SERVICE)])
+        server = grpc.aio.server(options=options, interceptors=self._interceptors)
         add_ClusterServicer_to_server(self._service, server)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, server)
         names = (SERVICE, health.SERVICE_NAME, reflection.SERVICE_NAME)

@@ -94,7 +94,7 @@ class Documents:
             case [".well-known", "openid-configuration"] | ["openid", "v1", "jwks"]:
                 return self._issuer_document("/" + "/".join(parts))
             case ["metrics"]:
-                return Response(200, generate_latest(REGISTRY), _METRICS, [NO_CACHE])
+                return Response(200, await self._compute(_metrics), _METRICS, [NO_CACHE])
             case ["openapi", *rest]:
                 return await self._openapi_document(rest, request, query)
             case ["api" | "apis", *_]:
@@ -153,7 +153,7 @@ class Documents:
         if rest[:1] == ["v2"] and len(rest) == 1:
             protobuf = "proto" in accept
             make = self._openapi.v2_protobuf if protobuf else self._openapi.v2_json
-            return self._document(await self._compute(make), request, immutable=False)
+            return await self._large(await self._compute(make), request, immutable=False)
         if rest[:1] != ["v3"]:
             raise _nothing_here()
         if "protobuf" in accept and "json" not in accept and "*/*" not in accept:
@@ -166,7 +166,16 @@ class Documents:
         if document is None:
             raise _nothing_here()
         immutable = query.text("hash") == document.hash
-        return self._document(document, request, immutable=immutable)
+        return await self._large(document, request, immutable=immutable)
+
+    async def _large(self, document: Document, request: Request, *, immutable: bool) -> Response:
+        """Answer with a document whose compression may take long."""
+        return await self._compute(lambda: self._document(document, request, immutable=immutable))
+
+    async def forget_deleted(self) -> None:
+        """Free the documents that describe kinds which are no longer served."""
+        self._discovery.paths()
+        await self._compute(self._openapi.forget_deleted)
 
     async def _compute(self, make: Callable[[], D]) -> D:
         """Compute a document in a thread: it takes long the first time, and others must not wait."""
@@ -186,6 +195,10 @@ class Documents:
             headers.append(("Content-Encoding", "gzip"))
             return Response(200, document.gzipped, document.content_type, headers)
         return Response(200, document.body, document.content_type, headers)
+
+
+def _metrics() -> bytes:
+    return generate_latest(REGISTRY)
 
 
 def _nothing_here() -> NotFoundError:

@@ -61,6 +61,7 @@ class Paths:
 
     def __init__(self, catalogue: Catalogue) -> None:
         self._catalogue = catalogue
+        self._version = catalogue.version
         self._split = lru_cache(_REMEMBERED)(split)
         self._parsed = lru_cache(_REMEMBERED)(self._parse)
 
@@ -70,11 +71,12 @@ class Paths:
 
     def route(self, path: str, parts: tuple[str, ...]) -> Route | None:
         """Return what a path and its segments name; see `parse`."""
-        version = self._catalogue.version
-        return self._parsed(parts, version) if len(path) < _SHORT else self._parse(parts, version)
+        if self._version != self._catalogue.version:  # routes would keep deleted kinds in memory
+            self._version = self._catalogue.version
+            self._parsed.cache_clear()
+        return self._parsed(parts) if len(path) < _SHORT else self._parse(parts)
 
-    def _parse(self, parts: tuple[str, ...], version: int) -> Route | None:  # noqa: ARG002
-        """Parse; what was remembered of an older version of the catalogue is not found again."""
+    def _parse(self, parts: tuple[str, ...]) -> Route | None:
         return parse(parts, self._catalogue)
 
 

@@ -14,6 +14,7 @@ from wherry.apiserver.audit.event import DECISION, REASON, Record
 from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.audit.policy import Stage
 from wherry.apiserver.flowcontrol.control import FlowControl
+from wherry.apiserver.flowcontrol.pace import Pace, goes_first
 from wherry.apiserver.flowcontrol.schemas import Flow
 from wherry.apiserver.verbs import Attributes, Context, User
 
@@ -31,6 +32,7 @@ class Filters:
         self.log: Callable[[Record, Stage], None] = audit.log if audit else lambda *_: None
         """Tells the audit log that a request has reached a stage."""
         self._flows = flows
+        self.pace = Pace()
         self.audited = audit is not None
         """Whether a `Record` needs more than its attributes."""
 
@@ -48,6 +50,8 @@ class Filters:
         if acts_as is not user:
             record.impersonated = acts_as
         ctx, asked = Context(acts_as, annotations=record.annotations), record.asked
+        if not goes_first(asked):
+            await self.pace.begin()
         if self._flows is None or asked.verb == "watch" or asked.subresource in _LONG_RUNNING:
             return ctx, None
         return ctx, await self._flows.enter(acts_as, asked)

@@ -1,12 +1,14 @@
 """Metrics of the API server, with kube-apiserver's names and labels.
 
 `door` is the one label that is ours. The numbers of label values are bounded: names come from the
-table of kinds, codes and methods are few.
+table of kinds, codes and methods are few. The series of a custom kind end with its definition.
+
+Collectors are called from a thread, so they iterate over copies.
 """
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from itertools import accumulate
 from typing import Final
 
@@ -96,6 +98,14 @@ class Metrics(Collector):
         """Count a stream that ends."""
         self._open[door, asked.verb, address_of(asked)] -= 1
 
+    def keep_only(self, served: Container[tuple[str, ...]]) -> None:
+        """Drop the series of every (group, version, plural) that is not `served`."""
+        for key in [*self._answers, *self._open]:
+            if key[2] != NO_RESOURCE and key[2][:3] not in served:
+                self._answers.pop(key, None)
+                if not self._open[key]:
+                    self._open.pop(key, None)
+
     def collect(self) -> Iterable[Metric]:
         """Return what was counted, as prometheus_client has it."""
         yield self._requests()
@@ -110,7 +120,7 @@ class Metrics(Collector):
             "Watches, logs and tunnels that are open.",
             labels=[*_LABELS, "door"],
         )
-        for (door, verb, address), number in self._open.items():
+        for (door, verb, address), number in dict(self._open).items():
             family.add_metric([*_labels(verb, address), door], number)
         yield family
 
@@ -118,8 +128,8 @@ class Metrics(Collector):
         family = CounterMetricFamily(
             "apiserver_request", "Requests answered.", labels=[*_LABELS, "door", "code"]
         )
-        for (door, verb, address), answers in self._answers.items():
-            for code, number in answers.codes.items():
+        for (door, verb, address), answers in self._answers.copy().items():
+            for code, number in dict(answers.codes).items():
                 family.add_metric([*_labels(verb, address), door, str(code)], number)
         return family
 
@@ -127,7 +137,7 @@ class Metrics(Collector):
         family = HistogramMetricFamily(
             f"apiserver_request_{name}_seconds", about, labels=[*_LABELS, "door"]
         )
-        for (door, verb, address), answers in self._answers.items():
+        for (door, verb, address), answers in self._answers.copy().items():
             labels = _labels(verb, address)
             if labels[0] in without:
                 continue
@@ -164,6 +174,6 @@ class Levels(Collector):
         stored = GaugeMetricFamily(
             "apiserver_storage_objects", "Objects stored, by kind.", labels=["resource"]
         )
-        for resource, cache in self._caches.items():
+        for resource, cache in dict(self._caches).items():
             stored.add_metric([resource.kind.qualified], cache.count())
         yield stored

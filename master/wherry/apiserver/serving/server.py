@@ -45,6 +45,7 @@ from wherry.store.kv import Range, Store
 log = logging.getLogger(__name__)
 
 _PROBE_S: Final = 2.0
+_FORGET_S: Final = 2.0
 _PROBE_TIMEOUT_S: Final = 3.0
 _MEASURED_S: Final = 4.0
 """How long a node may take to tell its usage: `GrpcApi` waits 5 s for an answer."""
@@ -150,11 +151,11 @@ class ApiServer:
         self._gate = gate
         self._bootstrap = bootstrap
         self._store_failure = "not asked yet"
-        metrics = metrics or Metrics()
+        self._metrics = metrics = metrics or Metrics()
         tokens = registry.config.tokens
         catalogue = registry.catalogue
         self._aggregator = Aggregator(registry, config.front_proxy, clock)
-        documents = Documents(
+        self._documents = documents = Documents(
             MergedDiscovery(catalogue, self._aggregator.discovered),
             MergedOpenApi(catalogue, self._aggregator.discovered),
             clock=clock,
@@ -216,6 +217,7 @@ class ApiServer:
             port=config.grpc_port,
             tls=config.tls,
             reuse_port=config.reuse_port,
+            accepted=filters.pace.call_accepted,
         )
 
     def checks(self) -> dict[str, str]:
@@ -237,6 +239,7 @@ class ApiServer:
             tasks = [
                 background.create_task(self._registry.run()),
                 background.create_task(self._probe()),
+                background.create_task(self._forget_deleted()),
                 background.create_task(self._aggregator.run()),
                 background.create_task(CertificateReload(self._tls, self._config.tls).run()),
             ]
@@ -251,6 +254,17 @@ class ApiServer:
             finally:
                 for task in tasks:
                     task.cancel()
+
+    async def _forget_deleted(self) -> None:
+        """Free what is kept for deleted kinds; at intervals, because requests may outlast a kind."""
+        catalogue, version = self._registry.catalogue, None
+        while True:
+            await asyncio.sleep(_FORGET_S)
+            if version != catalogue.version:
+                version = catalogue.version
+                await self._documents.forget_deleted()
+            kinds = (row.kind for row in catalogue.rows)
+            self._metrics.keep_only({(kind.group, kind.version, kind.plural) for kind in kinds})
 
     async def _probe(self) -> None:
         """Ask the store again and again; tell by gRPC health when we are ready."""

@@ -8,7 +8,9 @@ The registry may need several attempts for one write, and a webhook must not not
   client has changed the object is the question a new one.
 """
 
+import asyncio
 import logging
+import math
 from dataclasses import dataclass
 from random import Random
 from typing import Final
@@ -29,6 +31,8 @@ from wherry.process.name import new_uid
 
 log = logging.getLogger(__name__)
 _VERSIONS: Final = ("v1", "v1beta1")
+_QUIET_S: Final = 600.0
+"""After a failure of a webhook was logged, further ones are only counted for so long."""
 
 
 class _StaleError(ConflictError):
@@ -46,6 +50,20 @@ class Hook:
         self.key = (self.mutating, self.configuration, orjson.dumps(spec))
         self.fails_open: bool = spec.get("failurePolicy") == "Ignore"
         self._matcher = Matcher(spec, spec.get("rules", ()))
+        self._logged_s = -math.inf
+        self._unlogged = 0
+
+    def failed(self, why: str, now_s: float) -> None:
+        """Log a failed call, unless one was logged a short time ago."""
+        if now_s - self._logged_s < _QUIET_S:
+            self._unlogged += 1
+            return
+        log.warning(
+            "failing %s: %r; repair the webhook or delete its configuration %r",
+            *("open" if self.fails_open else "closed", why, self.configuration),
+            extra={"suppressed": self._unlogged},
+        )
+        self._logged_s, self._unlogged = now_s, 0
 
     async def invocation(self, request: Request, view: View) -> "Invocation | None":
         """Return what to ask the webhook, None if the request does not concern it.
@@ -107,7 +125,7 @@ class Caller:
                 request.memory[question] = await self._ask(hook, invocation.asked)
             except UnavailableError as error:
                 why = f'failed calling webhook "{hook.name}": {error}'
-                log.warning("failing %s: %r", "open" if hook.fails_open else "closed", why)
+                hook.failed(why, asyncio.get_running_loop().time())
                 if not hook.fails_open:
                     raise refusal.internal(why) from error
                 request.memory[question] = None

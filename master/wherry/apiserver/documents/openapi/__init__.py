@@ -57,7 +57,7 @@ class OpenApi:
     def v2_json(self) -> Document:
         """Return `/openapi/v2` as JSON."""
         return self._document(
-            "v2", self._resources, lambda rows: Document(orjson.dumps(self._v2(rows)))
+            "v2", self._resources, lambda rows: Document(_in_steps(self._v2(rows)))
         )
 
     def v2_protobuf(self) -> Document:
@@ -68,11 +68,15 @@ class OpenApi:
             lambda rows: Document(gnostic.encode(self._v2(rows)), V2_PROTOBUF_TYPE),
         )
 
+    def forget_deleted(self) -> None:
+        """Free the documents that describe a row which is no longer served."""
+        served = set(self._resources)
+        self._kept = {k: each for k, each in self._kept.items() if served.issuperset(each[0])}
+
     def _document(self, key: str, rows: Rows, make: Callable[[Rows], Document]) -> Document:
         kept = self._kept.get(key)
         if kept is None or kept[0] != rows:
-            served = set(self._resources)
-            self._kept = {k: each for k, each in self._kept.items() if served.issuperset(each[0])}
+            self._kept.pop(key, None)
             kept = self._kept[key] = rows, make(rows)
         return kept[1]
 
@@ -94,6 +98,13 @@ class OpenApi:
         return Document(
             orjson.dumps(v3.document(_operations(rows, known), known.types, version.KUBERNETES))
         )
+
+
+def _in_steps(document: dict[str, Any]) -> bytes:
+    """Encode each path and type by itself: no other thread runs during a call of orjson."""
+    for name in ("paths", "definitions"):
+        document[name] = {k: orjson.Fragment(orjson.dumps(v)) for k, v in document[name].items()}
+    return orjson.dumps(document)
 
 
 def _by_path(rows: Rows) -> dict[str, list[Resource]]:

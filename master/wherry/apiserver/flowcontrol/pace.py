@@ -1,0 +1,65 @@
+"""Keeps the turns of the event loop short, so that Leases and heartbeats overtake other requests.
+
+The event loop runs all that is ready before it reads sockets again, and a write needs several such
+turns. If 600 requests began in one turn, each step of a Lease's renewal would wait for all of them.
+So only a few begin in each turn and the others wait in order. Leases and node status never wait.
+
+The gRPC library accepts one call of a method in two or three turns, however many wait.
+Beside 16 REST clients, gRPC would get one request in twenty. So for some turns after each accepted
+call only one request begins, and the next call that waits is accepted soon.
+"""
+
+import asyncio
+from collections import deque
+from typing import Final
+
+from wherry.api.kinds import LEASE
+from wherry.apiserver.verbs import Attributes
+
+PER_TURN: Final = 16
+"""Enough for the store to commit writes in groups."""
+_SHORT_TURNS: Final = 8
+
+
+def goes_first(asked: Attributes) -> bool:
+    """Tell whether a request is about one Lease, or the status of a node."""
+    if asked.resource == LEASE.plural:
+        return asked.group == LEASE.group and bool(asked.name or asked.verb == "create")
+    return asked.resource == "nodes" and asked.subresource == "status"
+
+
+class Pace:
+    """Lets `PER_TURN` requests begin in each turn of the event loop."""
+
+    def __init__(self) -> None:
+        self._begun = 0
+        self._short_turns = 0
+        self._waiting: deque[asyncio.Future[None]] = deque()
+
+    def call_accepted(self) -> None:
+        """Keep the next turns short, because more gRPC calls may wait."""
+        self._short_turns = _SHORT_TURNS
+
+    @property
+    def _most(self) -> int:
+        return 1 if self._short_turns else PER_TURN
+
+    async def begin(self) -> None:
+        """Return when the request may begin."""
+        if self._begun >= self._most:
+            self._waiting.append(turn := asyncio.get_running_loop().create_future())
+            await turn
+            return
+        if not self._begun:
+            asyncio.get_running_loop().call_soon(self._next_turn)
+        self._begun += 1
+
+    def _next_turn(self) -> None:
+        self._begun = 0
+        self._short_turns = max(0, self._short_turns - 1)
+        while self._waiting and self._begun < self._most:
+            if not (turn := self._waiting.popleft()).cancelled():
+                turn.set_result(None)
+                self._begun += 1
+        if self._begun:
+            asyncio.get_running_loop().call_soon(self._next_turn)

@@ -1,0 +1,182 @@
+"""Long work leaves turns of the event loop to other requests, and Leases take theirs first."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable
+from typing import Any, TypeVar
+
+import orjson
+import pytest
+import rest_world
+import widgets
+import yaml
+from open_gate import OpenGate
+from registry_world import World, in_world
+
+from wherry.api import kinds
+from wherry.api.errors import ConflictError, InvalidError
+from wherry.apiserver.audit.event import Record
+from wherry.apiserver.serving.filters import Filters
+from wherry.apiserver.verbs import Action, Attributes, Context, User
+from wherry.client.api import PatchType
+from wherry.kinds.catalogue import BUILT_IN
+
+T = TypeVar("T")
+RULES = 40
+MAPS = "/api/v1/namespaces/a/configmaps"
+
+
+async def turns(work: Awaitable[T]) -> tuple[int, T]:
+    """Return how often another task ran during some work, and the work's result."""
+    task, count = asyncio.ensure_future(work), -1
+    while not task.done():
+        await asyncio.sleep(0)
+        count += 1
+    return count, task.result()
+
+
+def ruled(last: str = "true") -> dict[str, Any]:
+    texts = [*(f"self != {n}" for n in range(RULES)), last]
+    fields = {
+        f"f{n}": {"type": "integer", "x-kubernetes-validations": [{"rule": text}]}
+        for n, text in enumerate(texts)
+    }
+    return widgets.version(orjson.dumps({"type": "object", "properties": fields}).decode())
+
+
+def test_rules_are_compiled_one_in_each_turn() -> None:
+    async def story(w: World) -> None:
+        crd = widgets.definition(ruled())
+        assert (await turns(w.api.create(widgets.CRD, orjson.dumps(crd))))[0] > RULES
+        await asyncio.sleep(1)
+        assert (await turns(widgets.make(w, "first", spec={"f1": 0})))[0] > RULES
+        assert (await turns(widgets.make(w, "second", spec={"f1": 0})))[0] < RULES
+
+        async def refused() -> None:
+            change = orjson.dumps({"spec": {"versions": [ruled("self.")]}})
+            with pytest.raises(InvalidError, match=rf"f{RULES}\].*compilation failed"):
+                await w.api.patch(widgets.CRD, crd["metadata"]["name"], change)
+
+        assert (await turns(refused()))[0] > RULES
+
+    in_world(story)
+
+
+def test_each_broken_rule_of_many_on_one_value_is_named() -> None:
+    async def story(w: World) -> None:
+        rules = [{"rule": f"self != {n % 10}", "message": f"<{n}>"} for n in range(21)]
+        schema = {"type": "integer", "x-kubernetes-validations": rules}
+        await widgets.define(w, widgets.version(orjson.dumps(schema).decode()))
+        await widgets.make(w, spec=10)
+        with pytest.raises(InvalidError) as refusal:
+            await widgets.make(w, "b", spec=0)
+        assert [c.message.split()[-1] for c in refusal.value.causes] == ["<0>", "<10>", "<20>"]
+
+    in_world(story)
+
+
+def test_a_list_of_a_custom_kind_is_converted_in_steps() -> None:
+    async def story(w: World) -> None:
+        await widgets.define(w)
+        for n in range(30):
+            await widgets.make(w, f"w{n}", spec={"text": "x" * 40_000})
+        count, page = await turns(w.api.list(widgets.V1))
+        assert (len(page.items), count >= 29) == (30, True)
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(
+    ("accept", "field"),
+    [
+        ("application/yaml", "items"),
+        ("application/json;as=Table;v=v1;g=meta.k8s.io", "rows"),
+        ("application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io", "items"),
+    ],
+)
+def test_lists_are_rendered_in_steps(accept: str, field: str) -> None:
+    async def story(w: rest_world.World) -> None:
+        for n in range(499):
+            data = {"open": "a\n\n", "dots": "b\n...\n"}
+            w.verbs.objects["configmaps", "a", f"n{n}"] = rest_world.MAP | {"data": data}
+        count, answer = await turns(w.get(MAPS, accept=accept))
+        listed = yaml.load(bytes(answer.body), yaml.CSafeLoader)
+        assert (len(listed[field]), count >= 9) == (500, True)
+        if accept == "application/yaml":
+            assert listed == rest_world.content(await w.get(MAPS))
+
+    rest_world.in_world(story)
+
+
+def test_a_large_object_is_read_and_written_as_yaml_beside_the_loop() -> None:
+    async def story(w: rest_world.World) -> None:
+        lines = "".join(f"  k{n}: v\n" for n in range(3000))
+        body = f"metadata: {{name: large}}\ndata:\n{lines}".encode()
+        assert (await turns(w.ask("POST", MAPS, body, content_type="application/yaml")))[0] > 0
+        count, answer = await turns(w.get(f"{MAPS}/large", accept="application/yaml"))
+        assert (lines.encode() in bytes(answer.body), count > 0) == (True, True)
+
+    rest_world.in_world(story)
+
+
+def test_a_refused_apply_names_a_hundred_conflicts_and_counts_the_rest() -> None:
+    async def apply(w: World, manager: str) -> None:
+        data = {f"k{n}": manager for n in range(3000)}
+        body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": data}
+        ctx = Context(User("admin", ("system:masters",)), field_manager=manager)
+        action = Action("patch", BUILT_IN[kinds.CONFIG_MAP], "default", "a")
+        await w.registry.patch(ctx, action, body, PatchType.APPLY)
+
+    async def story(w: World) -> None:
+        await apply(w, "one")
+        with pytest.raises(ConflictError, match=r"(?s)3000 conflicts: .*\nand 2900 more$") as said:
+            await apply(w, "other")
+        assert len(said.value.causes) == 100
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(
+    "urgent",
+    [
+        Attributes("update", "coordination.k8s.io", "v1", "leases", name="a"),
+        Attributes("patch", "", "v1", "nodes", name="a", subresource="status"),
+    ],
+)
+def test_leases_and_heartbeats_begin_before_a_crowd(urgent: Attributes) -> None:
+    filters, begun = Filters(OpenGate()), list[Attributes]()
+
+    async def enter(asked: Attributes) -> None:
+        await filters.enter(Record(asked), User("a", ()), ())
+        begun.append(asked)
+
+    async def main() -> None:
+        crowd = [Attributes("create", "", "v1", "pods", namespace=str(n)) for n in range(200)]
+        tasks = [asyncio.ensure_future(enter(asked)) for asked in (*crowd, urgent)]
+        await asyncio.sleep(0)
+        tasks[100].cancel()
+        await asyncio.wait(tasks)
+        assert begun == [*crowd[:16], urgent, *crowd[16:100], *crowd[101:]]
+
+    asyncio.run(main())
+
+
+def test_a_dead_webhook_is_logged_once_in_ten_minutes(caplog: pytest.LogCaptureFixture) -> None:
+    hook = {
+        "name": "dead.example.test",
+        "failurePolicy": "Ignore",
+        "sideEffects": "None",
+        "admissionReviewVersions": ["v1"],
+        "clientConfig": {"service": {"namespace": "default", "name": "missing"}},
+        "rules": [{k: ["*"] for k in ("apiGroups", "apiVersions", "resources", "operations")}],
+    }
+
+    async def story(w: World) -> None:
+        await w.create(kinds.VALIDATING_WEBHOOK_CONFIGURATION, name="dead", webhooks=[hook])
+        for n in range(20):
+            await asyncio.sleep(50)
+            await w.create(kinds.CONFIG_MAP, "default", name=f"m{n}")
+
+    with caplog.at_level(logging.WARNING):
+        in_world(story)
+    assert len([r for r in caplog.records if "dead.example.test" in r.getMessage()]) == 2
