@@ -11,8 +11,15 @@ Each connection has a limit of memory of its own, but ten thousand of them could
 machine's. When the total exceeds its limit, the connections are closed whose clients have kept the
 server waiting for longest. Clients that are slow for a moment only are spared, until the total is
 twice the limit.
+
+Large answers do not take the total above its limit: they wait in order until there is room, and a
+client that reads one is never cut off. Example, with 256 MB: of ten lists of 60 MB, three are sent
+at once and the next begins when enough of these is taken. One answer counts for at most a quarter of
+the limit, so that a list of any size can be sent. While answers wait, a client that has taken nothing
+for five seconds loses its place and its connection.
 """
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Protocol
@@ -21,6 +28,9 @@ from wherry.http.message import Limits, Request
 
 _READS = ("GET", "HEAD")
 _PATIENCE_S: Final = 1.0
+_QUEUE_PATIENCE_S: Final = 5.0
+_QUEUED: Final = 4
+"""Answers that wait may be so many times the limit; most of a list is shared with the watch cache."""
 _ROOM: Final = 0.9
 """Above the limit, connections are cut down to this share of it, so that cuts are rare."""
 
@@ -32,6 +42,7 @@ class Deadlines:
         self._limits = limits
         self._idle_since = now
         self._answered = False
+        self._sending = False
         self._headers_since: float | None = None
         self._body_since: float | None = None
         self._stalled_since: float | None = None
@@ -55,8 +66,13 @@ class Deadlines:
     def answered(self, now: float) -> None:
         """Note the end of an answer."""
         self._answered = True
+        self._sending = False
         self._idle_since = now
         self._handled_since = None
+
+    def sending(self) -> None:
+        """Note that a large answer begins: the server waits for its client only while that stalls."""
+        self._sending = True
 
     def stalled(self, now: float) -> None:
         """Note that the client does not read its answer."""
@@ -69,7 +85,8 @@ class Deadlines:
     def holding_since(self) -> float:
         """Return since when the connection's memory is held for its client."""
         begun = (self._stalled_since, self._headers_since, self._body_since)
-        return min((at for at in begun if at is not None), default=self._idle_since)
+        otherwise = math.inf if self._sending else self._idle_since
+        return min((at for at in begun if at is not None), default=otherwise)
 
     def waiting_since(self) -> float:
         """Return since when a client without a pending answer has sent nothing complete."""
@@ -150,6 +167,10 @@ class Holdings:
     def __init__(self, most_bytes: int) -> None:
         self._most = most_bytes
         self._holders: set[Holder] = set()
+        self._queue: dict[Callable[[], None], int] = {}
+        """What wakes each waiting answer, and its size."""
+        self.largest = most_bytes // 4
+        """The most that one large answer counts for."""
         self._looked_at = float("-inf")
         self.bytes = 0
         self.cut = 0
@@ -167,16 +188,51 @@ class Holdings:
             self._holders.discard(holder)
         if grown > 0 and self.bytes > self._most:
             self._make_room(now)
+        elif grown < 0 and self._queue:
+            self._wake_first()
+
+    def enqueue(self, wake: Callable[[], None], size: int) -> bool:
+        """Let a large answer wait until `is_due`; False if too many wait. It must `leave`."""
+        size = min(size, self.largest)
+        if sum(self._queue.values()) + size > _QUEUED * self._most:
+            return False
+        self._queue[wake] = size
+        return True
+
+    def is_due(self, wake: Callable[[], None], now: float) -> bool:
+        """Tell whether a waiting answer is the first and has room; closes stalled connections."""
+        first, size = next(iter(self._queue.items()))
+        if first != wake:
+            return False
+        if not self._fits(size):
+            self._cut_down(_ROOM * self._most - size, latest=now - _QUEUE_PATIENCE_S)
+        return self._fits(size)
+
+    def leave(self, wake: Callable[[], None]) -> None:
+        """End the wait of an answer."""
+        del self._queue[wake]
+        if self._queue:
+            self._wake_first()
+
+    def _fits(self, size: int) -> bool:
+        return self.bytes + size <= _ROOM * self._most
+
+    def _wake_first(self) -> None:
+        wake, size = next(iter(self._queue.items()))
+        if self._fits(size):
+            wake()
 
     def _make_room(self, now: float) -> None:
         urgent = self.bytes > 2 * self._most
         if not urgent and self._looked_at == now:
             return  # the order changes only when the clock moves on
         self._looked_at = now
-        latest = now if urgent else now - _PATIENCE_S
+        self._cut_down(_ROOM * self._most, latest=now if urgent else now - _PATIENCE_S)
+
+    def _cut_down(self, size: float, *, latest: float) -> None:
         waiting = sorted((one.holding_since(), -one.held, id(one), one) for one in self._holders)
         for since, _, _, one in waiting:
-            if since > latest or self.bytes <= _ROOM * self._most:
+            if since > latest or self.bytes <= size:
                 break
             self.cut += 1
             self.cut_bytes += one.held

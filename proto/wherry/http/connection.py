@@ -47,11 +47,11 @@ from wherry.pki.tls import presented
 from wherry.process.name import new_uid
 
 log = logging.getLogger(__name__)
-_GZIP_SLICE_BYTES = 128 * 1024
 OUT_OF_TIME: Final = "Timeout: request did not complete within the allotted timeout"
 _INBOX_BYTES = 256 * 1024
 _SMALL_BYTES = 16 * 1024
 _LINGER_S = 1.0
+_SLICES_PER_TURN = 4
 
 
 class _Wakeup:
@@ -98,6 +98,10 @@ class Output:
             return 0
         return self._unsent + self._transport.get_write_buffer_size()
 
+    def reserve(self, size: int) -> None:
+        """Count an answer as held before it is sent."""
+        self._unsent = size
+
     def pause(self, now: float) -> None:
         """Note that the client does not keep up."""
         if self._writable is None:
@@ -135,9 +139,11 @@ class Output:
             return
         self._unsent = len(head) + len(body)
         try:
-            for piece in encode.slices(head, body):
+            for count, piece in enumerate(encode.slices(head, body), 1):
                 self._unsent -= len(piece)
                 await self.write(piece)
+                if count % _SLICES_PER_TURN == 0:
+                    await asyncio.sleep(0)  # a fast client never makes `write` wait
         finally:
             self._unsent = 0
 
@@ -295,6 +301,8 @@ class Connection(asyncio.Protocol):
         self._ending = False
         self._task: asyncio.Task[None] | None = None
         self._continue_due = False
+        self._large = False
+        """Whether the answer under way has to wait for room, or has got it."""
         self._wakeup = _Wakeup()
         self._upgraded: Upgraded | None = None
         self._deadlines = Deadlines(host.limits, host.now)
@@ -370,7 +378,10 @@ class Connection(asyncio.Protocol):
         """Report the memory held for this client; small complete requests do not count."""
         size = 0
         if not self._output.closing:
-            size = self._parser.held + self._queued_bytes() + self._output.held
+            size = self._output.held
+            if self._large:
+                size = min(size, self._host.holdings.largest)
+            size += self._parser.held + self._queued_bytes()
         if size != self.held:
             self._host.holdings.hold(self, size, self._host.now)
 
@@ -411,6 +422,8 @@ class Connection(asyncio.Protocol):
         """Cut the connection if a deadline has passed; called about every second."""
         if self._deadlines.overdue(now):
             self._transport.abort()
+        elif self._large:
+            self._wakeup.wake()
         elif self._handling.active:
             if self._task is not None:
                 self._handling.check(now, self._task)
@@ -514,11 +527,13 @@ class Connection(asyncio.Protocol):
             finally:
                 if reply.ended is not None:
                     reply.ended()
+        if len(reply.body) > self._limits.large_bytes and request.method == "GET":
+            reply = await self._when_there_is_room(reply)
         close = reply.close or request.upgrade or self._closing(request)
         body = reply.body
         extra: encode.Headers = (("Audit-Id", request.audit_id),)
         if len(body) > self._limits.gzip_bytes and encode.wants_gzip(request, reply):
-            body = await _compress(bytes(body))
+            body = await _compress(body)
             extra = (*extra, *encode.GZIPPED)
         head = encode.response_head(
             reply,
@@ -529,9 +544,29 @@ class Connection(asyncio.Protocol):
             http_1_0=request.http_1_0,
         )
         await self._output.send(head, b"" if request.method == "HEAD" else body)
+        self._large = False
         if self.held:
             self._hold()
         return not close
+
+    async def _when_there_is_room(self, response: Response) -> Response:
+        """Return a large answer once it may be sent, or 429 after the time-out of a request."""
+        host, wake = self._host, self._wakeup.wake
+        until = host.now + self._limits.request_s
+        if not host.holdings.enqueue(wake, len(response.body)):
+            return _no_room()
+        self._large = True
+        try:
+            while not host.holdings.is_due(wake, host.now):
+                if self._output.lost or host.now > until:
+                    return _no_room()
+                await self._wakeup.wait()
+            self._deadlines.sending()
+            self._output.reserve(len(response.body))
+            self._hold()
+            return response
+        finally:
+            host.holdings.leave(wake)
 
     def _closing(self, request: Request) -> bool:
         return not request.keep_alive or self._host.draining or self._ending
@@ -594,13 +629,18 @@ class Connection(asyncio.Protocol):
             log.exception("an upgraded connection broke off")
 
 
-async def _compress(body: bytes) -> bytes:
+def _no_room() -> Response:
+    why = "too many large answers are being sent; try again later, or list in pages with limit"
+    return status_response(TooManyRequestsError(why, retry_after_s=1))
+
+
+async def _compress(body: bytes | Pieces) -> bytes:
     """Gzip at the fastest level, letting others run between slices of a large body."""
     gzip = zlib.compressobj(1, zlib.DEFLATED, 31)
-    out = []
-    for at in range(0, len(body), _GZIP_SLICE_BYTES):
-        if at:
+    out: list[bytes] = []
+    for piece in encode.slices(b"", body):
+        if out:
             await asyncio.sleep(0)
-        out.append(gzip.compress(body[at : at + _GZIP_SLICE_BYTES]))
+        out.append(gzip.compress(piece))
     out.append(gzip.flush())
     return b"".join(out)

@@ -46,6 +46,8 @@ class Limits:
     connections: int = 10_000
     held_bytes: int = 256 * 1024 * 1024
     """Of all connections: requests not complete or waiting, answers not taken; see `bounds.Holdings`."""
+    large_bytes: int = 1024 * 1024
+    """A larger answer to a GET waits until there is room for it in `held_bytes`."""
     handshake_s: float = 10.0
     header_s: float = 10.0
     """From the first byte of a request to the end of its headers (slowloris)."""
