@@ -255,6 +255,7 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
         bootstrap=Bootstrap(registry, own, bootstrap_config, rng=rng).run,
         rng=rng,
         audit=audit,
+        warning=space.problem,
     )
     for name in server.checks():
         runtime.health.add_check(name, partial(_check, server, name))

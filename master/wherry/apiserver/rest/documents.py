@@ -56,6 +56,7 @@ class Documents:
         openapi: OpenAPI documents; they are computed at first use, beside the event loop.
         clock: For `Expires`.
         checks: Readiness: by name what is wrong, "" if nothing is.
+        warning: Why writes fail, for `/readyz`; None if they do not.
         issuer: Whose tokens can be verified by what is published here; None: nobody's.
         address: `host:port` under which strangers reach us.
     """
@@ -67,6 +68,7 @@ class Documents:
         *,
         clock: Clock,
         checks: Checks,
+        warning: Callable[[], str | None] = lambda: None,
         issuer: TokenIssuer | None = None,
         address: str = "",
     ) -> None:
@@ -74,6 +76,7 @@ class Documents:
         self._openapi = openapi
         self._clock = clock
         self._checks = checks
+        self._warning = warning
         # Other services read the issuer's documents at its URL, and only by https.
         self._issuer = issuer if issuer and issuer.url.startswith("https://") else None
         self._address = address
@@ -111,7 +114,9 @@ class Documents:
 
     def _health(self, name: str, rest: Sequence[str], query: Query) -> Response:
         checks = {PING: "", **self._checks()}
-        return single("/".join(rest), checks) if rest else health(name, checks, query)
+        if rest:
+            return single("/".join(rest), checks)
+        return health(name, checks, query, self._warning() or "")
 
     def _issuer_document(self, path: str) -> Response:
         """Answer what strangers verify ServiceAccount tokens with (OpenID Connect discovery)."""

@@ -129,6 +129,7 @@ class ApiServer:
         rng: Spreads the ends of watches out, chooses among endpoints of a proxied Service, and
             names requests (`Audit-Id`); without one, watches last as long as their clients.
         audit: Gets every request of both listeners.
+        warning: Why writes fail, for `/readyz`; None if they do not.
     """
 
     def __init__(
@@ -144,6 +145,7 @@ class ApiServer:
         metrics: Metrics | None = None,
         rng: Random | None = None,
         audit: AuditLog | None = None,
+        warning: Callable[[], str | None] = lambda: None,
     ) -> None:
         self._config = config
         self._store = store
@@ -160,6 +162,7 @@ class ApiServer:
             MergedOpenApi(catalogue, self._aggregator.discovered),
             clock=clock,
             checks=self.checks,
+            warning=warning,
             issuer=TokenIssuer(tokens) if tokens.signing_key is not None else None,
             address=f"{config.advertise_address or config.bind_address}:{config.secure_port}",
         )
