@@ -11,13 +11,13 @@ from wherry.api.times import parse_time
 from wherry.controllers.csr import DENIED, FAILED, has
 from wherry.controllers.framework import (
     NOTHING,
-    Delete,
     Environment,
     Index,
     Result,
     Source,
     own_key,
 )
+from wherry.controllers.guarded import delete
 from wherry.controllers.views import SigningRequest
 
 SETTLED_S: Final = 3600.0
@@ -48,5 +48,4 @@ class CSRCleanerController:
         left_s = until(csr) - env.now
         if left_s > 0:
             return Result(again_s=left_s)
-        meta = csr.metadata
-        return Result([Delete(CERTIFICATE_SIGNING_REQUEST, "", meta.name, meta.uid)])
+        return Result([delete(CERTIFICATE_SIGNING_REQUEST, csr.metadata)])

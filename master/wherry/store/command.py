@@ -135,8 +135,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         )
         upkeep = Upkeep(replica, disk, flags.quota_backend_bytes, memory_limit_bytes())
         local = f"unix://{flags.socket}"
-        listen = [local, flags.listen_client_rpc] if flags.listen_client_rpc else [local]
-        server = StoreServer(replica, network, listen)
+        server = StoreServer(replica, network, [local, *filter(None, [flags.listen_client_rpc])])
         register(replica)
         upkeep.register(runtime.health)
         store = StoreClient([local], network, runtime.rng)
@@ -149,6 +148,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             clock=runtime.clock,
             rng=runtime.rng,
         )
+        runtime.health.add_problem("snapshots", saving.problem)
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(server.run())

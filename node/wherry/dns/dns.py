@@ -32,6 +32,7 @@ from wherry.dns.upstream import Upstream
 from wherry.dns.zone import SERVICE_NAME_LABEL, ServiceRecord, service_record
 from wherry.host.file import File
 from wherry.host.thread import HostError
+from wherry.process.trouble import Trouble
 
 log = logging.getLogger(__name__)
 
@@ -87,6 +88,7 @@ class Dns:
         self._config_map = ConfigMapWatch(api, settings, self._configure, clock=clock, rng=rng)
         self._live = False
         self._dirty = asyncio.Event()
+        self._saving = Trouble(log, "the last known state is saved again")
         self._services = Informer(api, kinds.SERVICE, Service, rng=rng)
         self._slices = Informer(api, kinds.ENDPOINT_SLICE, EndpointSlice, rng=rng)
         self._slices.add_index("service", _service_of)
@@ -176,8 +178,10 @@ class Dns:
             data = msgspec.json.encode(self.resolver.records())
             if data != self._state.load():
                 self._state.save(data)
+            self._saving.succeeded()
         except HostError as error:
-            log.warning("last known state not saved: %s", error)
+            self._saving.failed(f"last known state not saved: {error}")
+            self._dirty.set()
 
 
 def _service_of(one: EndpointSlice) -> list[str]:

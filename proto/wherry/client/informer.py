@@ -25,6 +25,8 @@ from wherry.client.api import Api, EventType, WatchEvent
 from wherry.client.backoff import Backoff
 
 log = logging.getLogger(__name__)
+_OBJECTS_PER_TURN = 500
+"""The listeners of a large kind take seconds for a list, and a leader must renew its Lease."""
 
 
 class HasMetadata(Protocol):
@@ -153,8 +155,10 @@ class Informer(Generic[T]):
                 break
         for key in [key for key in self.items if key not in fresh]:
             self._set(key, None)
-        for key, obj in fresh.items():
+        for count, (key, obj) in enumerate(fresh.items(), 1):
             self._set(key, obj)
+            if count % _OBJECTS_PER_TURN == 0:
+                await asyncio.sleep(0)
         self.revision = page.revision
         self.synced.set()
         self._succeeded()

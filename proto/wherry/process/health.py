@@ -79,7 +79,11 @@ class Health:
             async with asyncio.timeout(_READ_S):
                 head = await reader.readuntil(b"\r\n\r\n")
                 parts = head.split(b"\r\n", 1)[0].decode("latin-1").split(" ")
-                code, kind, body = self.answer(parts[1] if len(parts) > 1 else "")
+                target = parts[1] if len(parts) > 1 else ""
+                if target.startswith("/metrics"):  # a second, with hundreds of custom kinds
+                    code, kind, body = await asyncio.to_thread(self.answer, target)
+                else:
+                    code, kind, body = self.answer(target)
                 reason = {200: "OK", 404: "Not Found", 503: "Service Unavailable"}[code]
                 writer.write(
                     f"HTTP/1.1 {code} {reason}\r\nContent-Type: {kind}\r\n"

@@ -171,3 +171,19 @@ def test_an_object_that_does_not_fit_the_view_stays_as_last_known(caplog) -> Non
 
     virtual_loop.run(main())
     assert "'d/never': Expected `str`, got `int` - at `$.spec.nodeName`" in caplog.text
+
+
+def test_other_tasks_run_while_a_large_list_passes_the_listeners() -> None:
+    async def main() -> None:
+        api = Flaky()
+        for number in range(1200):
+            await api.create(POD, pod(f"p{number}"), "d")
+        informer, counts = Informer(api, POD, Pod, rng=Random(1)), set()
+        task = asyncio.ensure_future(informer.run())
+        while not informer.synced.is_set():
+            counts.add(len(informer.items))
+            await asyncio.sleep(0)
+        task.cancel()
+        assert counts == {0, 500, 1000}
+
+    virtual_loop.run(main())
