@@ -21,6 +21,7 @@ from wherry.dns.listener import AtOnce, Handler
 from wherry.dns.message import build_query
 from wherry.dns.upstream import NoUpstream, Upstream
 from wherry.host.file import MemoryFile
+from wherry.host.thread import HostError
 
 WEB = "web.ns.svc.cluster.local"
 
@@ -174,6 +175,27 @@ def test_what_was_known_last_is_answered_while_every_master_is_dead() -> None:
             await asyncio.sleep(10)
             assert stranger.not_ready()
             assert (await ask(stranger)).header.rcode == 2, "unknown is not absent"
+
+    run(main())
+
+
+def test_a_file_that_could_not_be_written_is_written_later(caplog) -> None:
+    class Full(MemoryFile):
+        full = True
+
+        def save(self, data: bytes) -> None:
+            if self.full:
+                raise HostError("No space left on device")
+            super().save(data)
+
+    async def main() -> None:
+        api, state = FakeApi(VirtualClock()), Full()
+        await add_service(api)
+        async with running(component(api, state)):
+            await asyncio.sleep(60)
+            state.full = False
+            await until(lambda: state.data is not None)
+        assert caplog.text.count("not saved") == 1
 
     run(main())
 
