@@ -18,6 +18,7 @@ from wherry.pki.subject import KeyPair
 from wherry.process.client import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
+from wherry.process.memory import collect_regularly
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.text import decode
 
@@ -209,6 +210,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             config, api, clock=runtime.clock, rng=runtime.rng, acting_as=api.acting_as
         )
         runtime.health.add_check("caches", manager.not_ready)
+        collect_regularly()
         try:
             await manager.run()
         finally:

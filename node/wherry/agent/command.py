@@ -31,6 +31,7 @@ from wherry.pki.tls import TlsFiles, server_context
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import PORT, Flag, with_flags
+from wherry.process.memory import collect_regularly
 from wherry.process.reload import CertificateReload
 from wherry.process.run import ProcessOptions, Runtime, run
 
@@ -186,6 +187,7 @@ async def _reloading(
     run: Callable[[], Awaitable[None]], context: ssl.SSLContext | None, files: TlsFiles
 ) -> None:
     """Run the agent, and reload certificates when their files change."""
+    collect_regularly()
     async with asyncio.TaskGroup() as tasks:
         reload = None if context is None else CertificateReload(context, files)
         reloading = None if reload is None else tasks.create_task(reload.run())

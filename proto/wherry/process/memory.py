@@ -6,8 +6,10 @@ the heap at once, and the kernel faults it in again, page by page, for the next 
 the cost of a list of 5,000 pods.
 """
 
+import asyncio
 import ctypes
 import gc
+import time
 from typing import Any, Final
 
 _TRIM_THRESHOLD: Final = -1  # mallopt(3)
@@ -16,6 +18,8 @@ _LARGEST_MMAP_THRESHOLD: Final = 32 << 20
 _MOST_LET_GO: Final = 64 << 20
 _REST_SWEEPS: Final = 15
 """How much later the rest of a storm is given back: longer than a handshake may last."""
+_COLLECT_S: Final = 60.0
+_COLLECT_SHARE: Final = 0.002
 
 
 def _find(name: str) -> Any:
@@ -33,6 +37,22 @@ def give_back() -> None:
     """Return freed memory to the system; takes some 10 ms for 100 MB."""
     if _trim is not None:
         _trim(0)
+
+
+def collect_regularly(after_s: float = _COLLECT_S) -> None:
+    """Have the running loop free reference cycles every minute, or as often as takes 0.2 % of the time.
+
+    A cancelled watch is such a cycle, and holds buffers of gRPC that Python does not count. In a
+    quiet process the collector by itself would come after hours.
+    """
+
+    def collect() -> None:
+        began_s = time.thread_time()
+        gc.collect()
+        give_back()
+        collect_regularly(max(_COLLECT_S, (time.thread_time() - began_s) / _COLLECT_SHARE))
+
+    asyncio.get_running_loop().call_later(after_s, collect)
 
 
 class Turnover:
