@@ -50,6 +50,8 @@ from wherry.controllers.owner_graph import OwnerGraph, owner_uids
 from wherry.controllers.ownership import without_owners
 from wherry.kinds.catalogue import KINDS
 
+_UNSEEN_S: Final = 30.0
+"""When to ask again for an owner that only the API server shows."""
 FOREGROUND: Final = "foregroundDeletion"
 ORPHAN: Final = "orphan"
 _REMEMBERED: Final = 500
@@ -296,7 +298,18 @@ class GarbageCollector:
         if not kind.namespaced and (lost := self._namespaced_owners(env.caches, meta)):
             return Result([_misplaced(kind, meta, ref) for ref in lost])
         owners = [await self._state(env, meta, ref) for ref in meta.owner_references]
-        return reconcile(kind, meta, owners, _dependents(env.caches, self._graph, meta))
+        result = reconcile(kind, meta, owners, _dependents(env.caches, self._graph, meta))
+        if any(self._is_unseen(env.caches, meta, ref) for ref in meta.owner_references):
+            return Result(result.actions, again_s=result.again_s or _UNSEEN_S)
+        return result
+
+    def _is_unseen(self, caches: Caches, meta: ObjectMeta, ref: OwnerReference) -> bool:
+        """Tell whether the cache of an owner's kind lacks it.
+
+        An owner may come and go between two lists of its informer; no event then wakes its dependents.
+        """
+        kind, owner = self._cached(caches, meta, ref)
+        return kind is not None and owner is None
 
     async def _left(self, env: Environment, meta: ObjectMeta) -> list[Dependent]:
         """Return the dependents of an object that is being deleted.
