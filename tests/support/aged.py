@@ -3,6 +3,7 @@
 CI lives it at scale 1 (`aged_client.py`); `scripts/soak aged` at ten times that, with an upgrade.
 """
 
+import os
 import subprocess
 import sys
 import time
@@ -20,9 +21,10 @@ CLIENT = Path(__file__).with_name("aged_client.py")
 
 @dataclass(frozen=True)
 class Cost:
-    """Of one step: its duration, and the peaks of memory of one machine's processes, added up."""
+    """Of one step: its duration, the CPU time of all processes, and one machine's peak memory."""
 
     seconds: float
+    cpu_s: float
     memory_mb: float
 
 
@@ -31,6 +33,7 @@ class Life:
 
     def __init__(self, three: Machines, scale: int) -> None:
         self._machines = three
+        three.patience_s *= scale
         self._scale = scale
         self._archive = three.data("backup.tar")
         self.costs: dict[str, Cost] = {}
@@ -81,6 +84,8 @@ class Life:
     def _up(self, name: str, python: Path | str = sys.executable) -> None:
         flags = ("--name", "m1", "--address", self._machines.address(name))
         self._machines.up(name, *flags, "--nodes", str(NODES * self._scale), python=python)
+        if self.costs:  # hollow nodes start their pods anew, which belongs to this step
+            self._client("quiet", name)
 
     def _command(self, name: str, verb: str, *flags: str) -> None:
         directory = str(self._machines.data(name))
@@ -103,14 +108,24 @@ class Life:
 
     @contextmanager
     def _step(self, step: str, name: str) -> Iterator[None]:
-        began = time.perf_counter()
+        began, before_s = time.perf_counter(), self._cpu_s()
         yield
         peaks = sum(map(_peak_kib, self._machines.processes(name)))
-        self.costs[step] = cost = Cost(time.perf_counter() - began, peaks * 1024 / 1e6)
+        self.costs[step] = cost = Cost(
+            time.perf_counter() - began, self._cpu_s() - before_s, peaks * 1024 / 1e6
+        )
         print(
-            f"scale {self._scale}: {step}: {cost.seconds:.1f} s, {cost.memory_mb:.0f} MB",
+            f"scale {self._scale}: {step}: {cost.seconds:.1f} s, {cost.cpu_s:.1f} s of CPU, {cost.memory_mb:.0f} MB",
             flush=True,
         )
+
+    def _cpu_s(self) -> float:
+        """Return the CPU time of the commands that have ended, and of the machines that run."""
+        machines, ended = self._machines, os.times()
+        pids = [pid for name in machines.running for pid in machines.processes(name)]
+        stats = (Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split() for pid in pids)
+        ticks = sum(int(stat[11]) + int(stat[12]) for stat in stats)
+        return ticks / os.sysconf("SC_CLK_TCK") + ended.children_user + ended.children_system
 
 
 def _peak_kib(pid: int) -> int:

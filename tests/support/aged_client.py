@@ -1,6 +1,6 @@
 """The user of an aged cluster; `aged.py` runs it on a master's machine.
 
-python aged_client.py fill|check|running ADDRESS PKI-DIRECTORY SCALE
+python aged_client.py fill|check|running|quiet ADDRESS PKI-DIRECTORY SCALE
 
 Scale 1 is 30 MB in each of Secrets, pods and a custom kind, and 100 definitions. Every object follows
 from its number, so `check` needs no record of what `fill` wrote.
@@ -8,6 +8,7 @@ from its number, so `check` needs no record of what `fill` wrote.
 
 import asyncio
 import base64
+import contextlib
 import http.client
 import ssl
 import sys
@@ -22,7 +23,8 @@ from urllib.parse import urlencode
 import orjson
 
 from wherry.api import kinds
-from wherry.api.errors import NotFoundError
+from wherry.api.errors import ExpiredError, NotFoundError
+from wherry.client.api import EventType
 from wherry.client.grpc_api import GrpcApi
 
 NAMESPACE = "aged"
@@ -124,6 +126,21 @@ async def running(api: GrpcApi) -> None:
             await asyncio.sleep(0.5)
 
 
+async def quiet(api: GrpcApi) -> None:
+    """Wait until no pod has changed for five seconds."""
+    while True:
+        revision = (await api.list(kinds.POD, NAMESPACE, limit=1)).revision
+        await asyncio.sleep(5)
+        with contextlib.suppress(ExpiredError):
+            try:
+                async with asyncio.timeout(2):
+                    async for batch in api.watch(kinds.POD, NAMESPACE, revision=revision):
+                        if any(event.type is not EventType.BOOKMARK for event in batch):
+                            break
+            except TimeoutError:
+                return
+
+
 async def check(api: GrpcApi, rest: http.client.HTTPSConnection, scale: int) -> None:
     """Read everything over gRPC, and in kubectl's pages over REST while the kind is written to."""
     for heap in heaps(scale):
@@ -162,6 +179,8 @@ async def main(verb: str, address: str, pki: Path, scale: int) -> None:
             await fill(api, scale)
         elif verb == "running":
             await running(api)
+        elif verb == "quiet":
+            await quiet(api)
         else:
             await check(api, http.client.HTTPSConnection(address, 6443, context=tls), scale)
     finally:

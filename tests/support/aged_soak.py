@@ -13,6 +13,9 @@ import released
 from aged import Life
 from master_hosts import machines
 
+NOISE = 1.5
+"""Of CPU time: a linear step has the data's factor give or take this, a quadratic one its square."""
+
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
@@ -28,12 +31,12 @@ def main() -> int:
             life.live(filled_by=python)
             faults += life.complaints()
     small, large = (life.costs for life in lives)
-    print(f"\n{scale} times the data{'':12}   time  memory")
+    print(f"\n{scale} times the data{'':12}    CPU  memory")
     for step in list(small)[1:]:  # the first is the release's
-        times = large[step].seconds / small[step].seconds
+        times = large[step].cpu_s / small[step].cpu_s
         memory = large[step].memory_mb / small[step].memory_mb
         print(f"{step:28} {times:6.1f}x {memory:6.1f}x")
-        if max(times, memory) > scale:
+        if max(times / NOISE, memory) > scale:
             faults.append(f"{step}: grows faster than the data")
     print("\n".join(faults) or "holds")
     if not faults:

@@ -31,6 +31,7 @@ class Machines:
         self._hosts = hosts
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         self._loads: list[Load] = []
+        self.patience_s = UP_S
 
     def data(self, name: str) -> Path:
         return self._directory / name
@@ -51,7 +52,9 @@ class Machines:
 
     def run(self, name: str, *words: str) -> "subprocess.CompletedProcess[str]":
         argv = self.argv(name, *words)
-        return subprocess.run(argv, capture_output=True, text=True, timeout=180, check=False)
+        return subprocess.run(
+            argv, capture_output=True, text=True, timeout=self.patience_s, check=False
+        )
 
     def done(self, name: str, *words: str) -> str:
         """Run a command of Wherry on a machine that must succeed."""
@@ -73,7 +76,7 @@ class Machines:
             until(
                 lambda: "logs are in" in self.log(name) or process.poll() is not None,
                 f"wherry up on {name}",
-                timeout_s=UP_S,
+                timeout_s=self.patience_s,
             )
             assert process.poll() is None, self.log(name)
 
