@@ -299,9 +299,8 @@ class GarbageCollector:
             return Result([_misplaced(kind, meta, ref) for ref in lost])
         owners = [await self._state(env, meta, ref) for ref in meta.owner_references]
         result = reconcile(kind, meta, owners, _dependents(env.caches, self._graph, meta))
-        if any(self._is_unseen(env.caches, meta, ref) for ref in meta.owner_references):
-            return Result(result.actions, again_s=result.again_s or _UNSEEN_S)
-        return result
+        unseen = any(self._is_unseen(env.caches, meta, ref) for ref in meta.owner_references)
+        return Result(result.actions, again_s=result.again_s or _UNSEEN_S) if unseen else result
 
     def _is_unseen(self, caches: Caches, meta: ObjectMeta, ref: OwnerReference) -> bool:
         """Tell whether the cache of an owner's kind lacks it.

@@ -94,6 +94,19 @@ def test_dependents_go_when_the_deletion_of_their_owner_is_seen_after_its_defini
     with_late_caches(story, "garbagecollector")
 
 
+def test_dependents_go_although_no_watch_ever_showed_their_owner() -> None:
+    async def story(w: World, late: LateApi) -> None:
+        await define(w)
+        await asyncio.sleep(1)
+        late.frozen.add(V1)
+        await make(w, "b", kinds.SECRET, metadata=owned_by(owner := await make(w)))
+        assert await left(w, kinds.SECRET) == ["b"]
+        await w.api.delete(V1, owner["metadata"]["name"], "default")
+        assert await left(w, kinds.SECRET, after_s=60) == []
+
+    with_late_caches(story, "garbagecollector")
+
+
 def test_dependents_of_a_kind_that_was_just_defined_are_orphaned_too() -> None:
     async def story(w: World, late: LateApi) -> None:
         late.frozen.add(CRD)

@@ -1,13 +1,15 @@
 """What `wherry.process.memory` asks of the C library, seen from outside by page faults."""
 
+import asyncio
 import gc
 import subprocess
 import sys
 import weakref
 
 import pytest
+import virtual_loop
 
-from wherry.process.memory import Turnover
+from wherry.process.memory import Turnover, collect_regularly
 
 PROGRAM = """
 import resource
@@ -71,5 +73,20 @@ def test_what_ends_soon_after_much_is_given_back_later_and_nothing_after_that() 
         for _ in range(100):
             turnover.sweep()
         assert after() is not None
+    finally:
+        gc.enable()
+
+
+def test_cycles_are_collected_again_and_again_in_a_process_that_allocates_nothing() -> None:
+    async def main() -> None:
+        collect_regularly()
+        for _ in range(2):
+            circle = weakref.ref(Circle())
+            while circle() is not None:
+                await asyncio.sleep(60)
+
+    gc.disable()
+    try:
+        virtual_loop.run(main())
     finally:
         gc.enable()
