@@ -109,8 +109,8 @@ def test_a_configuration_with_a_flag_that_nobody_knows(command: str, tmp_path: P
         ("role: [cook]\n", "'cook' is not one of 'master', 'node'"),
         ("ephemeral: perhaps\n", "'perhaps' is not a valid boolean"),
         ("[1, 2]\n", "expected a mapping of flags to values"),
-        ("nodes: [1\n", "line 2: expected ',' or ']', but got '<stream end>'"),
-        ("\x00", "special characters are not allowed"),
+        ("nodes: [1\n", "line 2: did not find expected ',' or ']'"),
+        ("\x00", "control characters are not allowed"),
     ],
 )
 def test_configurations_that_cannot_be_read(text: str, words: str, tmp_path: Path) -> None:
