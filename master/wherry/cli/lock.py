@@ -32,7 +32,7 @@ _LOOK_S: Final = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """Who has a data directory; `pid` is 0 where DIR/lock does not tell.
+    """The process that holds a data directory; `pid` is 0 where DIR/lock does not tell.
 
     Attributes:
         command: As `wherry up`.
@@ -120,7 +120,7 @@ def locked(directory: Path, command: str, *, wait_s: float = LEFTOVERS_S) -> Ite
 
 
 def holder(directory: Path) -> Holder | None:
-    """Return who has a data directory, None if nobody does; writes nothing."""
+    """Return the process that holds a data directory, None if it is free; writes nothing."""
     if (found := _living(directory)) is not None:
         return found
     return Holder() if _is_locked(directory) or _store_answers(directory) else None
