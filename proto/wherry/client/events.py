@@ -42,7 +42,6 @@ MESSAGE_BYTES: Final = 1024
 class _Series:
     name: str
     count: int
-    first: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,10 +53,14 @@ class _Recorded:
     at_s: float
 
     @property
-    def series(self) -> tuple[str, ...]:
-        """Return what repeats of this event have in common."""
-        about = (self.ref.get(part, "") for part in ("kind", "namespace", "name", "uid"))
-        return (*about, self.type, self.reason, self.message)
+    def series(self) -> int:
+        """Return the key that repeats of this event share."""
+        return hash((_object_key(self.ref), self.type, self.reason, self.message))
+
+
+def _object_key(ref: dict[str, Any]) -> int:
+    """Return a hash: names and messages as keys would keep megabytes of deleted objects alive."""
+    return hash(tuple(ref.get(part, "") for part in ("kind", "namespace", "name", "uid")))
 
 
 def reference(obj: Any) -> dict[str, Any]:
@@ -106,8 +109,8 @@ class EventRecorder:
         self._queue: deque[_Recorded] = deque()
         self._dropping = False  # one warning, until the queue has been empty
         self._wake = asyncio.Event()
-        self._series: OrderedDict[tuple[str, ...], _Series] = OrderedDict()
-        self._allowances: OrderedDict[tuple[str, ...], tuple[float, float]] = OrderedDict()
+        self._series: OrderedDict[int, _Series] = OrderedDict()
+        self._allowances: OrderedDict[int, tuple[float, float]] = OrderedDict()
 
     def event(self, ref: dict[str, Any], type_: str, reason: str, message: str) -> None:
         """Record one event; `type_` is Normal or Warning. Never blocks."""
@@ -125,7 +128,7 @@ class EventRecorder:
 
     def _allowed(self, ref: dict[str, Any]) -> bool:
         """Take one event from the object's rate limit; `_allowances` holds the rest and its time."""
-        key = tuple(str(ref.get(part, "")) for part in ("kind", "namespace", "name", "uid"))
+        key = _object_key(ref)
         now_s = self._clock.monotonic()
         left, since_s = self._allowances.pop(key, (float(_OBJECT_BURST), now_s))
         left = min(_OBJECT_BURST, left + (now_s - since_s) / _OBJECT_REFILL_S)
@@ -148,7 +151,7 @@ class EventRecorder:
 
     async def _write_gathered(self) -> None:
         await asyncio.sleep(self._gather_s)
-        by_series: dict[tuple[str, ...], list[_Recorded]] = {}
+        by_series: dict[int, list[_Recorded]] = {}
         for _ in range(min(len(self._queue), _MOST_GATHERED)):
             entry = self._queue.popleft()
             by_series.setdefault(entry.series, []).append(entry)
@@ -200,6 +203,6 @@ class EventRecorder:
             "reportingInstance": self._host,
         }
         await self._api.create(EVENT, orjson.dumps(body), namespace)
-        self._series[key] = _Series(name, 1, now)
+        self._series[key] = _Series(name, 1)
         if len(self._series) > _REMEMBERED:
             self._series.popitem(last=False)
