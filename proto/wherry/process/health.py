@@ -78,18 +78,19 @@ class Health:
         try:
             async with asyncio.timeout(_READ_S):
                 head = await reader.readuntil(b"\r\n\r\n")
-                parts = head.split(b"\r\n", 1)[0].decode("latin-1").split(" ")
-                target = parts[1] if len(parts) > 1 else ""
-                if target.startswith("/metrics"):  # a second, with hundreds of custom kinds
-                    code, kind, body = await asyncio.to_thread(self.answer, target)
-                else:
-                    code, kind, body = self.answer(target)
-                reason = {200: "OK", 404: "Not Found", 503: "Service Unavailable"}[code]
-                writer.write(
-                    f"HTTP/1.1 {code} {reason}\r\nContent-Type: {kind}\r\n"
-                    f"Content-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode()
-                    + body
-                )
+            parts = head.split(b"\r\n", 1)[0].decode("latin-1").split(" ")
+            target = parts[1] if len(parts) > 1 else ""
+            if target.startswith("/metrics"):  # a second, with hundreds of custom kinds
+                code, kind, body = await asyncio.to_thread(self.answer, target)
+            else:
+                code, kind, body = self.answer(target)
+            reason = {200: "OK", 404: "Not Found", 503: "Service Unavailable"}[code]
+            writer.write(
+                f"HTTP/1.1 {code} {reason}\r\nContent-Type: {kind}\r\n"
+                f"Content-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode()
+                + body
+            )
+            async with asyncio.timeout(_READ_S):
                 await writer.drain()
         except (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             log.debug("health connection dropped")
