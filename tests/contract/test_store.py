@@ -12,7 +12,6 @@ from store_world import StoreWorld
 from virtual_loop import VirtualClock, run
 
 from wherry.api.errors import TooLargeError
-from wherry.store.entry import LeaseExistsError
 from wherry.store.kv import (
     CompactedError,
     Compare,
@@ -34,6 +33,7 @@ from wherry.store.kv import (
     prefix_end,
 )
 from wherry.store.memory import MemoryStore
+from wherry.store.mvcc.entry import LeaseExistsError
 from wherry.store.paging import pages
 
 Body = Callable[[Store], Awaitable[None]]

@@ -25,7 +25,7 @@ from wherry.api.kinds import CONFIG_MAP, NAMESPACE
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.verbs import User
 from wherry.client.api import EventType
-from wherry.store.etcd_client import EtcdStore
+from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Range
 
 pytestmark = [

@@ -32,14 +32,14 @@ from wherry.apiserver.serving.space import MonitoredStore, SpaceMonitor
 from wherry.apiserver.verbs import User
 from wherry.client.grpc_api import GrpcApi
 from wherry.process.health import fetch, problems
-from wherry.store.client import StoreClient
-from wherry.store.etcd_client import EtcdStore
+from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put
-from wherry.store.net import Sockets
+from wherry.store.quota.space import ESSENTIAL
+from wherry.store.quota.upkeep import Upkeep
 from wherry.store.raft.disk import Directory
-from wherry.store.space import ESSENTIAL
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
 from wherry.store.tools.inspection import inspect
-from wherry.store.upkeep import Upkeep
 from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 pytestmark = pytest.mark.integration

@@ -18,9 +18,9 @@ from wherry.cli.cluster_file import FILE_NAME, ClusterFile, format_cluster
 from wherry.cli.layout import Host
 from wherry.cli.main import wherry
 from wherry.cli.plan import ports_from
-from wherry.store.client import StoreClient
 from wherry.store.kv import Put
-from wherry.store.net import Sockets
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
 
 pytestmark = pytest.mark.integration
 HIDDEN = b"dGhlIHBhc3N3b3Jk"

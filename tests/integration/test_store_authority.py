@@ -10,8 +10,8 @@ from renewed_files import renew
 
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.clock import SystemClock
-from wherry.store.net import Connection, Sockets
-from wherry.store.peer_trust import PeerTrust
+from wherry.store.rpc.net import Connection, Sockets
+from wherry.store.rpc.peer_trust import PeerTrust
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("real_loop")]
 

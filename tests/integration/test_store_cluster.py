@@ -9,9 +9,9 @@ import pytest
 from store_process import Processes, cluster
 from store_recorder import TRIES, leader
 
-from wherry.store.client import StoreClient
 from wherry.store.kv import Put, Range
-from wherry.store.net import Sockets
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
 
 pytestmark = pytest.mark.integration
 

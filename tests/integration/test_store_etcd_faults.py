@@ -12,7 +12,7 @@ from ports import claim
 from store_recorder import recording
 
 from wherry.api.errors import UnavailableError
-from wherry.store.etcd_client import EtcdStore
+from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put
 
 pytestmark = [

@@ -19,8 +19,8 @@ from store_recorder import TRIES
 from wherry.api.errors import UnavailableError
 from wherry.pki.tls import client_context
 from wherry.process.clock import SystemClock
-from wherry.store.client import StoreClient
 from wherry.store.kv import Range
+from wherry.store.rpc.client import StoreClient
 from wherry.wire.etcd import rpc_pb2 as m
 from wherry.wire.etcd import rpc_pb2_grpc
 

@@ -8,15 +8,15 @@ from random import Random
 import pytest
 
 from wherry.process.clock import SystemClock
-from wherry.store.client import StoreClient
 from wherry.store.kv import Compare, Put, Range, Target
-from wherry.store.membership import cluster_id
-from wherry.store.net import Sockets
-from wherry.store.peer import NetworkLink
+from wherry.store.members.membership import cluster_id
 from wherry.store.raft.disk import Directory
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.replica import Replica
-from wherry.store.server import StoreServer
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.peer import NetworkLink
+from wherry.store.rpc.server import StoreServer
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("real_loop")]
 

@@ -7,8 +7,8 @@ import pytest
 from store_process import Processes
 
 from wherry.api.errors import UnavailableError
-from wherry.store.client import StoreClient
 from wherry.store.kv import Put, Range
+from wherry.store.rpc.client import StoreClient
 
 pytestmark = pytest.mark.integration
 

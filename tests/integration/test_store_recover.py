@@ -15,8 +15,8 @@ from ports import claim
 from store_process import Processes, cluster
 
 from wherry.api.errors import UnavailableError
-from wherry.store.client import StoreClient
 from wherry.store.kv import CompactedError, Put, Range
+from wherry.store.rpc.client import StoreClient
 
 pytestmark = pytest.mark.integration
 

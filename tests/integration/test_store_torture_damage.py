@@ -12,8 +12,8 @@ import store_process
 from store_process import Processes, cluster
 from store_recorder import TRIES, leader, recording
 
-from wherry.store.client import StoreClient
 from wherry.store.kv import Put, Range
+from wherry.store.rpc.client import StoreClient
 
 pytestmark = pytest.mark.integration
 KEYS = 600

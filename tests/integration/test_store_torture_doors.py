@@ -15,9 +15,9 @@ from wherry.pki.certificates import issue
 from wherry.pki.subject import Subject
 from wherry.pki.tls import client_context
 from wherry.process.clock import SystemClock
-from wherry.store.client import StoreClient
-from wherry.store.etcd_client import EtcdStore
+from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Range
+from wherry.store.rpc.client import StoreClient
 
 pytestmark = pytest.mark.integration
 

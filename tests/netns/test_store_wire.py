@@ -9,10 +9,10 @@ import pytest
 from store_process import Processes, cluster
 
 from wherry.pki.tls import client_context
-from wherry.store.client import StoreClient
-from wherry.store.etcd_client import EtcdStore
+from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Range
-from wherry.store.net import Sockets
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
 
 pytestmark = pytest.mark.netns
 SECRET = b"correct-horse-battery-staple"

@@ -8,7 +8,7 @@ from random import Random
 from store_process import Processes
 
 from wherry.api.errors import UnavailableError
-from wherry.store.etcd_client import EtcdStore
+from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Range
 
 

@@ -30,9 +30,9 @@ from store_world import StoreWorld
 from virtual_loop import run
 
 from wherry.api.errors import UnavailableError
-from wherry.store.compaction import Compaction
 from wherry.store.kv import Put
-from wherry.store.membership import Configuration
+from wherry.store.members.membership import Configuration
+from wherry.store.mvcc.compaction import Compaction
 from wherry.store.raft.message import Message
 from wherry.store.replica import Replica
 
@@ -82,7 +82,7 @@ class Outcome:
     unknown: int = 0
     reads: int = 0
     probed: int = 0
-    shown: int = 0  # how often somebody's page (`page.py`) told a revision when it was looked at
+    shown: int = 0  # how often somebody's page (`rpc/shared_revision.py`) told a revision when it was looked at
     renewals: int = 0
     watched: int = 0
     terms: int = 0

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from wherry.store.entry import Outcome
 from wherry.store.kv import Event, KeyValue
-from wherry.store.mvcc import MvccState
+from wherry.store.mvcc.entry import Outcome
+from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.machine import Restorer, View
 
 

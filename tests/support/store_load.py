@@ -17,7 +17,6 @@ from store_history import Canon
 from store_world import StoreWorld
 
 from wherry.api.errors import UnavailableError
-from wherry.store.client import StoreClient
 from wherry.store.kv import (
     CompactedError,
     Compare,
@@ -31,6 +30,7 @@ from wherry.store.kv import (
     Target,
 )
 from wherry.store.replica import Replica
+from wherry.store.rpc.client import StoreClient
 
 KEYS = ("/k/0", "/k/1", "/k/2")
 PAIR = ("/p/0", "/p/1")  # always written together

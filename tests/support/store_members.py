@@ -8,8 +8,8 @@ from store_numbers import HistoryMachine
 from store_sim import SimCluster, SimDisk, SimMember
 from virtual_loop import until
 
-from wherry.store.join import told
-from wherry.store.membership import (
+from wherry.store.members.join import told
+from wherry.store.members.membership import (
     AddMember,
     Change,
     Configuration,

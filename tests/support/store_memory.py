@@ -5,8 +5,8 @@ from random import Random
 
 from store_sim import SimDisk
 
-from wherry.store.membership import Configuration
-from wherry.store.mvcc import MvccState
+from wherry.store.members.membership import Configuration
+from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.link import Receiver
 from wherry.store.raft.machine import RaftConfig

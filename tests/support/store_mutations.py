@@ -19,9 +19,10 @@ from pysyncobj.syncobj import SyncObj
 from store_fuzz import Plan, fuzz
 from store_world import StoreWorld
 
-from wherry.store import membership
-from wherry.store.entry import Command, Done, Origin, Outcome
-from wherry.store.mvcc import MvccState
+from wherry.store.members import membership
+from wherry.store.mvcc.entry import Command, Done, Origin, Outcome
+from wherry.store.mvcc.state_machine import MvccState
+from wherry.store.mvcc.watch import Watcher, WatchHub
 from wherry.store.raft import core, record, snapshot, wal
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import RaftCore, Vouch
@@ -29,7 +30,6 @@ from wherry.store.raft.match import Append, Matched, Reject
 from wherry.store.raft.node import RaftNode
 from wherry.store.raft.wal import Wal
 from wherry.store.replica import Replica
-from wherry.store.watch import Watcher, WatchHub
 
 SEEDS = 60  # every mutation without a scenario is caught in more than a third of them
 

@@ -9,7 +9,7 @@ import hashlib
 from collections.abc import Callable
 from random import Random
 
-from wherry.store.membership import Configuration
+from wherry.store.members.membership import Configuration
 from wherry.store.raft.link import Receiver
 from wherry.store.raft.message import Message, decode, encode
 

@@ -12,8 +12,8 @@ from store_faults import Fault
 from store_world import StoreWorld
 
 from wherry.api.errors import UnavailableError
-from wherry.store.join import told
-from wherry.store.membership import (
+from wherry.store.members.join import told
+from wherry.store.members.membership import (
     AddMember,
     Change,
     Configuration,

@@ -25,7 +25,7 @@ from store_network import SimNetwork
 from store_sim import SimDisk
 from store_world import StoreWorld
 
-from wherry.store.membership import Configuration
+from wherry.store.members.membership import Configuration
 from wherry.store.raft import message as msg
 from wherry.store.raft.machine import Lost
 from wherry.store.raft.record import HARD, records

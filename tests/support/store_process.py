@@ -21,10 +21,10 @@ from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.clock import SystemClock
-from wherry.store.client import StoreClient
-from wherry.store.etcd_client import EtcdStore
+from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Range, Store
-from wherry.store.net import Connection, Handler, Sockets
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Connection, Handler, Sockets
 
 
 @dataclass(frozen=True, slots=True)

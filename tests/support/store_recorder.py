@@ -24,8 +24,6 @@ from linearizability import MAX_STEPS, Operation, check
 from store_process import Processes
 
 from wherry.api.errors import UnavailableError
-from wherry.store.client import StoreClient
-from wherry.store.entry import SessionExpiredError
 from wherry.store.kv import (
     Compare,
     DeleteRange,
@@ -36,6 +34,8 @@ from wherry.store.kv import (
     Store,
     Target,
 )
+from wherry.store.mvcc.entry import SessionExpiredError
+from wherry.store.rpc.client import StoreClient
 
 REGISTERS: Final = 5
 _PAUSE_S: Final = 0.02  # the most between two requests of a client: tests share two cores

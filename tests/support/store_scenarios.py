@@ -12,10 +12,10 @@ from store_three import node, three, write
 from store_world import StoreWorld
 from virtual_loop import run, until
 
-from wherry.store.entry import NOBODY, Expire, Grant, Revoke, encode_command
 from wherry.store.kv import Put
-from wherry.store.membership import AddMember, RemoveMember
-from wherry.store.mvcc import MvccState
+from wherry.store.members.membership import AddMember, RemoveMember
+from wherry.store.mvcc.entry import NOBODY, Expire, Grant, Revoke, encode_command
+from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import Vouch
 from wherry.store.raft.machine import Lost

@@ -14,7 +14,7 @@ import hashlib
 from collections.abc import Sequence
 from random import Random
 
-from wherry.store.net import Accept, Connection, Handler, Identity, Listener
+from wherry.store.rpc.net import Accept, Connection, Handler, Identity, Listener
 
 
 class SimStreams:
@@ -23,7 +23,9 @@ class SimStreams:
         self.delay_s = delay_s
         self.listeners: dict[tuple[str, str], Accept] = {}  # (host or "", endpoint)
         self.connections: set[SimConnection] = set()
-        self.pages: dict[str, int] = {}  # what the store on a host shows to it (`page.py`)
+        self.pages: dict[
+            str, int
+        ] = {}  # what the store on a host shows to it (`rpc/shared_revision.py`)
         self._cut: set[frozenset[str]] = set()
         self._made = 0
         self.trace = hashlib.sha256()  # of every frame, and when it was sent

@@ -22,15 +22,15 @@ from store_sim import CrashError, SimDisk
 from store_streams import SimStreams
 from virtual_loop import VirtualClock
 
-from wherry.store.client import StoreClient
-from wherry.store.compaction import Compaction
-from wherry.store.membership import Configuration, initial
-from wherry.store.peer import NetworkLink
+from wherry.store.members.membership import Configuration, initial
+from wherry.store.mvcc.compaction import Compaction
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.machine import Joined, RaftConfig
 from wherry.store.raft.wal import SEGMENT_BYTES
 from wherry.store.replica import Replica
-from wherry.store.server import StoreServer
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.peer import NetworkLink
+from wherry.store.rpc.server import StoreServer
 
 SOCKET = "unix:///store.sock"
 

@@ -37,11 +37,11 @@ from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.scheduler.component import Scheduler, SchedulerConfig
-from wherry.store.client import StoreClient
 from wherry.store.raft.link import Receiver
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.replica import Replica
-from wherry.store.server import StoreServer
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.server import StoreServer
 
 Main = Callable[[Life], Coroutine[Any, Any, None]]
 MASTER_PROCESSES: Final = ("store", "apiserver", "scheduler", "controller-manager")

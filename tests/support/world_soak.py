@@ -38,7 +38,7 @@ from world_users import User
 from world_verdict import Ledger, Verdict
 
 from wherry.api import kinds
-from wherry.store.mvcc import MvccState
+from wherry.store.mvcc.state_machine import MvccState
 
 FAULTS_A_SEED: Final = 250
 SETTLE_S: Final = 120.0

@@ -1,4 +1,4 @@
-"""`wherry.store.net.Network` on the simulated wires: ordered streams that take time and break."""
+"""`wherry.store.rpc.net.Network` on the simulated wires: ordered streams that take time and break."""
 
 import asyncio
 from collections.abc import Sequence
@@ -6,10 +6,10 @@ from typing import Final
 
 from world_net import Life, Network
 
-from wherry.store.membership import Configuration
-from wherry.store.net import Accept, Connection, Handler, Identity
+from wherry.store.members.membership import Configuration
 from wherry.store.raft.link import Receiver
 from wherry.store.raft.message import Message
+from wherry.store.rpc.net import Accept, Connection, Handler, Identity
 
 APISERVER: Final = Identity("system:apiserver", ("system:masters",))
 BREAK_S: Final = 3.0

@@ -24,10 +24,10 @@ from wherry.cli.status_report import format_bytes
 from wherry.pki.request import belongs
 from wherry.process.clock import SystemClock
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
-from wherry.store.client import StoreClient
-from wherry.store.net import Sockets
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.wal import SEGMENT_BYTES
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
 from wherry.store.tools import archive
 from wherry.store.tools.files import in_use
 from wherry.store.tools.stopped import Stopped

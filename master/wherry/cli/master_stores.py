@@ -10,9 +10,9 @@ from wherry.cli.cluster_file import ClusterFile
 from wherry.cli.masters import masters_of
 from wherry.cli.plan import at
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.store.client import StoreClient
-from wherry.store.membership import MemberInfo
-from wherry.store.net import Sockets
+from wherry.store.members.membership import MemberInfo
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
 
 ANSWER_S: Final = 3.0
 """A store that is up answers within this time, though it may not have a majority."""

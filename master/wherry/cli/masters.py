@@ -14,7 +14,7 @@ from enum import Enum
 
 from wherry.cli.layout import Host
 from wherry.cli.plan import at
-from wherry.store.membership import AddMember, MemberInfo, PromoteMember, UpdateMember
+from wherry.store.members.membership import AddMember, MemberInfo, PromoteMember, UpdateMember
 
 
 class Standing(Enum):

@@ -16,7 +16,7 @@ from wherry.api.errors import ConfigError, UnavailableError
 from wherry.cli.layout import Host
 from wherry.cli.masters import Standing, masters_of, moved, next_step
 from wherry.client.backoff import Backoff
-from wherry.store.membership import NOT_IN_SYNC, Change, MemberError, MemberInfo
+from wherry.store.members.membership import NOT_IN_SYNC, Change, MemberError, MemberInfo
 
 log = logging.getLogger(__name__)
 LOOK_S: Final = 3.0

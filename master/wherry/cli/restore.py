@@ -36,7 +36,7 @@ from wherry.cli.restore_plan import Restored, first_revision, is_outside, restor
 from wherry.process.clock import SystemClock
 from wherry.process.files import atomic_write, sync_directory
 from wherry.process.flags import DIRECTORY, FILE, with_flags
-from wherry.store import membership
+from wherry.store.members import membership
 from wherry.store.tools import rebuild, stopped
 from wherry.store.tools.files import held
 from wherry.store.tools.inspection import load

@@ -25,9 +25,9 @@ from wherry.client.grpc_api import GrpcApi
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.process.flags import DIRECTORY, FILE, with_flags
 from wherry.process.text import read_text
-from wherry.store.client import StoreClient
 from wherry.store.kv import CompactedError, Range
-from wherry.store.net import Sockets
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

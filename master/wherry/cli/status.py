@@ -36,7 +36,7 @@ from wherry.pki.tls import TlsFiles
 from wherry.process import health
 from wherry.process.clock import SystemClock
 from wherry.process.flags import DIRECTORY, with_flags
-from wherry.store.snapshot_schedule import Schedule, format_name, parse_name
+from wherry.store.backup.schedule import Schedule, format_name, parse_name
 
 _ASKS: Final = 3
 """How often a silent process is asked: a busy one may need more than one probe's time."""

@@ -71,9 +71,9 @@ from wherry.process.flags import DIRECTORY, Flag, with_flags
 from wherry.process.health import not_ready
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.supervisor import STOP_ALL_S, Child, Supervisor
-from wherry.store.client import StoreClient
-from wherry.store.net import Sockets
-from wherry.store.snapshot_flags import SnapshotFlags
+from wherry.store.backup.flags import SnapshotFlags
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
 
 log = logging.getLogger(__name__)
 _DISPENSABLE: Final = ("overlay", "dns")

@@ -16,28 +16,28 @@ from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
 from wherry.process.memory import give_back
 from wherry.process.run import ProcessOptions, Runtime, run
-from wherry.store.client import StoreClient
-from wherry.store.compaction import Compaction
-from wherry.store.etcd import EtcdServer
-from wherry.store.etcd_door import EtcdOptions
-from wherry.store.join import join
-from wherry.store.membership import cluster_id
-from wherry.store.memory_limit import memory_limit_bytes
+from wherry.store.backup.flags import SnapshotFlags
+from wherry.store.backup.saver import ScheduledSnapshots
+from wherry.store.etcd.server import EtcdServer
+from wherry.store.etcd.service import EtcdOptions
+from wherry.store.members.join import join
+from wherry.store.members.membership import cluster_id
 from wherry.store.metrics import register
-from wherry.store.net import Sockets, parse_cluster
-from wherry.store.page import RevisionPage, page_beside
-from wherry.store.peer import NetworkLink
-from wherry.store.peer_trust import PeerTrust
+from wherry.store.mvcc.compaction import Compaction
+from wherry.store.quota.memory_limit import memory_limit_bytes
+from wherry.store.quota.upkeep import Upkeep
 from wherry.store.raft.disk import CorruptError, Directory
 from wherry.store.raft.machine import Joined, RaftConfig
 from wherry.store.raft.record import identity
-from wherry.store.renewal import keep_renewed
 from wherry.store.replica import Replica
-from wherry.store.scheduled_snapshots import ScheduledSnapshots
-from wherry.store.server import StoreServer
-from wherry.store.snapshot_flags import SnapshotFlags
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets, parse_cluster
+from wherry.store.rpc.peer import NetworkLink
+from wherry.store.rpc.peer_trust import PeerTrust
+from wherry.store.rpc.renewal import keep_renewed
+from wherry.store.rpc.server import StoreServer
+from wherry.store.rpc.shared_revision import RevisionPage, page_beside
 from wherry.store.tools.command import StoreCommand
-from wherry.store.upkeep import Upkeep
 
 _TIDY_S: Final = 2.0
 _TIDY_AT_MOST: Final = 5  # of these it waits for the end of a sweep

@@ -8,8 +8,8 @@ they are compacted.
 Values are structs, for millions are made: one costs an eighth of a dataclass, and half as much to encode.
 
 `Store` has three implementations, held to one contract suite: the Raft store over its
-socket (`wherry.store.client`), the state machine in this process (`wherry.store.memory`),
-and a real etcd v3 cluster (`wherry.store.etcd_client`).
+socket (`wherry.store.rpc.client`), the state machine in this process (`wherry.store.memory`),
+and a real etcd v3 cluster (`wherry.store.etcd.client`).
 """
 
 from collections.abc import AsyncIterator, Sequence

@@ -9,7 +9,16 @@ from collections.abc import AsyncIterator, Sequence
 
 from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError
-from wherry.store.entry import (
+from wherry.store.kv import (
+    Compare,
+    LeaseNotFoundError,
+    Op,
+    Range,
+    RangeResult,
+    TxnResult,
+    WatchBatch,
+)
+from wherry.store.mvcc.entry import (
     NOBODY,
     Command,
     Compact,
@@ -25,18 +34,9 @@ from wherry.store.entry import (
     transaction,
     txn_result,
 )
-from wherry.store.kv import (
-    Compare,
-    LeaseNotFoundError,
-    Op,
-    Range,
-    RangeResult,
-    TxnResult,
-    WatchBatch,
-)
-from wherry.store.lessor import Lessor
-from wherry.store.mvcc import MvccState
-from wherry.store.watch import WatchHub
+from wherry.store.mvcc.lessor import Lessor
+from wherry.store.mvcc.state_machine import MvccState
+from wherry.store.mvcc.watch import WatchHub
 
 
 class MemoryStore:

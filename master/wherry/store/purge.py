@@ -16,7 +16,7 @@ from functools import partial
 from typing import Final
 
 from wherry.api.errors import UnavailableError
-from wherry.store.entry import Forget, encode_command
+from wherry.store.mvcc.entry import Forget, encode_command
 from wherry.store.raft.machine import Lost
 from wherry.store.replica import Replica
 

@@ -20,9 +20,16 @@ from random import Random
 import msgspec
 
 from wherry.api.clock import Clock
-from wherry.store import rpc
-from wherry.store.compaction import Compaction, Compactor
-from wherry.store.entry import (
+from wherry.store.members.changes import Members, MovedReply, members_answer
+from wherry.store.members.membership import (
+    AddMember,
+    MemberInfo,
+    PromoteMember,
+    RemoveMember,
+    UpdateMember,
+)
+from wherry.store.mvcc.compaction import Compaction, Compactor
+from wherry.store.mvcc.entry import (
     DISK_FULL,
     NO_SPACE,
     NOBODY,
@@ -40,23 +47,10 @@ from wherry.store.entry import (
     encode_command,
     validate,
 )
-from wherry.store.lessor import Lessor
-from wherry.store.members import Members, MovedReply, members_answer
-from wherry.store.membership import (
-    AddMember,
-    MemberInfo,
-    PromoteMember,
-    RemoveMember,
-    UpdateMember,
-)
-from wherry.store.mvcc import MvccState
-from wherry.store.question import Questions, index_answer, lease_answer, lost, result_answer
-from wherry.store.raft.core import MembersReply, Vouch
-from wherry.store.raft.disk import Disk
-from wherry.store.raft.link import PeerLink
-from wherry.store.raft.machine import Lost, RaftConfig
-from wherry.store.raft.node import RaftNode
-from wherry.store.space import (
+from wherry.store.mvcc.lessor import Lessor
+from wherry.store.mvcc.state_machine import MvccState
+from wherry.store.mvcc.watch import WatchHub
+from wherry.store.quota.space import (
     Quota,
     Shortage,
     Space,
@@ -64,7 +58,13 @@ from wherry.store.space import (
     snapshot_room_bytes,
     worth_compacting,
 )
-from wherry.store.watch import WatchHub
+from wherry.store.raft.core import MembersReply, Vouch
+from wherry.store.raft.disk import Disk
+from wherry.store.raft.link import PeerLink
+from wherry.store.raft.machine import Lost, RaftConfig
+from wherry.store.raft.node import RaftNode
+from wherry.store.rpc import messages
+from wherry.store.rpc.forwarding import Questions, index_answer, lease_answer, lost, result_answer
 
 log = logging.getLogger(__name__)
 _STEP_S = 0.1  # of the housekeeping ...
@@ -72,10 +72,16 @@ _IDLE_STEP_S = 0.5  # ... when there is nothing that it would have to be in time
 _PROPOSE_AGAIN_S = 1.0  # an Expire or Compact that got lost is proposed again
 _HISTORY_S = 3.0  # near the quota, history is kept for at least so long: watchers catch up
 
-_QUESTIONS = rpc.Propose | rpc.ReadIndex | rpc.KeepAlive | rpc.LeaseGet | rpc.ChangeMembers
+_QUESTIONS = (
+    messages.Propose
+    | messages.ReadIndex
+    | messages.KeepAlive
+    | messages.LeaseGet
+    | messages.ChangeMembers
+)
 OutcomeReply = Callable[[Outcome | Lost], None]
 IndexReply = Callable[[int | Lost], None]
-LeaseReply = Callable[[rpc.LeaseState | Lost | None], None]
+LeaseReply = Callable[[messages.LeaseState | Lost | None], None]
 
 
 class Replica:
@@ -91,7 +97,7 @@ class Replica:
         quota: How much may be held.
         free_bytes: Looks how much the disk has left; None: it is taken to be enough.
         publish: Takes the current revision whenever that changes, before anybody is answered;
-            0 unless this member is the only one that can make another (`page.py`).
+            0 unless this member is the only one that can make another (`rpc/shared_revision.py`).
     """
 
     def __init__(
@@ -205,10 +211,10 @@ class Replica:
             self.node.propose(command, reply)
             return
 
-        def answered(answer: rpc.Between | Lost) -> None:
-            reply(answer.outcome if isinstance(answer, rpc.Result) else lost(answer))
+        def answered(answer: messages.Between | Lost) -> None:
+            reply(answer.outcome if isinstance(answer, messages.Result) else lost(answer))
 
-        self._questions.ask(lambda number: rpc.Propose(number, command), answered)
+        self._questions.ask(lambda number: messages.Propose(number, command), answered)
 
     def _refused(self, command: Command, reply: OutcomeReply) -> bool:
         """Answer a command for which there is no space; return whether it is one."""
@@ -232,13 +238,15 @@ class Replica:
             self.node.read_index(reply)
             return
 
-        def answered(answer: rpc.Between | Lost) -> None:
-            if isinstance(answer, rpc.Index):
+        def answered(answer: messages.Between | Lost) -> None:
+            if isinstance(answer, messages.Index):
                 self.node.when_applied(answer.index, reply)
             else:
                 reply(lost(answer))
 
-        self._questions.ask(lambda number: rpc.ReadIndex(number, self.node.vouching_term), answered)
+        self._questions.ask(
+            lambda number: messages.ReadIndex(number, self.node.vouching_term), answered
+        )
 
     def lease(self, lease: int, reply: LeaseReply, *, renew: bool) -> None:
         """Look at a lease, or renew it; `reply` gets None when there is no such lease.
@@ -250,15 +258,15 @@ class Replica:
             self.node.read_index(lambda index: self._lease_here(lease, index, reply, renew=renew))
             return
 
-        def answered(answer: rpc.Between | Lost) -> None:
-            if isinstance(answer, rpc.LeaseState):
+        def answered(answer: messages.Between | Lost) -> None:
+            if isinstance(answer, messages.LeaseState):
                 reply(answer)
-            elif isinstance(answer, rpc.Failed) and answer.code == rpc.LEASE_NOT_FOUND:
+            elif isinstance(answer, messages.Failed) and answer.code == messages.LEASE_NOT_FOUND:
                 reply(None)
             else:
                 reply(lost(answer))
 
-        kind = rpc.KeepAlive if renew else rpc.LeaseGet
+        kind = messages.KeepAlive if renew else messages.LeaseGet
         self._questions.ask(lambda number: kind(number, lease), answered)
 
     def _lease_here(self, lease: int, index: int | Lost, reply: LeaseReply, *, renew: bool) -> None:
@@ -273,12 +281,12 @@ class Replica:
             return
         if renew:
             self._lessor.renew(lease, one, now)
-        reply(rpc.LeaseState(0, one.ttl_s, self._lessor.remaining_s(lease, now)))
+        reply(messages.LeaseState(0, one.ttl_s, self._lessor.remaining_s(lease, now)))
 
-    def status(self, number: int = 0) -> rpc.Member:
+    def status(self, number: int = 0) -> messages.Member:
         """Describe this member."""
         node = self.node
-        return rpc.Member(
+        return messages.Member(
             number,
             self.config.name,
             self.config.cluster,
@@ -311,7 +319,7 @@ class Replica:
 
     def _on_payload(self, member: str, data: bytes) -> None:
         try:
-            message = rpc.decode_between(data)
+            message = messages.decode_between(data)
         except msgspec.MsgspecError as error:
             log.warning("unreadable", extra={"member": member, "why": str(error)})
             return
@@ -323,32 +331,36 @@ class Replica:
     def _on_question(
         self,
         member: str,
-        question: rpc.Propose | rpc.ReadIndex | rpc.KeepAlive | rpc.LeaseGet | rpc.ChangeMembers,
+        question: messages.Propose
+        | messages.ReadIndex
+        | messages.KeepAlive
+        | messages.LeaseGet
+        | messages.ChangeMembers,
     ) -> None:
         number = question.id
 
-        def answer(message: rpc.Between) -> None:
-            self.node.send(member, rpc.encode(message))
+        def answer(message: messages.Between) -> None:
+            self.node.send(member, messages.encode(message))
 
         if not self.node.is_leader:  # a forwarded request is not forwarded again
-            answer(rpc.Failed(number, rpc.RETRY, Lost.NOT_LEADER.value))
+            answer(messages.Failed(number, messages.RETRY, Lost.NOT_LEADER.value))
             return
         match question:
-            case rpc.Propose():
+            case messages.Propose():
                 self._propose_forwarded(
                     question.command, lambda got: answer(result_answer(number, got))
                 )
-            case rpc.ReadIndex():
+            case messages.ReadIndex():
                 self.node.read_index(
                     lambda got: answer(index_answer(number, got)), Vouch(member, question.term)
                 )
-            case rpc.KeepAlive() | rpc.LeaseGet():
+            case messages.KeepAlive() | messages.LeaseGet():
                 self.lease(
                     question.lease,
                     lambda got: answer(lease_answer(number, got)),
-                    renew=isinstance(question, rpc.KeepAlive),
+                    renew=isinstance(question, messages.KeepAlive),
                 )
-            case rpc.ChangeMembers():
+            case messages.ChangeMembers():
                 self._members.change(
                     question.change,
                     lambda got: answer(members_answer(number, got)),

@@ -8,10 +8,10 @@ from _report import Report
 from store.load import Call, Rate, best, cpu_of, measure
 from store.rig import Pair
 
-from wherry.store import rpc
 from wherry.store.kv import Put, Range, Store
-from wherry.store.net import Connection, Sockets
-from wherry.store.operation import RangeOp
+from wherry.store.mvcc.operation import RangeOp
+from wherry.store.rpc import messages
+from wherry.store.rpc.net import Connection, Sockets
 
 VALUE = bytes(1024)
 KEYS = 1000
@@ -106,7 +106,8 @@ class Pipeline:
     def __init__(self, window: int) -> None:
         self._window = window
         self._requests = [
-            rpc.encode(rpc.Read(1, RangeOp(key(n)), serializable=True)) for n in range(KEYS)
+            messages.encode(messages.Read(1, RangeOp(key(n)), serializable=True))
+            for n in range(KEYS)
         ]
         self._sent = 0
         self.connection: Connection | None = None

@@ -12,8 +12,8 @@ from store.load import quantile
 from store.rig import caught_up, etcdctl, leader_of
 from store_process import Processes, cluster
 
-from wherry.store.client import StoreClient
 from wherry.store.kv import Put
+from wherry.store.rpc.client import StoreClient
 
 
 class Gaps:

@@ -16,9 +16,9 @@ from ports import claim
 from store_process import Processes, cluster
 
 from wherry.api.errors import UnavailableError
-from wherry.store.client import StoreClient
-from wherry.store.etcd_client import EtcdStore
-from wherry.store.net import Sockets
+from wherry.store.etcd.client import EtcdStore
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
 
 
 async def wait_for(condition: Callable[[], bool], *, within_s: float, what: str) -> None:

@@ -12,8 +12,8 @@ from store.load import quantile
 from store.rig import caught_up, leader_of
 from store_process import Processes, cluster
 
-from wherry.store.client import StoreClient
 from wherry.store.kv import Put
+from wherry.store.rpc.client import StoreClient
 
 VALUE_BYTES = 2048
 _PER_TXN = 10

@@ -17,9 +17,9 @@ from _report import Report
 from store.load import cpu_of, quantile
 from store.rig import Pair
 
-from wherry.store import rpc
 from wherry.store.kv import Put
-from wherry.store.net import Sockets
+from wherry.store.rpc import messages
+from wherry.store.rpc.net import Sockets
 
 WATCHERS = 200
 WRITES_PER_S = 500
@@ -93,7 +93,7 @@ async def _watch(pipe: Pipe, endpoints: Sequence[str], start: int, *, timed: boo
     for endpoint in endpoints:
         watcher = _Watcher(seen, start, lags if timed else None)
         connection = await Sockets().dial(endpoint, watcher)
-        connection.send(rpc.encode(rpc.Watch(1, b"/watch/", b"/watch0", start, 60.0)))
+        connection.send(messages.encode(messages.Watch(1, b"/watch/", b"/watch0", start, 60.0)))
         connections.append(connection)
     pipe.send("watching")
     total = await asyncio.to_thread(pipe.recv)

@@ -11,9 +11,9 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.serving.stores import open_store
 from wherry.pki.tls import TlsFiles
 from wherry.process.reload import CertificateReload
-from wherry.store.client import StoreClient
-from wherry.store.etcd_client import EtcdStore
+from wherry.store.etcd.client import EtcdStore
 from wherry.store.memory import MemoryStore
+from wherry.store.rpc.client import StoreClient
 
 NO_FILES = TlsFiles(Path("/none"), Path("/none"), Path("/none"))
 

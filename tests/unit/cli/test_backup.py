@@ -27,9 +27,9 @@ from wherry.cli.layout import Host
 from wherry.cli.lists import read_masters, write_masters
 from wherry.cli.main import wherry
 from wherry.cli.restore_plan import first_revision
-from wherry.store.entry import NOBODY, NOSPACE, Alarm, Txn, encode_command
-from wherry.store.mvcc import MvccState
-from wherry.store.operation import PutOp
+from wherry.store.mvcc.entry import NOBODY, NOSPACE, Alarm, Txn, encode_command
+from wherry.store.mvcc.operation import PutOp
+from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import Directory
 from wherry.store.raft.wal import Wal

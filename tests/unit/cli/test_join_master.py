@@ -20,7 +20,7 @@ from wherry.cli.master_files import PUBLIC, seal
 from wherry.cli.token_command import token_secret
 from wherry.pki.certificates import identity
 from wherry.pki.request import belongs, signed_by
-from wherry.store.membership import MemberInfo
+from wherry.store.members.membership import MemberInfo
 
 KEY = bytes(range(32))
 FLAGS = {"service-cidr": "10.96.0.0/12", "ports-from": 21000}

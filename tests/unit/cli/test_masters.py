@@ -21,7 +21,7 @@ from wherry.cli.masters import (
 )
 from wherry.cli.member import Member
 from wherry.cli.plan import PORTS, ports_from
-from wherry.store.membership import (
+from wherry.store.members.membership import (
     NOT_IN_SYNC,
     UNHEALTHY,
     AddMember,

@@ -38,8 +38,8 @@ from wherry.pki.certificates import hosts as hosts_of
 from wherry.pki.node import API_CLIENT, HELPERS, SIGNER, node_subject, usages
 from wherry.pki.request import belongs, create_request, signed_by, validity
 from wherry.pki.subject import Subject
-from wherry.store.net import Identity
-from wherry.store.server import may_use
+from wherry.store.rpc.net import Identity
+from wherry.store.rpc.server import may_use
 
 KEY = create_key()
 JOINING = User("system:bootstrap:abcdef", ("system:bootstrappers", "system:authenticated"))

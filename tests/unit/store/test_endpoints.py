@@ -6,8 +6,8 @@ from pathlib import Path
 import virtual_loop
 
 from wherry.client.endpoints import format_endpoints
-from wherry.store.channel import Endpoints
-from wherry.store.net import Sockets
+from wherry.store.rpc.channel import Endpoints
+from wherry.store.rpc.net import Sockets
 
 LOCAL = "unix:///run/store.sock"
 

@@ -23,8 +23,8 @@ from store_members import (
 from store_sim import SimDisk
 from virtual_loop import run, until
 
-from wherry.store import membership
-from wherry.store.membership import (
+from wherry.store.members import membership
+from wherry.store.members.membership import (
     NOT_IN_SYNC,
     UNHEALTHY,
     AddMember,

@@ -2,8 +2,8 @@
 
 import pytest
 
-from wherry.store import membership
-from wherry.store.membership import (
+from wherry.store.members import membership
+from wherry.store.members.membership import (
     ID_EXISTS,
     NAMELESS,
     NOT_FOUND,

@@ -7,7 +7,21 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from wherry.store.entry import (
+from wherry.store.kv import (
+    CompactedError,
+    Compare,
+    DeleteRange,
+    Event,
+    FutureRevisionError,
+    KeyValue,
+    Op,
+    Put,
+    PutResult,
+    Range,
+    RangeResult,
+    Target,
+)
+from wherry.store.mvcc.entry import (
     NOBODY,
     Command,
     Compact,
@@ -27,21 +41,7 @@ from wherry.store.entry import (
     transaction,
     txn_result,
 )
-from wherry.store.kv import (
-    CompactedError,
-    Compare,
-    DeleteRange,
-    Event,
-    FutureRevisionError,
-    KeyValue,
-    Op,
-    Put,
-    PutResult,
-    Range,
-    RangeResult,
-    Target,
-)
-from wherry.store.mvcc import MAX_SESSIONS, MvccState
+from wherry.store.mvcc.state_machine import MAX_SESSIONS, MvccState
 
 
 def do(state: MvccState, command: Command) -> Outcome:

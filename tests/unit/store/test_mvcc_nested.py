@@ -6,7 +6,18 @@ from dataclasses import dataclass
 import msgspec
 import pytest
 
-from wherry.store.entry import (
+from wherry.store.kv import (
+    Compare,
+    DeleteRange,
+    Nested,
+    NestedResult,
+    Op,
+    Put,
+    PutResult,
+    Range,
+    Target,
+)
+from wherry.store.mvcc.entry import (
     FUTURE_REVISION,
     KEY_NOT_FOUND,
     LEASE_NOT_FOUND,
@@ -26,19 +37,8 @@ from wherry.store.entry import (
     transaction,
     txn_result,
 )
-from wherry.store.image import FORMAT, Header
-from wherry.store.kv import (
-    Compare,
-    DeleteRange,
-    Nested,
-    NestedResult,
-    Op,
-    Put,
-    PutResult,
-    Range,
-    Target,
-)
-from wherry.store.mvcc import MvccState
+from wherry.store.mvcc.snapshot import FORMAT, Header
+from wherry.store.mvcc.state_machine import MvccState
 
 
 def txn(

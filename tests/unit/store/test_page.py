@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.store.page import RevisionPage, RevisionView, page_beside, view_page
+from wherry.store.rpc.shared_revision import RevisionPage, RevisionView, page_beside, view_page
 
 
 class Pair:

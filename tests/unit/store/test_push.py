@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 
 from virtual_loop import run
 
-from wherry.store import rpc
-from wherry.store.entry import NOBODY, Compact, encode_command, transaction
 from wherry.store.kv import Put, WatchBatch
-from wherry.store.mvcc import MvccState
-from wherry.store.server import MOST_UNSENT_BYTES, Push
-from wherry.store.watch import WatchHub
+from wherry.store.mvcc.entry import NOBODY, Compact, encode_command, transaction
+from wherry.store.mvcc.state_machine import MvccState
+from wherry.store.mvcc.watch import WatchHub
+from wherry.store.rpc import messages
+from wherry.store.rpc.server import MOST_UNSENT_BYTES, Push
 
 
 @dataclass
@@ -59,8 +59,8 @@ class World:
         self.state = MvccState()
         self.hub = WatchHub(self.state, max_lag=50)
         self.peer = Peer()
-        self.ended: list[rpc.Failed] = []
-        request = rpc.Watch(7, b"/a/", b"/a0", 1, progress_s)
+        self.ended: list[messages.Failed] = []
+        request = messages.Watch(7, b"/a/", b"/a0", 1, progress_s)
         watcher = self.hub.watch(request.key, request.end, request.revision)
         self.push = Push(request, watcher, self.peer, self.peer.encode, self.ended.append, tasks)
 
@@ -118,7 +118,7 @@ def test_who_is_too_slow_is_told_from_where_it_can_read() -> None:
             w.peer.room.set()
             await asyncio.sleep(1)
             (why,) = w.ended
-            assert (why.id, why.code) == (7, rpc.COMPACTED)
+            assert (why.id, why.code) == (7, messages.COMPACTED)
             assert w.peer.revisions == [2]
             assert len(w.hub) == 0
 
@@ -162,6 +162,6 @@ def test_a_closed_store_ends_it() -> None:
         async with world() as w:
             w.push.begin()
             w.hub.close()
-            assert [why.code for why in w.ended] == [rpc.RETRY]
+            assert [why.code for why in w.ended] == [messages.RETRY]
 
     run(main())

@@ -14,9 +14,9 @@ from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.clock import SystemClock
 from wherry.process.reload import EVERY_S
-from wherry.store.net import Sockets
-from wherry.store.peer_trust import PeerTrust
-from wherry.store.renewal import RenewedPair, keep_renewed
+from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.peer_trust import PeerTrust
+from wherry.store.rpc.renewal import RenewedPair, keep_renewed
 
 NOW_S = SystemClock().now()
 CA = create_ca("ca", now_s=NOW_S)

@@ -11,9 +11,9 @@ from store_world import StoreWorld
 from virtual_loop import EPOCH_S, run, until
 
 from wherry.api.errors import ConfigError, UnavailableError
+from wherry.store.backup.saver import ScheduledSnapshots
+from wherry.store.backup.schedule import Saved, Schedule, format_name, parse_name
 from wherry.store.kv import Put
-from wherry.store.scheduled_snapshots import ScheduledSnapshots
-from wherry.store.snapshot_schedule import Saved, Schedule, format_name, parse_name
 from wherry.store.tools import archive
 
 HOUR = 3600

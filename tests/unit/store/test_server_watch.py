@@ -6,16 +6,16 @@ from random import Random
 from store_sim import SimDisk
 from virtual_loop import VirtualClock, run, until
 
-from wherry.store import rpc
-from wherry.store.entry import NOBODY, encode_command, transaction
 from wherry.store.kv import Put
-from wherry.store.membership import Configuration
-from wherry.store.net import Identity
+from wherry.store.members.membership import Configuration
+from wherry.store.mvcc.entry import NOBODY, encode_command, transaction
 from wherry.store.raft.link import Receiver
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.raft.message import Message
 from wherry.store.replica import Replica
-from wherry.store.server import Client, StoreServer
+from wherry.store.rpc import messages
+from wherry.store.rpc.net import Identity
+from wherry.store.rpc.server import Client, StoreServer
 
 HIGH_WATER_BYTES = 1 << 20
 
@@ -65,8 +65,8 @@ class Wire:
 
     def close(self) -> None: ...
 
-    def answers(self) -> list[rpc.Answer]:
-        return [rpc.decode_answer(frame) for frame in self.frames]
+    def answers(self) -> list[messages.Answer]:
+        return [messages.decode_answer(frame) for frame in self.frames]
 
 
 class Nowhere:
@@ -81,7 +81,7 @@ def put(server: StoreServer, number: int) -> None:
 def watch(server: StoreServer, wire: Wire) -> None:
     client = Client(server, wire)
     server._connections[client] = None
-    client.frames([rpc.encode(rpc.Watch(1, b"/a/", b"/a0", 1, 60.0))])
+    client.frames([messages.encode(messages.Watch(1, b"/a/", b"/a0", 1, 60.0))])
 
 
 async def serving() -> tuple[StoreServer, "asyncio.Task[None]"]:
@@ -111,10 +111,13 @@ def test_a_slow_watcher_is_cancelled_with_a_revision_and_keeps_little_memory() -
         slow.reads.set()
         await asyncio.sleep(1)
         last = slow.answers()[-1]
-        assert isinstance(last, rpc.Failed)
-        assert (last.code, last.detail) == (rpc.COMPACTED, state.revision - 2000)
+        assert isinstance(last, messages.Failed)
+        assert (last.code, last.detail) == (messages.COMPACTED, state.revision - 2000)
         seen = [
-            event for one in quick.answers() if isinstance(one, rpc.Batch) for event in one.events
+            event
+            for one in quick.answers()
+            if isinstance(one, messages.Batch)
+            for event in one.events
         ]
         assert [event.kv.mod_revision for event in seen] == list(range(2, 4002))
         task.cancel()

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from wherry.process.flags import with_flags
-from wherry.store.snapshot_flags import SnapshotFlags
+from wherry.store.backup.flags import SnapshotFlags
 
 
 def given(*arguments: str) -> SnapshotFlags | str:

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wherry.store.snapshot_schedule import (
+from wherry.store.backup.schedule import (
     Saved,
     format_name,
     is_due,

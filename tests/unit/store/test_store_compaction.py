@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from wherry.store.compaction import Compaction, Compactor
+from wherry.store.mvcc.compaction import Compaction, Compactor
 
 POLICY = Compaction(interval_s=300, retain=100, burst=1000, burst_bytes=50)
 

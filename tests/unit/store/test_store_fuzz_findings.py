@@ -9,7 +9,7 @@ from store_members import cluster, core, learn, node, others, promote, propose, 
 from store_sim import SimDisk
 from virtual_loop import run, until
 
-from wherry.store.membership import MemberInfo, decode
+from wherry.store.members.membership import MemberInfo, decode
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import CorruptError

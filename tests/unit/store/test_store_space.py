@@ -9,8 +9,8 @@ import pytest
 from store_world import StoreWorld
 from virtual_loop import run, until
 
-from wherry.store.client import StoreClient
-from wherry.store.entry import (
+from wherry.store.kv import DeleteRange, Nested, NoSpaceError, Op, Put, Range
+from wherry.store.mvcc.entry import (
     NOBODY,
     NOSPACE,
     Origin,
@@ -22,10 +22,10 @@ from wherry.store.entry import (
     encode_command,
     transaction,
 )
-from wherry.store.kv import DeleteRange, Nested, NoSpaceError, Op, Put, Range
-from wherry.store.memory_limit import memory_limit_bytes
+from wherry.store.quota.memory_limit import memory_limit_bytes
+from wherry.store.quota.space import ESSENTIAL, Quota, Shortage, Space, default_quota, shortage
 from wherry.store.raft.machine import Lost, RaftConfig
-from wherry.store.space import ESSENTIAL, Quota, Shortage, Space, default_quota, shortage
+from wherry.store.rpc.client import StoreClient
 
 MB = 1 << 20
 QUOTA = Quota(100 * MB)

@@ -10,10 +10,10 @@ from store_world import SOCKET, StoreWorld
 from virtual_loop import run
 
 from wherry.api.errors import UnavailableError
-from wherry.store.backup import snapshot_bytes
-from wherry.store.image import ReplacedError
+from wherry.store.backup.stream import snapshot_bytes
 from wherry.store.kv import Put, Range
-from wherry.store.mvcc import MvccState
+from wherry.store.mvcc.snapshot import ReplacedError
+from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.machine import RaftConfig
 from wherry.store.replica import Replica

@@ -10,12 +10,12 @@ import pytest
 from store_files import write_member
 
 from wherry.api.errors import ConfigError
-from wherry.store import membership
-from wherry.store.entry import Registered
 from wherry.store.kv import CompactedError, Range
-from wherry.store.peer import Welcome
+from wherry.store.members import membership
+from wherry.store.mvcc.entry import Registered
 from wherry.store.raft.disk import CorruptError, Directory
 from wherry.store.raft.wal import CONFIGURATION, Wal
+from wherry.store.rpc.peer import Welcome
 from wherry.store.tools import recovery
 from wherry.store.tools.files import held
 from wherry.store.tools.inspection import inspect, state_of

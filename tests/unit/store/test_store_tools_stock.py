@@ -7,7 +7,7 @@ from pathlib import Path
 from pysyncobj.syncobj import SyncObj
 
 from wherry.store import raft
-from wherry.store.raft import stock
+from wherry.store.raft import syncobj
 
 PREFIX = "_SyncObj__"
 
@@ -33,13 +33,13 @@ def used() -> set[str]:
 def test_every_private_name_that_is_used_is_checked_at_start() -> None:
     names = used()
     assert len(names) > 15
-    checked = {*stock._PRIVATE_METHODS, *stock._PRIVATE_FIELDS}
-    assert names - checked == set(), "add it to the lists in raft/stock.py"
+    checked = {*syncobj._PRIVATE_METHODS, *syncobj._PRIVATE_FIELDS}
+    assert names - checked == set(), "add it to the lists in raft/syncobj.py"
 
 
 def test_what_is_checked_is_there() -> None:
-    stock._check_audited()
-    methods = [f"{PREFIX}{name}" for name in stock._PRIVATE_METHODS]
+    syncobj._check_audited()
+    methods = [f"{PREFIX}{name}" for name in syncobj._PRIVATE_METHODS]
     assert all(callable(getattr(SyncObj, name)) for name in methods)
 
 

@@ -5,12 +5,12 @@ import asyncio
 import pytest
 from virtual_loop import run
 
-from wherry.store.entry import NOBODY, encode_command, transaction
-from wherry.store.keyspace import Lease
 from wherry.store.kv import CompactedError, Put, WatchBatch
-from wherry.store.lessor import Lessor
-from wherry.store.mvcc import MvccState
-from wherry.store.watch import MAX_BATCH_EVENTS, WatchHub
+from wherry.store.mvcc.entry import NOBODY, encode_command, transaction
+from wherry.store.mvcc.keyspace import Lease
+from wherry.store.mvcc.lessor import Lessor
+from wherry.store.mvcc.state_machine import MvccState
+from wherry.store.mvcc.watch import MAX_BATCH_EVENTS, WatchHub
 
 
 def put(state: MvccState, *keys: bytes) -> None:

@@ -22,7 +22,6 @@ from wherry.apiserver.encryption.config import Encryption
 from wherry.apiserver.encryption.providers import ENCRYPTED, describe, prefix_of
 from wherry.apiserver.registry.plan import Stale
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.store.entry import MAX_COMMAND_BYTES
 from wherry.store.kv import (
     Compare,
     DeleteResult,
@@ -40,6 +39,7 @@ from wherry.store.kv import (
     TxnResult,
     WatchBatch,
 )
+from wherry.store.mvcc.entry import MAX_COMMAND_BYTES
 
 log = logging.getLogger(__name__)
 

@@ -24,7 +24,7 @@ from wherry.store.kv import (
     Store,
     Target,
 )
-from wherry.store.space import ESSENTIAL
+from wherry.store.quota.space import ESSENTIAL
 
 _LOG = logging.getLogger(__name__)
 _KEY = b"compact_rev_key"

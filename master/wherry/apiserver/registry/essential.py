@@ -1,4 +1,4 @@
-"""Decides which writes go on while the store is out of space (`store/space.py`). Pure.
+"""Decides which writes go on while the store is out of space (`store/quota/space.py`). Pure.
 
 They are those by which a cluster gets smaller, and those without which running workloads would
 suffer. None of them creates an object, except Leases.

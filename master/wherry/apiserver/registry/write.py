@@ -38,7 +38,7 @@ from wherry.store.kv import (
     Store,
     Target,
 )
-from wherry.store.space import ESSENTIAL
+from wherry.store.quota.space import ESSENTIAL
 
 _ATTEMPTS = 100
 """Each lost race means that somebody else has written, so this ends long before."""

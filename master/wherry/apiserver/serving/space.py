@@ -14,7 +14,6 @@ from typing import Final, TypeVar
 
 from wherry.api.errors import InsufficientStorageError, ServiceUnavailableError, UnavailableError
 from wherry.apiserver.refusal import StoreDiskError
-from wherry.store.entry import SPACE_EXCEEDED
 from wherry.store.kv import (
     Compare,
     NoSpaceError,
@@ -26,7 +25,8 @@ from wherry.store.kv import (
     Target,
     TxnResult,
 )
-from wherry.store.space import ESSENTIAL
+from wherry.store.mvcc.entry import SPACE_EXCEEDED
+from wherry.store.quota.space import ESSENTIAL
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

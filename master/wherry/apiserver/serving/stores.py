@@ -9,11 +9,11 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.reload import CertificateReload
-from wherry.store.client import StoreClient
-from wherry.store.etcd_client import EtcdStore
+from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Store
 from wherry.store.memory import MemoryStore
-from wherry.store.net import Sockets
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
 
 _MEMORY = "memory://"
 _ETCD = "etcd://"

@@ -20,7 +20,7 @@ that its own version does unsafely (measured: docs/adr/0001) is replaced, throug
     own thread and poller                     driven by `RaftNode` in the event loop
     `random`, the system's monotonic clock    an injected `Random`, the loop's time
 
-`stock.py` is the only place that knows PySyncObj's private names.
+`syncobj.py` is the only place that knows PySyncObj's private names.
 
 **Elections.** A member raises its term only after a majority has said that it would vote for it
 (pre-vote), and members do not say so while they hear a leader. So a member that was cut off, or
@@ -58,7 +58,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Final, Generic, TypeVar
 
-from wherry.store.membership import (
+from wherry.store.members.membership import (
     UNHEALTHY,
     Change,
     Configuration,
@@ -77,7 +77,7 @@ from wherry.store.raft import message as msg
 from wherry.store.raft.machine import Lost, RaftConfig
 from wherry.store.raft.match import Append, Matched, Reject, match
 from wherry.store.raft.snapshot import Header
-from wherry.store.raft.stock import Member, Owner, StockMember, loop_time
+from wherry.store.raft.syncobj import Member, Owner, StockMember, loop_time
 from wherry.store.raft.transfer import Transfers
 from wherry.store.raft.wal import CONFIGURATION, NOOP, Entry, Wal
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Protocol
 
-from wherry.store.membership import Configuration
+from wherry.store.members.membership import Configuration
 from wherry.store.raft.machine import Joined
 from wherry.store.raft.message import Message
 

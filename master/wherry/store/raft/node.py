@@ -16,14 +16,14 @@ from random import Random
 from typing import Generic, TypeVar
 
 from wherry.api.errors import ConfigError
-from wherry.store.membership import REMOVED, Change, Configuration, MemberError
+from wherry.store.members.membership import REMOVED, Change, Configuration, MemberError
 from wherry.store.raft import message as msg
 from wherry.store.raft import snapshot
 from wherry.store.raft.core import MembersReply, RaftCore, ReadReply, Reply, Vouch, base_of
 from wherry.store.raft.disk import Disk
-from wherry.store.raft.keeper import Keeper
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.machine import Joined, Lost, Machine, RaftConfig
+from wherry.store.raft.snapshotter import Keeper
 from wherry.store.raft.transfer import Transfers
 from wherry.store.raft.wal import Wal
 

@@ -12,13 +12,13 @@ import msgspec
 
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.process.files import sync_directory
-from wherry.store import rpc
-from wherry.store.channel import Endpoints
-from wherry.store.client import StoreClient
 from wherry.store.kv import Range
-from wherry.store.net import Network
 from wherry.store.raft.disk import CorruptError
 from wherry.store.raft.snapshot import verify
+from wherry.store.rpc import messages
+from wherry.store.rpc.channel import Endpoints
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Network
 from wherry.store.tools.files import ReadOnly
 from wherry.store.tools.inspection import load
 
@@ -92,14 +92,18 @@ async def fetch(endpoint: str, network: Network) -> AsyncIterator[bytes]:
     """
     endpoints = Endpoints([endpoint], network)
     try:
-        stream = await endpoints.stream(endpoint, rpc.SnapshotGet(1))
+        stream = await endpoints.stream(endpoint, messages.SnapshotGet(1))
     except (OSError, TimeoutError) as error:
         raise UnavailableError(f"{endpoint}: {str(error) or 'no answer'}") from error
     try:
         while True:
             answer = await stream.next(_PIECE_S)
-            if not isinstance(answer, rpc.Piece):
-                why = answer.message if isinstance(answer, rpc.Failed) else "an unexpected answer"
+            if not isinstance(answer, messages.Piece):
+                why = (
+                    answer.message
+                    if isinstance(answer, messages.Failed)
+                    else "an unexpected answer"
+                )
                 raise UnavailableError(f"{endpoint}: {why}")
             if not answer.data:
                 return

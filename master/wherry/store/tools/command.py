@@ -9,8 +9,8 @@ from typing import Any
 import click
 import orjson
 
-from wherry.store.member_command import member
-from wherry.store.net import Sockets
+from wherry.store.members.command import member
+from wherry.store.rpc.net import Sockets
 from wherry.store.tools import archive
 from wherry.store.tools.files import ReadOnly, in_use
 from wherry.store.tools.inspection import Inspection, inspect, load

@@ -16,11 +16,10 @@ from typing import Final
 import msgspec
 
 from wherry.api.errors import ConfigError
-from wherry.store.mvcc import MvccState
+from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.core import COMMAND
 from wherry.store.raft.disk import CorruptError, Disk, DiskFile, Reader
-from wherry.store.raft.keeper import check_reach
 from wherry.store.raft.record import (
     CUT,
     ENTRY,
@@ -39,6 +38,7 @@ from wherry.store.raft.record import (
     torn_bytes,
 )
 from wherry.store.raft.snapshot import Header, SnapshotId
+from wherry.store.raft.snapshotter import check_reach
 from wherry.store.raft.wal import Wal
 from wherry.store.tools.files import ReadOnly
 

@@ -22,10 +22,10 @@ from typing import Final
 
 from wherry.api.errors import ConfigError
 from wherry.process.files import sync_directory
-from wherry.store import membership
-from wherry.store.image import refounded
-from wherry.store.membership import Configuration
-from wherry.store.mvcc import MvccState
+from wherry.store.members import membership
+from wherry.store.members.membership import Configuration
+from wherry.store.mvcc.snapshot import refounded
+from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import snapshot
 from wherry.store.raft.disk import Directory
 from wherry.store.raft.wal import Wal

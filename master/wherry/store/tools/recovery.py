@@ -22,8 +22,8 @@ from typing import Final
 import msgspec
 
 from wherry.api.errors import ConfigError
-from wherry.store import membership
-from wherry.store.membership import Configuration
+from wherry.store.members import membership
+from wherry.store.members.membership import Configuration
 from wherry.store.raft import snapshot
 from wherry.store.raft.disk import CorruptError
 from wherry.store.tools.files import ReadOnly

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import UnavailableError
-from wherry.store.net import Network
-from wherry.store.peer import Welcome, ask_to_join
 from wherry.store.raft.disk import Directory
 from wherry.store.raft.wal import Wal
+from wherry.store.rpc.net import Network
+from wherry.store.rpc.peer import Welcome, ask_to_join
 from wherry.store.tools.rebuild import clear, exchange
 
 ASIDE: Final = "before-rejoin"

@@ -8,7 +8,7 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.store.net import Sockets, parse_cluster
+from wherry.store.rpc.net import Sockets, parse_cluster
 from wherry.store.tools import rejoin
 from wherry.store.tools.files import held
 

@@ -8,8 +8,8 @@ from typing import Any, Final
 import msgspec
 
 from wherry.api.times import format_time
-from wherry.store import membership
-from wherry.store.entry import (
+from wherry.store.members import membership
+from wherry.store.mvcc.entry import (
     Alarm,
     Command,
     Compact,
@@ -23,8 +23,7 @@ from wherry.store.entry import (
     Txn,
     decode_command,
 )
-from wherry.store.mvcc import MvccState
-from wherry.store.operation import (
+from wherry.store.mvcc.operation import (
     Check,
     DeleteOp,
     EntryOp,
@@ -34,6 +33,7 @@ from wherry.store.operation import (
     TxnOp,
     UpdateOp,
 )
+from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft.core import COMMAND
 from wherry.store.raft.record import (
     CUT,

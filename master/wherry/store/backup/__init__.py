@@ -1,0 +1,1 @@
+"""Snapshots that a running member saves, on request or on a schedule."""

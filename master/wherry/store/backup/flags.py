@@ -1,0 +1,56 @@
+"""Flags about snapshots, which `wherry up` passes on to `wherry store`."""
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Final
+
+import click
+
+from wherry.api.duration import parse_duration
+from wherry.process.flags import DIRECTORY, Flag
+from wherry.store.backup.schedule import Schedule
+
+_LEAST_S: Final = 60
+
+
+def _seconds(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
+    try:
+        seconds = parse_duration(text)
+    except ValueError as error:
+        raise click.BadParameter(f"{text!r}: expected something like 12h or 30m") from error
+    if seconds < 0 or 0 < seconds < _LEAST_S:
+        raise click.BadParameter(f"{text!r}: expected at least 1m, or 0 for none")
+    return int(seconds)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SnapshotFlags:
+    """How often snapshots are saved, how many are kept, and where."""
+
+    snapshot_interval: Annotated[
+        int,
+        "How often a master saves a snapshot of the store; masters take turns. 0: never.",
+        Flag(type=str, default="12h", metavar="DURATION", callback=_seconds),
+    ]
+    snapshot_retention: Annotated[
+        int, click.IntRange(min=1), "How many snapshots of this master are kept."
+    ] = Schedule().retention
+    snapshot_dir: Annotated[
+        Path | None,
+        DIRECTORY,
+        "Where snapshots are saved.  [default: 'snapshots' beside the store's directory]",
+    ] = None
+
+    @property
+    def schedule(self) -> Schedule:
+        """Return how often snapshots are saved, and how many are kept."""
+        return Schedule(self.snapshot_interval, self.snapshot_retention)
+
+    def arguments(self) -> tuple[str, ...]:
+        """Return the flags again."""
+        directory = self.snapshot_dir
+        return (
+            *("--snapshot-interval", f"{self.snapshot_interval}s"),
+            *("--snapshot-retention", str(self.snapshot_retention)),
+            *(("--snapshot-dir", str(directory.absolute())) if directory else ()),
+        )

@@ -1,0 +1,164 @@
+"""Saves snapshots of a running member into a directory, and deletes old ones.
+
+One that fails is reported in the log and tried again; until one has succeeded, nothing is deleted.
+When they are due stands in `schedule.py`.
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+from collections.abc import AsyncGenerator, AsyncIterator
+from pathlib import Path
+from random import Random
+from typing import Final
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError, UnavailableError
+from wherry.client.backoff import Backoff
+from wherry.store.backup.schedule import (
+    Saved,
+    Schedule,
+    format_name,
+    is_due,
+    offset_s,
+    parse_name,
+    superfluous,
+)
+from wherry.store.backup.stream import snapshot_bytes
+from wherry.store.kv import Range, Store
+from wherry.store.quota.space import Space, reserve_bytes
+from wherry.store.replica import Replica
+from wherry.store.tools import archive
+
+log = logging.getLogger(__name__)
+_LOOK_S: Final = 60.0
+"""How often it looks whether one is due; the first time between this and its double."""
+_MOST_PAUSE_S: Final = 3600.0  # after failures
+
+
+class ScheduledSnapshots:
+    """See the module.
+
+    Args:
+        replica: What is saved.
+        store: A client of the same member.
+        data_dir: The member's own directory, whose disk must not be filled.
+        directory: Where snapshots are saved; it is made.
+        schedule: How often, and how many are kept.
+        clock: Whose date the files bear.
+        rng: When it looks for the first time.
+    """
+
+    def __init__(
+        self,
+        replica: Replica,
+        store: Store,
+        data_dir: Path,
+        directory: Path,
+        schedule: Schedule,
+        *,
+        clock: Clock,
+        rng: Random,
+    ) -> None:
+        self._replica = replica
+        self._store = store
+        self._data_dir = data_dir
+        self._directory = directory
+        self._schedule = schedule
+        self._clock = clock
+        self._rng = rng
+        self._member = replica.config.name
+        self._failing = False
+
+    def problem(self) -> str | None:
+        """Return a sentence for `/problems` while snapshots fail."""
+        if not self._failing:
+            return None
+        return (
+            f"the store cannot save its scheduled snapshot in {self._directory}: make room there, "
+            "or choose another --snapshot-dir; the store's log has the cause"
+        )
+
+    async def run(self) -> None:
+        """Save snapshots until cancelled."""
+        if not self._schedule.interval_s:
+            return
+        backoff = Backoff(self._rng, first_s=_LOOK_S, most_s=_MOST_PAUSE_S)
+        await asyncio.sleep(self._rng.uniform(_LOOK_S, 2 * _LOOK_S))
+        while True:
+            pause_s = _LOOK_S
+            try:
+                if self._due():
+                    await self.save()
+                    backoff.reset()
+                self._failing = False
+            except (ConfigError, OSError, UnavailableError) as error:
+                self._failing = not isinstance(error, UnavailableError)  # not the directory's fault
+                pause_s = backoff.next_s()
+                log.error(  # noqa: TRY400  # the message says it all
+                    "cannot save a snapshot; the older ones are kept",
+                    extra={"why": str(error), "again_in_s": round(pause_s)},
+                )
+            await asyncio.sleep(pause_s)
+
+    def _due(self) -> bool:
+        interval_s = self._schedule.interval_s
+        members = [one.name for one in self._replica.members() if one.name]
+        offset = offset_s(self._member, members, interval_s)
+        return is_due(self._saved(), interval_s, offset, self._clock.now())
+
+    def _saved(self) -> list[Saved]:
+        """Return this member's snapshots."""
+        if not self._directory.is_dir():
+            return []
+        found = (parse_name(path.name) for path in self._directory.iterdir())
+        return [one for one in found if one is not None and one.member == self._member]
+
+    async def save(self) -> Path:
+        """Save one now, and delete those that are too many.
+
+        Raises:
+            UnavailableError: no majority answers, so something that was acknowledged may be
+                missing; or the member was sent another state meanwhile.
+            ConfigError: it cannot be written or read back, or the disk would be too full.
+        """
+        await self._store.range(Range(b"\0", count_only=True))
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for path in self._directory.glob(f".{self._member}-*.part"):
+            left = parse_name(path.name[1:].rsplit(".", 2)[0])
+            if left is not None and left.member == self._member:  # not m1-b's, if this is m1
+                path.unlink(missing_ok=True)  # a process that was killed left it
+        self._check_space()
+        async with contextlib.aclosing(snapshot_bytes(self._replica)) as pieces:
+            saved = Saved(self._member, int(self._clock.now()), self._replica.state.revision)
+            first = await anext(pieces)  # no other task ran since: it is of that revision
+            path = self._directory / format_name(saved)
+            await archive.save(path, _chain(first, pieces))
+        log.info("saved a snapshot", extra={"file": str(path), "revision": saved.revision})
+        for old in superfluous(self._saved(), self._schedule.retention, saved):
+            (self._directory / format_name(old)).unlink(missing_ok=True)
+        return path
+
+    def _check_space(self) -> None:
+        """Raise `ConfigError` if the member's own log might find no room afterwards."""
+        replica = self._replica
+        size_bytes = replica.state.size_bytes
+        needed = size_bytes + size_bytes // 2
+        if self._directory.stat().st_dev == self._data_dir.stat().st_dev:
+            log_bytes = replica.config.segment_bytes
+            needed += reserve_bytes(
+                Space(size_bytes, swept=True, segment_bytes=log_bytes, free_bytes=None, spare=False)
+            )
+        disk = os.statvfs(self._directory)
+        free_bytes = disk.f_bavail * disk.f_frsize
+        if free_bytes < needed:
+            raise ConfigError(
+                f"the disk of {self._directory} has {free_bytes} bytes left, {needed} are needed"
+            )
+
+
+async def _chain(first: bytes, others: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
+    yield first
+    async for piece in others:
+        yield piece

@@ -1,0 +1,329 @@
+"""`Store` on a real etcd v3 cluster.
+
+etcd has no session table: a write whose answer got lost may or may not be applied. It is never
+sent twice, and the caller is told by `UnavailableError`. To make that rare, a write only goes to a
+member that has answered a linearizable read or another write within the last second; one that is
+frozen, cut off or without a leader is noticed by the read, and the write goes elsewhere. What
+surely was not proposed goes elsewhere, too. Reads, renewals and watches can be repeated, and are.
+
+    frozen or cut off     noticed by                          after
+    at rest               the read before the next write      1.5 s
+    with reads under way  a read that is not answered         3 s
+    watched               progress that is not reported       4 s
+    writes under way      `timeout_s`; their outcome is unknown
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from random import Random
+from typing import Final, TypeVar
+
+import grpc
+
+from wherry.api.errors import TooLargeError, UnavailableError
+from wherry.client.backoff import Backoff
+from wherry.client.grpc_failure import was_never_sent
+from wherry.pki.tls import TlsFiles
+from wherry.store.etcd import client_messages as wire
+from wherry.store.etcd.client_watch import EOF, WatchStream, open_stream
+from wherry.store.etcd.endpoints import Endpoint, Endpoints
+from wherry.store.kv import (
+    CompactedError,
+    Compare,
+    FutureRevisionError,
+    KeyNotFoundError,
+    LeaseNotFoundError,
+    NoSpaceError,
+    Op,
+    Range,
+    RangeResult,
+    TxnResult,
+    WatchBatch,
+)
+from wherry.store.mvcc.entry import NOBODY, LeaseExistsError, transaction
+from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
+
+_ATTEMPT_S: Final = 3.0  # of a read; the next one may take twice as long
+_AGREED_S: Final = 1.0  # for so long after an answer a member is taken to have a majority
+_CHECK_S: Final = 1.5  # of the read that shows it again
+_ELSEWHERE: Final = (
+    grpc.StatusCode.UNAVAILABLE,
+    grpc.StatusCode.DEADLINE_EXCEEDED,
+    grpc.StatusCode.CANCELLED,
+    grpc.StatusCode.UNKNOWN,
+    grpc.StatusCode.INTERNAL,
+)
+_NOT_PROPOSED: Final = ("etcdserver: no leader", "etcdserver: too many requests")
+_CHECK: Final = rpc_pb2.RangeRequest(key=b"\0", count_only=True)  # a key that nobody has
+_BY_REQUEST: Final = -1  # the watch id of progress that was asked for
+Reply = TypeVar("Reply")
+Channel = grpc.aio.Channel
+
+
+class EtcdStore:
+    """See the module.
+
+    Args:
+        endpoints: `host:port` of etcd's members, the preferred one first.
+        rng: Jitter of pauses.
+        tls: Client certificate; None for plaintext.
+        timeout_s: Deadline of every request; then `UnavailableError`.
+    """
+
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        rng: Random,
+        *,
+        tls: TlsFiles | None = None,
+        timeout_s: float = 10.0,
+    ) -> None:
+        self._endpoints = Endpoints(endpoints, tls)
+        self._rng = rng
+        self._timeout_s = timeout_s
+        self._checking = asyncio.Lock()
+
+    # ---- asking
+
+    async def _read(
+        self,
+        call: Callable[[Channel], Awaitable[Reply]],
+        *,
+        deadline: float | None = None,
+        patience_s: float = _ATTEMPT_S,
+        agreed: bool = False,
+    ) -> Reply:
+        """Ask one member after the other until one answers; only for what may be asked twice.
+
+        Args:
+            call: What to ask.
+            deadline: Then `UnavailableError`; None: after `timeout_s`.
+            patience_s: How long the first one is waited for; every other one twice as long as
+                the one before, for it may be the whole cluster that is slow.
+            agreed: Whether the answer takes a majority of the members.
+        """
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + self._timeout_s if deadline is None else deadline
+        backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
+        why = "no answer"
+        while (now := loop.time()) < deadline:
+            endpoint = self._endpoints.current
+            try:
+                async with asyncio.timeout_at(min(deadline, now + patience_s)):
+                    reply = await call(endpoint.channel)
+            except TimeoutError:
+                why, patience_s = f"{endpoint.address}: no answer", 2 * patience_s
+            except grpc.aio.AioRpcError as error:
+                if error.code() not in _ELSEWHERE:
+                    raise _error(error) from error
+                why = f"{endpoint.address}: {error.details()}"
+            else:
+                if agreed:
+                    endpoint.agreed(loop.time())
+                return reply
+            self._endpoints.leave(endpoint)
+            await asyncio.sleep(backoff.next_s())
+        raise UnavailableError(f"etcd does not answer: {why}")
+
+    async def _write(self, call: Callable[[Channel], Awaitable[Reply]]) -> Reply:
+        """Have it proposed once.
+
+        Raises:
+            UnavailableError: it may or may not have been applied, unless no member could be found
+                that has a majority.
+        """
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + self._timeout_s
+        backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
+        while True:
+            endpoint = await self._with_majority(deadline)
+            try:
+                async with asyncio.timeout_at(deadline):
+                    reply = await call(endpoint.channel)
+            except TimeoutError as error:
+                self._endpoints.leave(endpoint)
+                raise UnavailableError(f"etcd does not answer: {endpoint.address}") from error
+            except grpc.aio.AioRpcError as error:
+                if error.code() in _ELSEWHERE:
+                    self._endpoints.leave(endpoint)
+                if not _was_not_proposed(error) or loop.time() >= deadline:
+                    raise _error(error) from error
+                await asyncio.sleep(backoff.next_s())
+            else:
+                endpoint.agreed(loop.time())
+                return reply
+
+    async def _with_majority(self, deadline: float) -> Endpoint:
+        """Return a member that has just answered what takes a majority; one asks for all."""
+        loop = asyncio.get_running_loop()
+        endpoint = self._endpoints.current
+        if endpoint.agreed_within(_AGREED_S, loop.time()):
+            return endpoint
+        try:
+            async with asyncio.timeout_at(deadline) as waiting, self._checking:
+                waiting.reschedule(None)  # the read keeps the deadline, and says why it failed
+                while not (endpoint := self._endpoints.current).agreed_within(
+                    _AGREED_S, loop.time()
+                ):
+                    await self._read(
+                        lambda channel: rpc_pb2_grpc.KVStub(channel).Range(_CHECK),
+                        deadline=deadline,
+                        patience_s=_CHECK_S,
+                        agreed=True,
+                    )
+                return endpoint
+        except TimeoutError as error:
+            raise UnavailableError("etcd does not answer") from error
+
+    # ---- Store
+
+    async def range(self, request: Range, *, serializable: bool = False) -> RangeResult:
+        """See `Store.range`."""
+        message = wire.range_request(request, serializable=serializable)
+        reply = await self._read(
+            lambda channel: rpc_pb2_grpc.KVStub(channel).Range(message), agreed=not serializable
+        )
+        return wire.range_result(reply, reply.header.revision)
+
+    def known_revision(self) -> int:
+        """See `Store.known_revision`: etcd is always asked."""
+        return 0
+
+    async def txn(
+        self,
+        compares: Sequence[Compare],
+        success: Sequence[Op],
+        failure: Sequence[Op] = (),
+    ) -> TxnResult:
+        """See `Store.txn`."""
+        transaction(NOBODY, compares, success, failure)  # raises what ours would
+        message = wire.txn_request(compares, success, failure)
+        reply = await self._write(lambda channel: rpc_pb2_grpc.KVStub(channel).Txn(message))
+        revision = reply.header.revision
+        return TxnResult(revision, reply.succeeded, wire.op_results(reply.responses, revision))
+
+    async def watch(
+        self, key: bytes, end: bytes | None = None, *, revision: int, progress_s: float = 5.0
+    ) -> AsyncIterator[WatchBatch]:
+        """See `Store.watch`. Progress repeats the last revision seen, which may be old."""
+        position = revision
+        backoff = Backoff(self._rng, first_s=0.02, most_s=0.2)
+        while True:
+            request = rpc_pb2.WatchRequest(
+                create_request=rpc_pb2.WatchCreateRequest(
+                    key=key,
+                    range_end=end or b"",
+                    start_revision=position + 1,
+                    prev_kv=True,
+                    progress_notify=True,
+                )
+            )
+            endpoint = self._endpoints.current
+            stream = WatchStream(endpoint.channel)
+            try:
+                await stream.begin(request)
+                while True:
+                    response = await stream.next(progress_s)
+                    events = []
+                    if response is not None:
+                        backoff.reset()
+                        _check_canceled(response)
+                        position = max(position, _reached(response))
+                        events = [wire.event(one) for one in response.events]
+                    yield WatchBatch(position, events)
+            except grpc.aio.AioRpcError as error:
+                if error.code() not in _ELSEWHERE:
+                    raise _error(error) from error
+            except (TimeoutError, UnavailableError):
+                pass  # silent, or ended by the server: go on elsewhere
+            finally:
+                stream.close()
+            self._endpoints.leave(endpoint)
+            await asyncio.sleep(backoff.next_s())
+
+    async def lease_grant(self, ttl_s: int, lease: int = 0) -> int:
+        """See `Store.lease_grant`."""
+        message = rpc_pb2.LeaseGrantRequest(TTL=ttl_s, ID=lease)
+
+        async def once(channel: Channel) -> int:
+            return int((await rpc_pb2_grpc.LeaseStub(channel).LeaseGrant(message)).ID)
+
+        if lease:
+            return await self._write(once)
+        return await self._read(once, agreed=True)  # one that nobody knows of ends by itself
+
+    async def lease_keepalive(self, lease: int) -> int:
+        """See `Store.lease_keepalive`."""
+
+        async def once(channel: Channel) -> int:
+            call = open_stream(rpc_pb2_grpc.LeaseStub(channel).LeaseKeepAlive)
+            try:
+                await call.write(rpc_pb2.LeaseKeepAliveRequest(ID=lease))
+                await call.done_writing()
+                reply = await call.read()
+            finally:
+                call.cancel()
+            return int(reply.TTL) if reply is not EOF else 0
+
+        ttl_s = await self._read(once)
+        if ttl_s <= 0:
+            raise LeaseNotFoundError("etcdserver: requested lease not found")
+        return ttl_s
+
+    async def lease_revoke(self, lease: int) -> None:
+        """See `Store.lease_revoke`."""
+        message = rpc_pb2.LeaseRevokeRequest(ID=lease)
+        await self._write(lambda channel: rpc_pb2_grpc.LeaseStub(channel).LeaseRevoke(message))
+
+    async def compact(self, revision: int) -> None:
+        """See `Store.compact`."""
+        message = rpc_pb2.CompactionRequest(revision=revision, physical=True)
+        await self._write(lambda channel: rpc_pb2_grpc.KVStub(channel).Compact(message))
+
+    async def close(self) -> None:
+        """Close the connections."""
+        await self._endpoints.close()
+
+
+def _check_canceled(response: rpc_pb2.WatchResponse) -> None:
+    if response.compact_revision:
+        raise CompactedError(response.compact_revision)
+    if response.canceled:
+        raise UnavailableError(response.cancel_reason or "etcd cancelled the watch")
+
+
+def _reached(response: rpc_pb2.WatchResponse) -> int:
+    """A response with events goes up to the last of them; one without tells progress.
+
+    Progress that was asked for is no more than a sign of life: before 3.4.25 and 3.5.8 etcd may
+    send it ahead of earlier events (etcd-io/etcd#15220).
+    """
+    if response.events:
+        return response.events[-1].kv.mod_revision
+    return 0 if response.created or response.watch_id == _BY_REQUEST else response.header.revision
+
+
+def _was_not_proposed(error: grpc.aio.AioRpcError) -> bool:
+    return was_never_sent(error) or (error.details() or "") in _NOT_PROPOSED
+
+
+_TEXTS: Final[tuple[tuple[str, Callable[[str], Exception]], ...]] = (
+    ("required revision has been compacted", lambda _: CompactedError(0)),
+    ("required revision is a future revision", FutureRevisionError),
+    ("requested lease not found", LeaseNotFoundError),
+    ("lease already exists", LeaseExistsError),
+    ("key not found", KeyNotFoundError),
+    ("database space exceeded", NoSpaceError),
+    ("request is too large", TooLargeError),
+    ("received message larger than max", TooLargeError),
+)
+
+
+def _error(error: grpc.aio.AioRpcError) -> Exception:
+    details = error.details() or ""
+    for text, make in _TEXTS:
+        if text in details:
+            return make(details)
+    if error.code() == grpc.StatusCode.INVALID_ARGUMENT:
+        return ValueError(details)
+    return UnavailableError(f"etcd: {details or error.code().name}")

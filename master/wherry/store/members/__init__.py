@@ -1,0 +1,1 @@
+"""Adding, promoting and removing members."""

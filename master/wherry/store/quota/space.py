@@ -1,0 +1,192 @@
+"""Decides when a store refuses writes for lack of space, and which writes go on. Pure.
+
+    state                                              the store accepts
+    -------------------------------------------------  ----------------------------------------
+    the data exceeds the quota                         commands without puts, and essential ones
+    the disk has no room for a segment and a snapshot  the same, into the log's reserved segment
+    the disk is full, and that segment nearly so       commands without puts
+
+A member refuses a command *before* it is proposed. The replicated state knows nothing of it, so
+members with different quotas, disks or versions cannot diverge, and the refusal ends with its cause.
+A member that the others can spare refuses nothing for its disk: it stops when that is full.
+
+The store cannot tell what is essential, for values may be encrypted: the deletion of a pod begins
+with a put. The client says so by the comparison `ESSENTIAL`, which always holds. Older members
+forward it, and etcd accepts it, as they do any other.
+
+etcd's alarm NOSPACE, which is replicated and refuses every put, is raised only by hand.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from wherry.store.kv import Compare, Target
+from wherry.store.mvcc.entry import Command, Transact, Txn
+from wherry.store.mvcc.operation import EntryOp, PutOp, TxnOp, UpdateOp
+
+ESSENTIAL: Final = Compare(b"wherry:essential", Target.VERSION, ">", -1)
+_MIB: Final = 1 << 20
+_MEMORY_PER_BYTE: Final = 5
+"""Store and API server together take 2.5 to 3 times the data; the rest is for all else."""
+_LEAST_QUOTA_BYTES: Final = 64 * _MIB
+_MOST_QUOTA_BYTES: Final = 8192 * _MIB  # etcd's suggested maximum
+
+
+@dataclass(frozen=True, slots=True)
+class Quota:
+    """How much may be held: keys and values, in all their versions; etcd's default.
+
+    Both states end a little below where they begin, or renewals of Leases and compaction would
+    switch them on and off.
+
+    Attributes:
+        backend_bytes: The bound; negative: there is none.
+    """
+
+    backend_bytes: int = 2048 * _MIB
+
+    def exceeded(self, size_bytes: int, *, already: bool = False) -> bool:
+        """Whether a state of that size is over the bound."""
+        return self._above(size_bytes, 99 if already else 100)
+
+    def near(self, size_bytes: int, *, already: bool = False) -> bool:
+        """Whether a state of that size deserves a warning."""
+        return self._above(size_bytes, 78 if already else 80)
+
+    def _above(self, size_bytes: int, percent: int) -> bool:
+        return 0 <= self.backend_bytes * percent < size_bytes * 100
+
+
+def default_quota(memory_bytes: int, first_size_bytes: int) -> Quota:
+    """Return the quota of a member without the flag.
+
+    Args:
+        memory_bytes: What the process may use.
+        first_size_bytes: The data that the member found after an upgrade, a restore or joining.
+            It is measured once, so restarts do not raise the quota.
+    """
+    share = min(max(memory_bytes // _MEMORY_PER_BYTE, _LEAST_QUOTA_BYTES), _MOST_QUOTA_BYTES)
+    return Quota(max(share, 2 * first_size_bytes))
+
+
+@dataclass(frozen=True, slots=True)
+class Space:
+    """What is looked at.
+
+    Attributes:
+        size_bytes: Of keys and values.
+        swept: Whether all that was compacted is freed; else it is too early to complain.
+        segment_bytes: What the log reserves when it goes on in another file.
+        free_bytes: What the disk has left; None: nobody looks.
+        spare: Whether the other members would be a majority without this one.
+        log_room_bytes: What is left of the log's current segment.
+    """
+
+    size_bytes: int
+    swept: bool
+    segment_bytes: int
+    free_bytes: int | None
+    spare: bool
+    log_room_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Shortage:
+    """What a member lacks.
+
+    Attributes:
+        near_quota: The data is above 80 % of the quota.
+        over_quota: It is above the quota.
+        low_disk: The disk has less than `reserve_bytes`.
+        refuses_for_disk: That, and the cluster cannot go on without this member.
+        log_full: That, and the log is about to need a segment for which there is no room.
+    """
+
+    near_quota: bool = False
+    over_quota: bool = False
+    low_disk: bool = False
+    refuses_for_disk: bool = False
+    log_full: bool = False
+
+    @property
+    def refusing(self) -> bool:
+        """Whether ordinary writes are refused."""
+        return self.over_quota or self.refuses_for_disk
+
+    def refuses(self, command: Command) -> bool:
+        """Whether a client's command must not be proposed."""
+        if not (self.refusing and isinstance(command, Txn | Transact)):
+            return False
+        body = command if isinstance(command, Txn) else command.body
+        if not self.log_full and any(check.key == ESSENTIAL.key for check in body.checks):
+            return False
+        return _puts(body.success) or _puts(body.failure)
+
+
+def _puts(ops: Sequence[EntryOp]) -> bool:
+    return any(
+        _puts((*op.success, *op.failure))
+        if isinstance(op, TxnOp)
+        else isinstance(op, PutOp | UpdateOp)
+        for op in ops
+    )
+
+
+def snapshot_room_bytes(size_bytes: int) -> int:
+    """Return what a snapshot of so much data may need on a disk."""
+    return size_bytes + size_bytes // 2
+
+
+def reserve_bytes(space: Space) -> int:
+    """Return what a disk must have left: for the log's next segment and the next snapshot."""
+    return space.segment_bytes + snapshot_room_bytes(space.size_bytes)
+
+
+def shortage(quota: Quota, space: Space, before: Shortage) -> Shortage:
+    """Return what a member lacks, given what it lacked at the last look."""
+    size, free = space.size_bytes, space.free_bytes
+    near = quota.near(size, already=before.near_quota) and (space.swept or before.near_quota)
+    over = quota.exceeded(size, already=before.over_quota) and (space.swept or before.over_quota)
+    low = free is not None and free < reserve_bytes(space)
+    refuses = low and not space.spare
+    no_segment = free is not None and free < space.segment_bytes
+    log_full = refuses and no_segment and space.log_room_bytes < space.segment_bytes // 16
+    return Shortage(near, over, low, refuses, log_full)
+
+
+def worth_compacting(quota: Quota, size_bytes: int, history_bytes: int) -> bool:
+    """Whether a store near its quota gives up its history, and with it old continue tokens."""
+    ends_refusal = quota.exceeded(size_bytes, already=True) and not quota.exceeded(
+        size_bytes - history_bytes, already=True
+    )
+    return ends_refusal or history_bytes > quota.backend_bytes // 50
+
+
+def quota_problem(lacking: Shortage, quota: Quota) -> str | None:
+    """Return cause and remedy if the data is near or above the quota."""
+    remedy = (
+        "delete objects that are not needed, or raise --quota-backend-bytes on every master "
+        "(a master needs three times as much memory)"
+    )
+    bound = f"its quota of {quota.backend_bytes / _MIB:.1f} MiB"
+    if lacking.over_quota:
+        return f"the store's data exceeds {bound}, so writes are refused; {remedy}"
+    if lacking.near_quota:
+        return f"the store's data is above 80% of {bound}, beyond which writes fail; {remedy}"
+    return None
+
+
+def disk_problem(lacking: Shortage, directory: str) -> str | None:
+    """Return cause and remedy if the disk is nearly full."""
+    if not lacking.low_disk:
+        return None
+    effect = (
+        "writes are refused until there is room"
+        if lacking.refuses_for_disk
+        else "this member of the store stops when its log needs more"
+    )
+    return (
+        f"the disk of {directory} is full or nearly so: {effect}; free space there "
+        "(the store needs 64 MiB and 1.5 times its data)"
+    )

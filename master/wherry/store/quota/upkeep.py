@@ -1,0 +1,109 @@
+"""Looks after a member's directory: sets the quota, reports lack of space, writes SERVED."""
+
+import asyncio
+import logging
+from typing import Final
+
+import msgspec
+
+from wherry.process.files import atomic_write
+from wherry.process.health import Check, Health
+from wherry.store.quota.space import Quota, default_quota, disk_problem, quota_problem
+from wherry.store.raft.disk import Directory
+from wherry.store.raft.served import FILE_NAME, Served, read_served
+from wherry.store.replica import Replica
+
+log = logging.getLogger(__name__)
+_START_STEP_S: Final = 0.02
+_LOOKS_PER_RECORD: Final = 60  # one a second
+_ALARM: Final = (
+    "the alarm NOSPACE is raised, by hand or by a leader of an older release, so writes are "
+    "refused; make room, then restart the leading master or run 'etcdctl alarm disarm'"
+)
+
+
+class Upkeep:
+    """See the module.
+
+    Args:
+        replica: Whose directory it is.
+        disk: The directory.
+        quota_bytes: The flag; 0: the default.
+        memory_bytes: What the process may use.
+    """
+
+    def __init__(
+        self, replica: Replica, disk: Directory, quota_bytes: int, memory_bytes: int
+    ) -> None:
+        self._replica = replica
+        self._disk = disk
+        self._quota_bytes = quota_bytes
+        self._memory_bytes = memory_bytes
+        self._first_size_bytes = (read_served(disk) or Served()).first_size_bytes
+        self._recorded = -1
+        self._started = False
+        self._problems: dict[str, Check] = {
+            "quota": lambda: quota_problem(replica.shortage, replica.quota),
+            "disk": lambda: disk_problem(replica.shortage, str(disk.path)),
+            "alarm": lambda: _ALARM if replica.alarmed else None,
+        }
+        self._set_quota()
+
+    def register(self, health: Health) -> None:
+        """Add the member's readiness and its problems."""
+        health.add_check("raft", self._why_not_ready)
+        for name, check in self._problems.items():
+            health.add_problem(name, check)
+
+    def _why_not_ready(self) -> str | None:
+        return self._replica.why_not_ready() or (None if self._started else "starting")
+
+    def _set_quota(self) -> None:
+        if self._quota_bytes or self._first_size_bytes is None:
+            self._replica.quota = Quota(self._quota_bytes or -1)  # none until the data is measured
+        else:
+            self._replica.quota = default_quota(self._memory_bytes, self._first_size_bytes)
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        replica = self._replica
+        while not replica.ready:  # noqa: ASYNC110  # it may cease and begin to be
+            await asyncio.sleep(_START_STEP_S)
+        if self._first_size_bytes is None:
+            self._first_size_bytes = replica.state.size_bytes
+            self._set_quota()
+        replica.look_at_space()
+        self._record(replica.last_applied)
+        self._started = True
+        said: dict[str, str | None] = {}
+        while True:
+            # Recorded a minute late, so that a copy of the running member's files still opens.
+            applied = replica.last_applied
+            for _ in range(_LOOKS_PER_RECORD):
+                self._log_changes(said)
+                await asyncio.sleep(1)
+            self._record(applied)
+
+    def _log_changes(self, said: dict[str, str | None]) -> None:
+        for name, check in self._problems.items():
+            why = check()
+            if why != said.get(name):
+                log.warning("%s", why or f"the problem with the {name} has ended")
+            said[name] = why
+
+    def close(self) -> None:
+        """Record how far the log reaches, after the member has stopped."""
+        if self._started:
+            self._record(self._replica.last_applied)
+
+    def _record(self, applied: int) -> None:
+        """Write SERVED; without the newest entry, damage to which counts as a torn write."""
+        if applied <= self._recorded:
+            return
+        served = Served(applied - 1, self._first_size_bytes)
+        try:
+            atomic_write(self._disk.path / FILE_NAME, msgspec.json.encode(served), mode=0o600)
+        except OSError as error:  # the older file stays true, and a full disk is reported anyway
+            log.debug("cannot write %s: %s", FILE_NAME, error.strerror)
+        else:
+            self._recorded = applied

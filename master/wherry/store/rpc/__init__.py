@@ -1,0 +1,1 @@
+"""The store's own protocol: between clients and members, and among members."""

@@ -1,0 +1,97 @@
+"""Requests that a follower sends to the leader, and their answers.
+
+The answer comes by callback, or never. So every request has a deadline, and when the leader changes,
+requests to the old one are given up; what they asked for may or may not have happened.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from random import Random
+from typing import Final
+
+from wherry.api.clock import Clock
+from wherry.store.mvcc.entry import Outcome
+from wherry.store.raft.machine import Lost
+from wherry.store.raft.node import RaftNode
+from wherry.store.rpc import messages
+
+_ANSWER_S: Final = 5.0  # the leader has so long
+Answered = Callable[[messages.Between | Lost], None]
+
+
+@dataclass(frozen=True, slots=True)
+class _Pending:
+    leader: str
+    deadline: float
+    answered: Answered
+
+
+class Questions:
+    """The requests of one member that wait for an answer."""
+
+    def __init__(self, node: RaftNode[Outcome], clock: Clock, rng: Random) -> None:
+        self._node = node
+        self._clock = clock
+        self._pending: dict[int, _Pending] = {}
+        self._last = rng.getrandbits(48)  # answers to an earlier life fit no question
+
+    @property
+    def waiting(self) -> bool:
+        """Whether there are any."""
+        return bool(self._pending)
+
+    def ask(self, question: Callable[[int], messages.Between], answered: Answered) -> None:
+        """Send a question with a number of its own; `answered` gets what comes back."""
+        leader = self._node.leader
+        self._last += 1
+        number = self._last
+        if leader is None or not self._node.send(leader, messages.encode(question(number))):
+            answered(Lost.NOT_LEADER)
+            return
+        self._pending[number] = _Pending(leader, self._clock.monotonic() + _ANSWER_S, answered)
+
+    def take(self, answer: messages.Between) -> None:
+        """Pass an answer to its request, if that still waits."""
+        pending = self._pending.pop(answer.id, None)
+        if pending is not None:
+            pending.answered(answer)
+
+    def give_up(self) -> None:
+        """End requests that are overdue, or whose leader has changed."""
+        if not self._pending:
+            return
+        now, leader = self._clock.monotonic(), self._node.leader
+        for number, one in list(self._pending.items()):
+            if one.leader != leader or one.deadline < now:
+                del self._pending[number]
+                one.answered(Lost.UNKNOWN)
+
+
+def lost(answer: messages.Between | Lost) -> Lost:
+    """Return why an answer is not the one that was hoped for."""
+    return answer if isinstance(answer, Lost) else Lost.UNKNOWN
+
+
+def result_answer(number: int, got: Outcome | Lost) -> messages.Result | messages.Failed:
+    """Return what is sent about a proposal."""
+    if isinstance(got, Lost):
+        return messages.Failed(number, messages.RETRY, got.value)
+    return messages.Result(number, got)
+
+
+def index_answer(number: int, got: int | Lost) -> messages.Index | messages.Failed:
+    """Return what is sent about a read's index."""
+    if isinstance(got, Lost):
+        return messages.Failed(number, messages.RETRY, got.value)
+    return messages.Index(number, got)
+
+
+def lease_answer(
+    number: int, got: messages.LeaseState | Lost | None
+) -> messages.LeaseState | messages.Failed:
+    """Return what is sent about a lease."""
+    if got is None:
+        return messages.Failed(number, messages.LEASE_NOT_FOUND)
+    if isinstance(got, Lost):
+        return messages.Failed(number, messages.RETRY, got.value)
+    return messages.LeaseState(number, got.ttl_s, got.remaining_s)

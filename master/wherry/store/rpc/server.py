@@ -1,0 +1,387 @@
+"""Serves API servers: framed msgpack on a Unix socket, and TLS for other masters.
+
+One connection carries any number of requests at once. The local socket is guarded by its
+file mode; over TCP the certificate must be an API server's, a store's or an administrator's.
+A client that does not read is not read from; a watcher that does not read is not served, and
+if it falls too far behind it is told to start over.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from wherry.api.errors import UnavailableError
+from wherry.store.backup.stream import snapshot_bytes
+from wherry.store.kv import CompactedError, FutureRevisionError, WatchBatch
+from wherry.store.members.changes import members_answer
+from wherry.store.members.membership import ReplaceMember
+from wherry.store.mvcc.watch import Watcher
+from wherry.store.paging import PAGE_BYTES
+from wherry.store.purge import purge
+from wherry.store.raft.machine import Lost
+from wherry.store.replica import Replica
+from wherry.store.rpc import messages
+from wherry.store.rpc.forwarding import lease_answer
+from wherry.store.rpc.net import Connection, Handler, Identity, Listener, Network
+
+log = logging.getLogger(__name__)
+MOST_UNSENT_BYTES: Final = 1 << 20  # then the peer must take some of it first
+_LEAST_PROGRESS_S: Final = 0.01
+MAX_OUTSTANDING: Final = 4096  # requests of one connection; then it is not read from
+_STALLED_S: Final = 30.0  # who takes no byte of a snapshot for so long is sent away
+_SHARED_EVENTS: Final = 64  # a frame with more is not kept for other watchers
+_CUT_OFF_S: Final = 3.0  # a replica without a leader for so long sends its watchers elsewhere
+
+
+class StoreServer:
+    """Serves one replica to its clients.
+
+    Args:
+        replica: What is served; its `run` is part of this `run`.
+        network: How to listen.
+        listen: Endpoints; `unix:///...` for this machine, `host:port` for others.
+    """
+
+    def __init__(self, replica: Replica, network: Network, listen: Sequence[str]) -> None:
+        self.replica = replica
+        self._network = network
+        self._listen = tuple(listen)
+        self._connections: dict[Client, None] = {}
+        self.tasks: asyncio.TaskGroup | None = None
+        self._encoded: dict[tuple[int, int], tuple[WatchBatch, bytes]] = {}
+        self._encoded_at = 0  # the revision at which this was done
+
+    async def run(self) -> None:
+        """Serve until cancelled; a leader then first hands over to another member."""
+        listeners: list[Listener] = []
+        async with asyncio.TaskGroup() as tasks:
+            self.tasks = tasks
+            tasks.create_task(self.replica.run())
+            tasks.create_task(self._watch_leader())
+            try:
+                for endpoint in self._listen:
+                    listener = await self._network.listen(endpoint, self._accept)
+                    listeners.append(listener)
+                await asyncio.get_running_loop().create_future()
+            finally:
+                self.tasks = None
+                for listener in listeners:
+                    listener.close()
+                await self.replica.hand_over()
+                for client in list(self._connections):
+                    client.connection.close()
+
+    def _accept(self, connection: Connection) -> Handler:
+        client = Client(self, connection)
+        if connection.identity is not None and not may_use(connection.identity):
+            log.warning("refused", extra={"user": connection.identity.user})
+            connection.close()
+        else:
+            self._connections[client] = None
+        return client
+
+    def forget(self, client: "Client") -> None:
+        """A connection ended."""
+        self._connections.pop(client, None)
+
+    def encoded(self, number: int, batch: WatchBatch) -> bytes:
+        """Return a batch as a frame, encoded once for all watchers that get it now."""
+        revision = self.replica.state.revision
+        if revision != self._encoded_at:
+            self._encoded, self._encoded_at = {}, revision
+        where = (number, id(batch))
+        known = self._encoded.get(where)
+        if known is None:
+            frame = messages.encode(messages.Batch(number, batch.revision, list(batch.events)))
+            if batch.revision != revision or len(batch.events) > _SHARED_EVENTS:
+                return frame  # of somebody who catches up: nobody else needs it
+            known = self._encoded[where] = (batch, frame)  # kept, so that the id stays its own
+        return known[1]
+
+    def allowed(self, client: "Client") -> bool:
+        """Whether a connection was let in."""
+        return client in self._connections
+
+    async def _watch_leader(self) -> None:
+        """A replica that is cut off would let its watchers wait for ever."""
+        loop = asyncio.get_running_loop()
+        seen = loop.time()
+        while True:
+            await asyncio.sleep(0.5)
+            if self.replica.ready:
+                seen = loop.time()
+            elif loop.time() - seen > _CUT_OFF_S:
+                for client in list(self._connections):
+                    client.cancel_watches()
+
+
+class Client:
+    """One connection."""
+
+    def __init__(self, server: StoreServer, connection: Connection) -> None:
+        self._server = server
+        self._replica = server.replica
+        self.connection = connection
+        self._outstanding = 0
+        self._paused = False
+        self._watches: dict[int, Push] = {}
+        self._backup: asyncio.Task[None] | None = None  # goes on without a leader, unlike watches
+
+    # ---- net.Handler
+
+    def frames(self, frames: Sequence[bytes]) -> None:
+        """See `Handler`."""
+        if not self._server.allowed(self):
+            return
+        for frame in frames:
+            self._begin(messages.decode_request(frame))
+        if self._outstanding > MAX_OUTSTANDING and not self._paused:
+            self._paused = True
+            self.connection.pause()
+
+    def closed(self) -> None:
+        """See `Handler`."""
+        self._server.forget(self)
+        for push in self._watches.values():
+            push.close()
+        if self._backup is not None:
+            self._backup.cancel()
+
+    def cancel_watches(self) -> None:
+        """Send the watchers elsewhere."""
+        watches, self._watches = self._watches, {}
+        for number, push in watches.items():
+            push.close()
+            self._send(messages.Failed(number, messages.RETRY, "no leader"))
+
+    # ---- requests
+
+    def _begin(self, request: messages.Request) -> None:
+        number = request.id
+        if isinstance(request, messages.Watch):
+            if self._server.tasks is not None and number not in self._watches:
+                self._watch(request, self._server.tasks)
+            return
+        if isinstance(request, messages.SnapshotGet):
+            if self._server.tasks is not None and self._backup is None:
+                self._backup = self._server.tasks.create_task(self._send_snapshot(number))
+            return
+        self._outstanding += 1
+        self._answer(request)
+
+    def _answer(self, request: messages.Request) -> None:
+        number = request.id
+        match request:
+            case messages.Propose():
+                self._propose(request)
+            case messages.Read():
+                self._read(request)
+            case messages.KeepAlive() | messages.LeaseGet():
+                self._replica.lease(
+                    request.lease,
+                    lambda got: self._end(lease_answer(number, got)),
+                    renew=isinstance(request, messages.KeepAlive),
+                )
+            case messages.Status():
+                self._end(self._replica.status(number))
+            case messages.ListMembers() | messages.ChangeMembers():
+                self._members(request)
+            case messages.Purge() if self._server.tasks is not None:
+                self._server.tasks.create_task(self._purge(number))
+
+    async def _purge(self, number: int) -> None:
+        try:
+            await purge(self._replica)
+        except UnavailableError as error:
+            self._end(messages.Failed(number, messages.RETRY, str(error)))
+        else:
+            self._end(self._replica.status(number))
+
+    def _end(self, answer: messages.Answer) -> None:
+        self._outstanding -= 1
+        self._send(answer)
+        if self._paused and self._outstanding < MAX_OUTSTANDING // 2:
+            self._paused = False
+            self.connection.resume()
+
+    def _send(self, answer: messages.Answer) -> None:
+        self.connection.send(messages.encode(answer))
+
+    def _propose(self, request: messages.Propose) -> None:
+        number = request.id
+        try:
+            self._replica.propose(
+                request.command,
+                lambda got: self._end(
+                    messages.Failed(number, messages.RETRY, got.value)
+                    if isinstance(got, Lost)
+                    else messages.Result(number, got)
+                ),
+            )
+        except ValueError as error:
+            self._end(messages.Failed(number, messages.INVALID, str(error)))
+
+    def _members(self, request: messages.ListMembers | messages.ChangeMembers) -> None:
+        number = request.id
+        if isinstance(request, messages.ListMembers):
+            if request.serializable:
+                self._answer_members(number, 0)
+            else:
+                self._replica.read_index(lambda got: self._answer_members(number, got))
+        elif isinstance(request.change, ReplaceMember):
+            self._end(messages.Failed(number, messages.INVALID, "only the leader replaces members"))
+        else:
+            self._replica.change_members(
+                request.change, lambda got: self._end(members_answer(number, got))
+            )
+
+    def _answer_members(self, number: int, index: int | Lost) -> None:
+        if isinstance(index, Lost):
+            self._end(messages.Failed(number, messages.RETRY, index.value))
+        else:
+            self._end(messages.Members(number, self._replica.members()))
+
+    def _read(self, request: messages.Read) -> None:
+        if request.serializable:
+            self._answer_read(request, 0)
+        else:
+            self._replica.read_index(lambda got: self._answer_read(request, got))
+
+    def _answer_read(self, request: messages.Read, index: int | Lost) -> None:
+        number = request.id
+        if isinstance(index, Lost):
+            self._end(messages.Failed(number, messages.RETRY, index.value))
+            return
+        try:
+            self._end(messages.Found(number, self._replica.state.range(request.range, PAGE_BYTES)))
+        except CompactedError as error:
+            self._end(
+                messages.Failed(number, messages.COMPACTED, str(error), error.compact_revision)
+            )
+        except FutureRevisionError as error:
+            self._end(messages.Failed(number, messages.FUTURE_REVISION, str(error)))
+
+    def _watch(self, request: messages.Watch, tasks: asyncio.TaskGroup) -> None:
+        watcher = self._replica.hub.watch(request.key, request.end, request.revision)
+        push = Push(
+            request, watcher, self.connection, self._server.encoded, self._watch_ended, tasks
+        )
+        self._watches[request.id] = push
+        push.begin()
+
+    def _watch_ended(self, why: messages.Failed) -> None:
+        self._watches.pop(why.id, None)
+        self._send(why)
+
+    async def _send_snapshot(self, number: int) -> None:
+        """Send a snapshot; who stalls is sent away, for until the end no garbage is freed."""
+        try:
+            async with contextlib.aclosing(snapshot_bytes(self._replica)) as pieces:
+                async for data in pieces:
+                    self._send(messages.Piece(number, data))
+                    async with asyncio.timeout(_STALLED_S):
+                        await self.connection.drained()
+            self._send(messages.Piece(number, b""))
+        except UnavailableError as error:
+            self._send(messages.Failed(number, messages.RETRY, str(error)))
+        except TimeoutError:
+            self.connection.close()
+        finally:
+            self._backup = None
+
+
+class Push:
+    """Sends the batches of one watcher, in the turn of the event loop in which they were applied.
+
+    An event needs no task and no timer: with 200 watchers and 500 writes a second these would cost
+    more than the sending. A client that does not keep up is waited for by a task, and then reads on
+    from its position (`watch.py`), so it costs no memory while it is slow.
+
+    Args:
+        request: What is watched; its id is in every answer.
+        watcher: Closed with this.
+        connection: Where to.
+        encoded: Makes the frame of a batch.
+        ended: Called when it is over, with the answer that says why.
+        tasks: Wait for a peer that is slow.
+    """
+
+    def __init__(
+        self,
+        request: messages.Watch,
+        watcher: Watcher,
+        connection: Connection,
+        encoded: Callable[[int, WatchBatch], bytes],
+        ended: Callable[[messages.Failed], None],
+        tasks: asyncio.TaskGroup,
+    ) -> None:
+        self._number = request.id
+        self._watcher = watcher
+        self._connection = connection
+        self._encoded = encoded
+        self._ended = ended
+        self._tasks = tasks
+        self._progress_s = max(_LEAST_PROGRESS_S, request.progress_s)
+        self._loop = asyncio.get_running_loop()
+        self._sent_at = self._loop.time()
+        self._timer: asyncio.TimerHandle | None = None
+        self._waiting: asyncio.Task[None] | None = None
+
+    def begin(self) -> None:
+        """Send what there is already, and go on."""
+        self._timer = self._loop.call_later(self._progress_s, self._progress)
+        self._send_on()
+
+    def close(self) -> None:
+        """Send nothing more."""
+        self._watcher.close()
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._waiting is not None:
+            self._waiting.cancel()
+
+    def _send_on(self) -> None:
+        """Send until nothing is left, or the peer must take some of it first."""
+        try:
+            while (batch := self._watcher.poll()) is not None:
+                self._send(batch)
+                if self._connection.buffered_bytes > MOST_UNSENT_BYTES:
+                    self._waiting = self._tasks.create_task(self._wait())
+                    return
+        except CompactedError as error:
+            why = messages.Failed(
+                self._number, messages.COMPACTED, str(error), error.compact_revision
+            )
+        except UnavailableError as error:
+            why = messages.Failed(self._number, messages.RETRY, str(error))
+        else:
+            self._watcher.when_due(self._send_on)
+            return
+        self.close()
+        self._ended(why)
+
+    async def _wait(self) -> None:
+        await self._connection.drained()
+        self._waiting = None
+        self._send_on()
+
+    def _send(self, batch: WatchBatch) -> None:
+        self._sent_at = self._loop.time()
+        self._connection.send(self._encoded(self._number, batch))
+
+    def _progress(self) -> None:
+        """When nothing was sent for a while, say up to where nothing happened."""
+        now = self._loop.time()
+        if self._waiting is None and now >= self._sent_at + self._progress_s:
+            self._send(WatchBatch(self._watcher.position, []))
+        again = now if self._waiting is not None else self._sent_at
+        self._timer = self._loop.call_at(again + self._progress_s, self._progress)
+
+
+def may_use(identity: Identity) -> bool:
+    """Whether a certificate opens the store."""
+    return (
+        identity.user in ("system:apiserver", "system:store") or "system:masters" in identity.groups
+    )
