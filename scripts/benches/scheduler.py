@@ -21,9 +21,9 @@ from _slices import ENDPOINTS, delays_ms
 from matplotlib.figure import Figure
 from schedule_objects import cluster, node, pod
 
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.core import Bind, schedule
 from wherry.scheduler.equivalence import EquivalenceCache
-from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 
 SIZES = ((100, 1000, ">= 1000"), (1000, 5000, ">= 800"), (5000, 5000, ">= 500"))

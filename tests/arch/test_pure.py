@@ -45,8 +45,8 @@ def test_a_pure_module_may_not_import_io_by_way_of_another(importing: str) -> No
     graph = grimp.ImportGraph()
     for module in pure_modules(wherry.__path__):
         graph.add_module(module)
-    graph.add_import(importer=importing, imported="wherry.scheduler.binder")
-    graph.add_import(importer="wherry.scheduler.binder", imported="asyncio")
+    graph.add_import(importer=importing, imported="wherry.scheduler.binding.binder")
+    graph.add_import(importer="wherry.scheduler.binding.binder", imported="asyncio")
     session = {"root_packages": ["wherry"], "include_external_packages": "true"}
     contract = PureContract("pure", session, {"forbidden_modules": ["asyncio"]})
     assert contract.check(graph, verbose=False).kept is (importing != "wherry.scheduler.core")

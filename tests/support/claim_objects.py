@@ -6,7 +6,7 @@ import msgspec
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
-from wherry.scheduler.cache import Cache
+from wherry.scheduler.cache.cache import Cache
 
 Json = dict[str, Any]
 Manifest = tuple[Kind, Json]

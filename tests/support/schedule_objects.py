@@ -6,8 +6,8 @@ from typing import Any
 import msgspec
 
 from wherry.api.objects import Service
-from wherry.scheduler.cache import Cache
-from wherry.scheduler.node_info import PodInfo
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.views import Node, Pod
 
 Json = dict[str, Any]

@@ -15,12 +15,12 @@ from wherry.process.flags import with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.text import read_text
 from wherry.scheduler.component import Scheduler, SchedulerConfig
-from wherry.scheduler.configuration import decode, flags_of, published, read_document
+from wherry.scheduler.config.configuration import decode, flags_of, published, read_document
+from wherry.scheduler.config.profiles import profiles_of
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
-from wherry.scheduler.profiles import profiles_of
 
 log = logging.getLogger(__name__)
-_GIVEN: Final = "wherry.scheduler.configuration"
+_GIVEN: Final = "wherry.scheduler.config.configuration"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

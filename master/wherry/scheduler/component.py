@@ -24,13 +24,13 @@ from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.events import GATHER_S, EventRecorder
 from wherry.client.informer import HasMetadata, Informer
-from wherry.scheduler.assumed import Claimable
-from wherry.scheduler.binder import DefaultBinder
-from wherry.scheduler.configuration import PUBLISHED
+from wherry.scheduler.binding.binder import DefaultBinder
+from wherry.scheduler.cache.assumed import Claimable
+from wherry.scheduler.config.configuration import PUBLISHED
 from wherry.scheduler.framework import BindPlugin, Profile
+from wherry.scheduler.loop import Term
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.queue import FIRST_BACKOFF_S, MOST_BACKOFF_S, SchedulingQueue
-from wherry.scheduler.term import Term
 from wherry.scheduler.views import Node, Object, Pod, PodDisruptionBudget
 
 LEASE_NAME: Final = "kube-scheduler"

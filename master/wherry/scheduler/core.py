@@ -9,17 +9,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.scheduler.equivalence import EquivalenceClass
-from wherry.scheduler.framework import (
-    Cluster,
-    ClusterEvent,
-    NodeFilter,
-    Profile,
-    Rejection,
-    ScorePlugin,
-)
-from wherry.scheduler.node_info import NodeInfo, PodInfo
-from wherry.scheduler.node_set import (
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
+from wherry.scheduler.cache.node_set import (
     NodeSet,
     Partition,
     Selection,
@@ -30,6 +21,15 @@ from wherry.scheduler.node_set import (
     select,
     set_of,
     span,
+)
+from wherry.scheduler.equivalence import EquivalenceClass
+from wherry.scheduler.framework import (
+    Cluster,
+    ClusterEvent,
+    NodeFilter,
+    Profile,
+    Rejection,
+    ScorePlugin,
 )
 
 FEW_NODES: Final = 100

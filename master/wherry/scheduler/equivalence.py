@@ -16,9 +16,9 @@ from typing import Final
 
 import msgspec
 
+from wherry.scheduler.cache.node_info import PodInfo
+from wherry.scheduler.cache.node_set import NodeSet, Partition
 from wherry.scheduler.framework import Cluster
-from wherry.scheduler.node_info import PodInfo
-from wherry.scheduler.node_set import NodeSet, Partition
 
 _MOST_CLASSES: Final = 100
 

@@ -9,7 +9,7 @@ Kubernetes', in the form that is cheapest to call a hundred times a pod:
                          the rejection if no node can help
     Score + Normalize    score(pod, nodes, cluster) ranks all remaining nodes in one call
     Reserve + PreBind    reserve(pod, node, cluster) returns the writes that precede the binding
-    Bind                 the effect (`wherry.scheduler.binder`)
+    Bind                 the effect (`wherry.scheduler.binding.binder`)
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -20,10 +20,10 @@ from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from wherry.api.objects import Node, Service
 from wherry.scheduler.affinity import AffinityTerm, Wish
-from wherry.scheduler.assumed import Claimable
-from wherry.scheduler.node_info import Group, NodeInfo, PodInfo
-from wherry.scheduler.node_set import NodeSet, Partition
-from wherry.scheduler.reservation import Writes
+from wherry.scheduler.binding.reservation import Writes
+from wherry.scheduler.cache.assumed import Claimable
+from wherry.scheduler.cache.node_info import Group, NodeInfo, PodInfo
+from wherry.scheduler.cache.node_set import NodeSet, Partition
 
 MAX_NODE_SCORE: Final = 100
 """Best normalised score; the worst is 0."""

@@ -10,10 +10,10 @@ from typing import Any
 
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, RESOURCE_CLAIM, Kind
 from wherry.api.objects.resource_claim import resource_claim_keys
-from wherry.scheduler.cache import Cache
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.core import rejection_on
 from wherry.scheduler.framework import Cluster, ClusterEvent, Profile, is_about
-from wherry.scheduler.node_info import NodeInfo, PodInfo
 from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
 from wherry.scheduler.queue import Queued
 

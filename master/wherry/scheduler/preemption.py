@@ -16,10 +16,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.scheduler.cache import Cache
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.core import filter_without
 from wherry.scheduler.framework import PREEMPTION, NodeFilter, Profile, Rejection
-from wherry.scheduler.node_info import NodeInfo, PodInfo
 from wherry.scheduler.views import PodDisruptionBudget
 
 _LOWEST_PRIORITY: Final = -(2**31)

@@ -22,8 +22,8 @@ from typing import Final
 
 import msgspec
 
+from wherry.scheduler.cache.node_info import Group, PodInfo
 from wherry.scheduler.framework import NOWHERE_ELSE, ClusterEvent
-from wherry.scheduler.node_info import Group, PodInfo
 
 FIRST_BACKOFF_S: Final = 1.0
 MOST_BACKOFF_S: Final = 10.0

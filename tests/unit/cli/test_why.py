@@ -33,7 +33,7 @@ from wherry.cli.why.answer import Answer, Table, format_json, format_text
 from wherry.cli.why.ask import Served, ask, find_kind, parse_object
 from wherry.cli.why.server import find_access
 from wherry.cli.why.sight import Sight
-from wherry.scheduler.configuration import PUBLISHED, published
+from wherry.scheduler.config.configuration import PUBLISHED, published
 
 Json = dict[str, Any]
 AGO = format_time(NOW - 60)

@@ -17,8 +17,8 @@ from wherry.cli.cluster_file import parse_cluster_file
 from wherry.cli.machine_file import parse_machine, with_flag
 from wherry.process.config_file import parse_config, read_config
 from wherry.process.text import read_text
-from wherry.scheduler.configuration import decode, published, read_document
-from wherry.scheduler.profiles import profiles_of
+from wherry.scheduler.config.configuration import decode, published, read_document
+from wherry.scheduler.config.profiles import profiles_of
 
 POLICY = """\
 apiVersion: audit.k8s.io/v1

@@ -10,11 +10,11 @@ import pytest
 from schedule_objects import cluster, node, pod
 
 from wherry.scheduler.command import command, read_config
-from wherry.scheduler.configuration import decode, flags_of, read_document
+from wherry.scheduler.config.configuration import decode, flags_of, read_document
+from wherry.scheduler.config.profiles import profiles_of
 from wherry.scheduler.core import Bind, Unschedulable, schedule
 from wherry.scheduler.framework import Profile
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
-from wherry.scheduler.profiles import profiles_of
 
 HEAD = "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration\n"
 

@@ -9,13 +9,13 @@ import msgspec
 import pytest
 from schedule_objects import cluster, node_object, pod, pod_object
 
-from wherry.scheduler.cache import Cache
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo
+from wherry.scheduler.cache.node_set import partition, set_of
 from wherry.scheduler.core import Bind, schedule
 from wherry.scheduler.equivalence import EquivalenceCache
-from wherry.scheduler.explain import explain
+from wherry.scheduler.explain.verdicts import explain
 from wherry.scheduler.framework import SetScorePlugin
-from wherry.scheduler.node_info import PodInfo
-from wherry.scheduler.node_set import partition, set_of
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.views import Node, Pod
 

@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 from schedule_objects import cluster, node, pod
 
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.framework import Profile
 from wherry.scheduler.hints import related, takers
-from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
 from wherry.scheduler.views import TopologySpreadConstraint

@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 from schedule_objects import cluster, node, pod
 
-from wherry.scheduler.cache import Cache
-from wherry.scheduler.node_info import PodInfo
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.plugins.inter_pod_affinity import (
     NOT_APART,
     NOT_NEAR,

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from schedule_objects import cluster, node, pod, service
 
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.framework import MAX_NODE_SCORE, FilterPlugin, ScorePlugin
-from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.plugins.image_locality import ImageLocality
 from wherry.scheduler.plugins.inter_pod_affinity import InterPodAffinity
 from wherry.scheduler.plugins.node_affinity import NodeAffinity

@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 from schedule_objects import cluster, node, pod
 
-from wherry.scheduler.cache import Cache
-from wherry.scheduler.node_info import PodInfo
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.plugins.pod_topology_spread import NO_LABEL, SKEWED, PodTopologySpread
 
 HOST, ZONE = "kubernetes.io/hostname", "zone"

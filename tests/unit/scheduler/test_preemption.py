@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from schedule_objects import cluster, node, pod
 
-from wherry.scheduler.cache import Cache
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo
+from wherry.scheduler.cache.nomination import Nominations
 from wherry.scheduler.core import Bind, Unschedulable, schedule
-from wherry.scheduler.node_info import PodInfo
-from wherry.scheduler.nomination import Nominations
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.preemption import Hopeless, Preemption, preempt, victims_still_end
 from wherry.scheduler.views import Pod, PodDisruptionBudget

@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 from schedule_objects import cluster, node, pod
 
-from wherry.scheduler.cache import Cache
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.core import Bind, Unschedulable, schedule
-from wherry.scheduler.explain import explain
-from wherry.scheduler.node_info import PodInfo
-from wherry.scheduler.obstacle import obstacles
+from wherry.scheduler.explain.obstacle import obstacles
+from wherry.scheduler.explain.proposal import propose
+from wherry.scheduler.explain.verdicts import explain
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
-from wherry.scheduler.proposal import propose
 
 GPU = {"key": "dedicated", "value": "gpu", "effect": "NoSchedule"}
 GONE = {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}

@@ -7,10 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from schedule_objects import cluster, node, pod
 
-from wherry.scheduler.cache import Cache
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.core import Bind, Unschedulable, feasible_enough, schedule
 from wherry.scheduler.framework import ClusterEvent, Profile
-from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.plugins.node_resources import NodeResourcesFit
 from wherry.scheduler.views import Node

@@ -15,13 +15,13 @@ from wherry.api import kinds
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import NODE, POD, Kind
 from wherry.client.fake import FakeApi
-from wherry.scheduler.binder import DefaultBinder
-from wherry.scheduler.cache import Cache
+from wherry.scheduler.binding.binder import DefaultBinder
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.component import Scheduler, SchedulerConfig
-from wherry.scheduler.configuration import PUBLISHED
+from wherry.scheduler.config.configuration import PUBLISHED
 from wherry.scheduler.core import Bind, schedule
 from wherry.scheduler.framework import Profile
-from wherry.scheduler.node_info import PodInfo
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.plugins.node_resources import NodeResourcesFit, most_allocated
 from wherry.scheduler.views import Node, Pod

@@ -22,14 +22,14 @@ from wherry.cli.why.profile import Responsible, responsible
 from wherry.cli.why.sight import Sight
 from wherry.cli.why.views import Pod
 from wherry.scheduler import views
-from wherry.scheduler.cache import Cache
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.devices.allocator import NO_DEVICES
-from wherry.scheduler.explain import Verdict, explain
-from wherry.scheduler.node_info import PodInfo
-from wherry.scheduler.obstacle import ELSEWHERE, Obstacle, obstacles
+from wherry.scheduler.explain.obstacle import ELSEWHERE, Obstacle, obstacles
+from wherry.scheduler.explain.proposal import Proposal, propose
+from wherry.scheduler.explain.verdicts import Verdict, explain
 from wherry.scheduler.plugins import volume_binding, volume_restrictions
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
-from wherry.scheduler.proposal import Proposal, propose
 from wherry.scheduler.queue import LONGEST_PARKED_S, MOST_BACKOFF_S
 
 MOST_REASONS: Final = 3

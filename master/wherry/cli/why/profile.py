@@ -10,10 +10,10 @@ from wherry.api.kinds import LEASE
 from wherry.api.objects import Lease
 from wherry.cli.why import leader
 from wherry.cli.why.sight import Sight
-from wherry.scheduler.configuration import PUBLISHED, decode, read_document
+from wherry.scheduler.config.configuration import PUBLISHED, decode, read_document
+from wherry.scheduler.config.profiles import profiles_of
 from wherry.scheduler.framework import Profile
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
-from wherry.scheduler.profiles import profiles_of
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,8 +13,8 @@ from wherry.api.kinds import RESOURCE_CLAIM
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.resource_claim import DELETE_PROTECTION, ResourceClaim
 from wherry.api.times import format_time, parse_time
-from wherry.scheduler.assumed import AssumeCache
-from wherry.scheduler.reservation import BIND_TIMEOUT_S, PreBindError, Writer
+from wherry.scheduler.binding.reservation import BIND_TIMEOUT_S, PreBindError, Writer
+from wherry.scheduler.cache.assumed import AssumeCache
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,16 +17,16 @@ from wherry.api.objects.resource_claim import (
     claim_name,
     resource_claim_keys,
 )
-from wherry.scheduler.assumed import Claimable
+from wherry.scheduler.binding.reservation import PreBindError, Writes
+from wherry.scheduler.cache.assumed import Claimable
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.devices.allocator import Allocator, Picks, in_use
 from wherry.scheduler.devices.inventory import Inventory
 from wherry.scheduler.devices.result import allocation_of
 from wherry.scheduler.devices.status import ClaimWrites
 from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.node_info import NodeInfo, PodInfo
 from wherry.scheduler.plugins.node_affinity import selected_by
 from wherry.scheduler.plugins.normalize import scaled
-from wherry.scheduler.reservation import PreBindError, Writes
 
 ELSEWHERE: Final = "resourceclaim not available on the node"
 _MOST_ALTERNATIVES: Final = 8

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
+from wherry.scheduler.cache.node_set import NodeSet, Partition, added, merged
 from wherry.scheduler.framework import MAX_NODE_SCORE, Cluster
-from wherry.scheduler.node_info import NodeInfo, PodInfo
-from wherry.scheduler.node_set import NodeSet, Partition, added, merged
 
 LEAST_BYTES: Final = 23 * 1024 * 1024
 MOST_BYTES: Final = 1000 * 1024 * 1024

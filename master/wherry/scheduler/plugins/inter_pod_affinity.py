@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.scheduler.affinity import AffinityTerm
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.framework import (
     MAX_NODE_SCORE,
     Cluster,
@@ -19,7 +20,6 @@ from wherry.scheduler.framework import (
     Rejection,
     is_about,
 )
-from wherry.scheduler.node_info import NodeInfo, PodInfo
 
 NOT_NEAR: Final = "node(s) didn't match pod affinity rules"
 NOT_APART: Final = "node(s) didn't match pod anti-affinity rules"

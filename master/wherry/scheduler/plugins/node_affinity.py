@@ -5,8 +5,8 @@ from dataclasses import dataclass
 
 from wherry.api.objects import Node, NodeSelector
 from wherry.api.objects import NodeAffinity as NodeAffinityView
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.framework import NOWHERE_ELSE, Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.node_info import NodeInfo, PodInfo
 from wherry.scheduler.plugins.normalize import scaled
 
 NodeTest = Callable[[Node], bool]

@@ -4,8 +4,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.api.objects import Taint
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.framework import NOWHERE_ELSE, Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.node_info import PodInfo
 
 _CORDONED: Final = Taint(key="node.kubernetes.io/unschedulable", effect="NoSchedule")
 

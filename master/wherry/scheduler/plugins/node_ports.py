@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass
 
+from wherry.scheduler.cache.node_info import HostPort, NodeInfo, PodInfo
 from wherry.scheduler.framework import NOWHERE_ELSE, Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.node_info import HostPort, NodeInfo, PodInfo
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,8 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import Final
 
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
+from wherry.scheduler.cache.resource import CPU, EPHEMERAL, MEMORY
 from wherry.scheduler.framework import (
     MAX_NODE_SCORE,
     NOWHERE_ELSE,
@@ -15,8 +17,6 @@ from wherry.scheduler.framework import (
     NodeFilter,
     Rejection,
 )
-from wherry.scheduler.node_info import NodeInfo, PodInfo
-from wherry.scheduler.resource import CPU, EPHEMERAL, MEMORY
 
 
 @dataclass(frozen=True, slots=True)

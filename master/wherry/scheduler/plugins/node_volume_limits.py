@@ -4,9 +4,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from wherry.scheduler.assumed import Claimable
+from wherry.scheduler.cache.assumed import Claimable
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.node_info import NodeInfo, PodInfo
 
 TOO_MANY: Final = "node(s) exceed max volume count"
 

@@ -20,6 +20,8 @@ from typing import Final
 
 import msgspec
 
+from wherry.scheduler.cache.node_info import Group, NodeInfo, PodInfo
+from wherry.scheduler.cache.node_set import NodeSet, Partition, added, merged, partition
 from wherry.scheduler.framework import (
     MAX_NODE_SCORE,
     Cluster,
@@ -27,8 +29,6 @@ from wherry.scheduler.framework import (
     NodeFilter,
     Rejection,
 )
-from wherry.scheduler.node_info import Group, NodeInfo, PodInfo
-from wherry.scheduler.node_set import NodeSet, Partition, added, merged, partition
 from wherry.scheduler.plugins.node_affinity import required_by
 from wherry.scheduler.plugins.taint_toleration import untolerated
 from wherry.scheduler.views import TopologySpreadConstraint

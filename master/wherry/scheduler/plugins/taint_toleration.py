@@ -4,8 +4,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from wherry.api.objects import Taint, Toleration
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.framework import NOWHERE_ELSE, Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.node_info import NodeInfo, PodInfo
 from wherry.scheduler.plugins.normalize import scaled
 
 

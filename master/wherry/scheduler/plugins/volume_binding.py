@@ -26,11 +26,11 @@ from wherry.api.objects.storage import (
 from wherry.api.quantity import whole
 from wherry.api.selectors import LabelSelector
 from wherry.api.volume_match import candidates, claim_ref_patch
-from wherry.scheduler.assumed import Claimable
+from wherry.scheduler.binding.reservation import BIND_TIMEOUT_S, PreBindError, Writer, Writes
+from wherry.scheduler.cache.assumed import Claimable
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.node_info import NodeInfo, PodInfo
 from wherry.scheduler.plugins.node_affinity import NodeTest, selected_by
-from wherry.scheduler.reservation import BIND_TIMEOUT_S, PreBindError, Writer, Writes
 
 UNBOUND: Final = "pod has unbound immediate PersistentVolumeClaims"
 ELSEWHERE: Final = "node(s) didn't match PersistentVolume's node affinity"

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from typing import Final
 
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.node_info import PodInfo
 
 IN_USE: Final = (
     "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already "

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from typing import Final
 
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.framework import Cluster, ClusterEvent, NodeFilter, Rejection
-from wherry.scheduler.node_info import NodeInfo, PodInfo
 
 OTHER_ZONE: Final = "node(s) had no available volume zone"
 _LABELS: Final = {

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from wherry.api.objects import Taint
 from wherry.scheduler.affinity import PodTerms, terms_of
-from wherry.scheduler.resource import (
+from wherry.scheduler.cache.resource import (
     Resources,
     requests_of,
     resources_of,

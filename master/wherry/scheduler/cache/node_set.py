@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import compress
 from typing import Final, TypeAlias, TypeVar
 
-from wherry.scheduler.node_info import NodeInfo
+from wherry.scheduler.cache.node_info import NodeInfo
 
 T = TypeVar("T")
 Number = TypeVar("Number", int, float)

@@ -16,7 +16,7 @@ class PreBindError(WherryError):
 
 
 class Writer(Protocol):
-    """The API server and the watches, for one pod (`wherry.scheduler.pre_binder`)."""
+    """The API server and the watches, for one pod (`wherry.scheduler.binding.pre_binder`)."""
 
     @property
     def now(self) -> float:

@@ -16,10 +16,10 @@ from typing import TypeVar
 
 from wherry.api.objects import Service
 from wherry.scheduler.affinity import AffinityTerm, Wish
-from wherry.scheduler.assumed import Claimable
+from wherry.scheduler.cache.assumed import Claimable
+from wherry.scheduler.cache.node_info import Group, NodeInfo, PodInfo
+from wherry.scheduler.cache.node_set import NodeSet, Partition, move, partition, set_of, span
 from wherry.scheduler.framework import ClusterEvent
-from wherry.scheduler.node_info import Group, NodeInfo, PodInfo
-from wherry.scheduler.node_set import NodeSet, Partition, move, partition, set_of, span
 from wherry.scheduler.views import ContainerImage, Node
 
 K = TypeVar("K")

@@ -11,7 +11,7 @@ from wherry.api.kinds import NODE, POD
 from wherry.api.objects import Condition
 from wherry.api.times import format_time
 from wherry.client.api import Api
-from wherry.scheduler.node_info import PodInfo
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.views import Pod
 
 

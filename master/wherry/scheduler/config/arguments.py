@@ -9,7 +9,8 @@ from dataclasses import replace
 from typing import Literal
 
 from wherry.api.objects import NodeAffinity as NodeAffinityView
-from wherry.scheduler.configuration import Section, invalid
+from wherry.scheduler.binding.reservation import BIND_TIMEOUT_S
+from wherry.scheduler.config.configuration import Section, invalid
 from wherry.scheduler.framework import DefaultPreemption
 from wherry.scheduler.plugins.inter_pod_affinity import InterPodAffinity
 from wherry.scheduler.plugins.node_resources import (
@@ -22,7 +23,6 @@ from wherry.scheduler.plugins.node_resources import (
 )
 from wherry.scheduler.plugins.pod_topology_spread import SYSTEM_DEFAULTS, PodTopologySpread
 from wherry.scheduler.plugins.volume_binding import VolumeBinding
-from wherry.scheduler.reservation import BIND_TIMEOUT_S
 from wherry.scheduler.views import TopologySpreadConstraint
 
 

@@ -15,12 +15,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.scheduler.cache import Cache
-from wherry.scheduler.change import ANOTHER_NODE, CORDONED, NODE_STATES, Change
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.core import rejection_on
+from wherry.scheduler.explain.change import ANOTHER_NODE, CORDONED, NODE_STATES, Change
+from wherry.scheduler.explain.obstacle import Obstacle
 from wherry.scheduler.framework import Profile
-from wherry.scheduler.node_info import PodInfo
-from wherry.scheduler.obstacle import Obstacle
 from wherry.scheduler.plugins.pod_topology_spread import HOSTNAME
 from wherry.scheduler.views import Node
 

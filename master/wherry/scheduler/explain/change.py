@@ -1,7 +1,7 @@
 """Changes of a pod or a node that could let the pod run: what they cost, and how to make them. Pure.
 
 A change is made on a copy of the object, so that the plugins can be asked whether it is enough
-(`wherry.scheduler.proposal`).
+(`wherry.scheduler.explain.proposal`).
 """
 
 from collections.abc import Callable
@@ -12,7 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.api.objects import LabelSelectorRequirement, ResourceRequirements, Taint, Toleration
-from wherry.scheduler.resource import CPU, EPHEMERAL, MEMORY, amount
+from wherry.scheduler.cache.resource import CPU, EPHEMERAL, MEMORY, amount
 from wherry.scheduler.views import Affinity, Node, Pod, TopologySpreadConstraint
 
 SPELLING: Final = 1.0

@@ -23,18 +23,18 @@ from wherry.api.kinds import Kind
 from wherry.api.objects import Service
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
-from wherry.scheduler.cache import Cache
+from wherry.scheduler.binding.pre_binder import PreBinder
+from wherry.scheduler.binding.reporter import Pending, Reporter
+from wherry.scheduler.binding.reservation import PreBindError
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo, counts_else
+from wherry.scheduler.cache.nomination import Nominations
 from wherry.scheduler.core import Bind, Decision, Unschedulable, prepare, schedule
 from wherry.scheduler.equivalence import EquivalenceCache
 from wherry.scheduler.framework import BindPlugin, ClusterEvent, Profile, Rejection
 from wherry.scheduler.hints import claimants, related, takers
-from wherry.scheduler.node_info import PodInfo, counts_else
-from wherry.scheduler.nomination import Nominations
-from wherry.scheduler.pre_binder import PreBinder
 from wherry.scheduler.preemption import Hopeless, Preemption, preempt, victims_still_end
 from wherry.scheduler.queue import Place, Queued, SchedulingQueue
-from wherry.scheduler.reporter import Pending, Reporter
-from wherry.scheduler.reservation import PreBindError
 from wherry.scheduler.views import Node, Object, Pod, PodDisruptionBudget
 
 log = logging.getLogger(__name__)

@@ -7,8 +7,8 @@ forgets the scores. Here the same plugins are asked for all they have to say.
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
 from wherry.scheduler.framework import Cluster, NodeFilter, Profile, Rejection
-from wherry.scheduler.node_info import NodeInfo, PodInfo
 
 
 @dataclass(frozen=True, slots=True)

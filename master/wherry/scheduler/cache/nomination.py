@@ -5,7 +5,7 @@ A nominated pod counts as if it ran on its node for all pods that are no more im
 
 from collections.abc import Collection, Iterable, Sequence
 
-from wherry.scheduler.node_info import PodInfo
+from wherry.scheduler.cache.node_info import PodInfo
 
 
 class Nominations:

@@ -14,7 +14,7 @@ A profile says how the pods are scheduled that name it in `spec.schedulerName`:
       - name: NodeResourcesFit
         args: {scoringStrategy: {type: MostAllocated}}
 
-What each plugin's args mean is in `wherry.scheduler.profiles`. Messages are those of upstream's
+What each plugin's args mean is in `wherry.scheduler.config.profiles`. Messages are those of upstream's
 scheduler.
 """
 

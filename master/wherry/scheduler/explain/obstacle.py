@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from wherry.api.objects import LabelSelectorRequirement
 from wherry.api.selectors import LabelSelector, selector_from
-from wherry.scheduler import change
 from wherry.scheduler.affinity import AffinityTerm
-from wherry.scheduler.change import Change, amount_text, requirement_text, taint_text
+from wherry.scheduler.cache.node_info import NodeInfo, PodInfo
+from wherry.scheduler.explain import change
+from wherry.scheduler.explain.change import Change, amount_text, requirement_text, taint_text
 from wherry.scheduler.framework import Cluster, Rejection, is_about
-from wherry.scheduler.node_info import NodeInfo, PodInfo
 from wherry.scheduler.plugins.inter_pod_affinity import NOT_APART, NOT_NEAR
 from wherry.scheduler.plugins.node_ports import NodePorts
 from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread

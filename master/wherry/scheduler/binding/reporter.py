@@ -12,9 +12,9 @@ from wherry.api.errors import NotFoundError, StatusError, UnavailableError
 from wherry.api.kinds import POD
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
-from wherry.scheduler.binder import evict, set_unschedulable, still_waits
-from wherry.scheduler.node_info import PodInfo
-from wherry.scheduler.nomination import Nominations
+from wherry.scheduler.binding.binder import evict, set_unschedulable, still_waits
+from wherry.scheduler.cache.node_info import PodInfo
+from wherry.scheduler.cache.nomination import Nominations
 from wherry.scheduler.preemption import Preemption
 
 log = logging.getLogger(__name__)

@@ -16,8 +16,8 @@ from wherry.api.errors import ConflictError, NotFoundError, StatusError, Unavail
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
 from wherry.client.api import Api
-from wherry.scheduler.assumed import Claimable
-from wherry.scheduler.reservation import PreBindError, Writes
+from wherry.scheduler.binding.reservation import PreBindError, Writes
+from wherry.scheduler.cache.assumed import Claimable
 
 _MOST_CALLS: Final = 32
 _RETRY_S: Final = 1.0

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from wherry.scheduler.arguments import (
+from wherry.scheduler.config.arguments import (
     AffinityArgs,
     BalancedArgs,
     FitArgs,
@@ -24,7 +24,7 @@ from wherry.scheduler.arguments import (
     make_spread,
     make_volume_binding,
 )
-from wherry.scheduler.configuration import (
+from wherry.scheduler.config.configuration import (
     Document,
     Plugin,
     Plugins,

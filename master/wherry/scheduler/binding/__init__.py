@@ -1,0 +1,1 @@
+"""The writes that follow a decision: bindings, conditions and evictions."""

@@ -1,0 +1,1 @@
+"""What the scheduler knows: nodes, their pods, and what it has assumed."""

@@ -1,0 +1,1 @@
+"""KubeSchedulerConfiguration: profiles and the arguments of plugins."""
