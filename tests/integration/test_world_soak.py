@@ -5,7 +5,7 @@ import world_soak
 from world_rollout import BrokenPromiseError
 from world_verdict import Ledger, Verdict
 
-from wherry.controllers import namespace
+from wherry.controllers.garbage import namespace
 
 pytestmark = pytest.mark.integration
 FAULTS = 50

@@ -14,10 +14,10 @@ from workload_objects import NOW, Json, meta, view
 
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
-from wherry.controllers.batch_views import Job
 from wherry.controllers.framework import Action, Create, Delete, Emit, Patch
-from wherry.controllers.job import reconcile
-from wherry.controllers.job_pod import TRACKING
+from wherry.controllers.job.controller import reconcile
+from wherry.controllers.job.pod import TRACKING
+from wherry.controllers.job.views import Job
 from wherry.kinds.job_status import validate_job_status
 
 

@@ -23,7 +23,7 @@ from wherry.api.times import format_time
 from wherry.client.events import EventRecorder
 from wherry.client.fake import FakeApi
 from wherry.controllers.caches import InformerSet
-from wherry.controllers.daemon_pod import target_node
+from wherry.controllers.daemon_set.pod import target_node
 from wherry.controllers.driver import Driver
 from wherry.controllers.framework import Controller
 

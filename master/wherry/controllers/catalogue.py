@@ -8,45 +8,45 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.api.clock import Clock
+from wherry.controllers.accounts.role_aggregation import ClusterRoleAggregationController
+from wherry.controllers.accounts.serviceaccount import RootCAPublisher, ServiceAccountController
+from wherry.controllers.accounts.serviceaccount_token import ServiceAccountTokenController
+from wherry.controllers.accounts.token_cleaner import TokenCleaner
+from wherry.controllers.autoscaler.controller import HorizontalPodAutoscalerController
+from wherry.controllers.certificates.on_demand import OnDemand
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.controllers.cron_job import CronJobController
-from wherry.controllers.daemon_set import DaemonSetController
-from wherry.controllers.deployment import DeploymentController
+from wherry.controllers.daemon_set.controller import DaemonSetController
+from wherry.controllers.deployment.controller import DeploymentController
 from wherry.controllers.devices.deallocation import DeallocationController
 from wherry.controllers.devices.pod_claims import PodClaimsController
 from wherry.controllers.devices.taint_eviction import DeviceTaintEvictionController
-from wherry.controllers.disruption import DisruptionController
-from wherry.controllers.endpoints import EndpointSliceController
-from wherry.controllers.endpoints_mirror import EndpointSliceMirroringController
-from wherry.controllers.endpoints_object import EndpointsController
+from wherry.controllers.endpoints.legacy import EndpointsController
+from wherry.controllers.endpoints.mirroring import EndpointSliceMirroringController
+from wherry.controllers.endpoints.slices import EndpointSliceController
 from wherry.controllers.framework import Controller
-from wherry.controllers.garbage import GarbageCollector
-from wherry.controllers.horizontal_pod_autoscaler import HorizontalPodAutoscalerController
-from wherry.controllers.job import JobController
-from wherry.controllers.job_orphans import JobOrphanController
+from wherry.controllers.garbage.collector import GarbageCollector
+from wherry.controllers.garbage.namespace import NamespaceController
+from wherry.controllers.garbage.podgc import PodGC
+from wherry.controllers.job.controller import JobController
+from wherry.controllers.job.cron_job import CronJobController
+from wherry.controllers.job.orphans import JobOrphanController
+from wherry.controllers.job.ttl_after_finished import TTLAfterFinishedController
 from wherry.controllers.load_balancer.controller import LoadBalancerController
-from wherry.controllers.namespace import NamespaceController
-from wherry.controllers.node_lifecycle import NodeLifecycleController
-from wherry.controllers.on_demand import OnDemand
-from wherry.controllers.pod_disruption import StaleDisruptionController
-from wherry.controllers.podgc import PodGC
-from wherry.controllers.policy_status import PolicyStatusController
+from wherry.controllers.node.lifecycle import NodeLifecycleController
+from wherry.controllers.node.taint_eviction import TaintEvictionController
+from wherry.controllers.policy.admission_policy import PolicyStatusController
+from wherry.controllers.policy.disruption import DisruptionController
+from wherry.controllers.policy.resource_quota import ResourceQuotaController
 from wherry.controllers.provisioning.local_path import local_path_controllers
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
-from wherry.controllers.resource_quota import ResourceQuotaController
-from wherry.controllers.role_aggregation import ClusterRoleAggregationController
-from wherry.controllers.serviceaccount import RootCAPublisher, ServiceAccountController
-from wherry.controllers.serviceaccount_token import ServiceAccountTokenController
-from wherry.controllers.stateful_set import StatefulSetController
-from wherry.controllers.taint_eviction import TaintEvictionController
-from wherry.controllers.token_cleaner import TokenCleaner
-from wherry.controllers.ttl_after_finished import TTLAfterFinishedController
+from wherry.controllers.stateful_set.controller import StatefulSetController
 from wherry.controllers.volume import protection
 from wherry.controllers.volume.attachment import AttachDetachController, AttachedVolumes
 from wherry.controllers.volume.binder import ClaimBinder
 from wherry.controllers.volume.ephemeral import EphemeralVolumeController
 from wherry.controllers.volume.expansion import ExpansionController
 from wherry.controllers.volume.reclaim import VolumeReclaimer
+from wherry.controllers.workload.pod_disruption import StaleDisruptionController
 
 Config = ControllerManagerConfig
 Make = Callable[[Config, Clock], Sequence[Controller]]
@@ -102,7 +102,9 @@ def _tokens(config: Config, _clock: Clock) -> Sequence[Controller]:
 def _approving(config: Config, _clock: Clock) -> Sequence[Controller]:
     if config.signing_ca is None:
         return ()
-    return (OnDemand("wherry.controllers.csr_approving", lambda m: m.CSRApprovingController()),)
+    return (
+        OnDemand("wherry.controllers.certificates.approving", lambda m: m.CSRApprovingController()),
+    )
 
 
 def _signing(config: Config, _clock: Clock) -> Sequence[Controller]:
@@ -111,14 +113,16 @@ def _signing(config: Config, _clock: Clock) -> Sequence[Controller]:
     authority, most_s = config.signing_ca, config.signing_s
     return (
         OnDemand(
-            "wherry.controllers.csr_signing",
+            "wherry.controllers.certificates.signing",
             lambda m: m.CSRSigningController(authority, most_s=most_s),
         ),
     )
 
 
 def _cleaning(_config: Config, _clock: Clock) -> Sequence[Controller]:
-    return (OnDemand("wherry.controllers.csr_cleaner", lambda m: m.CSRCleanerController()),)
+    return (
+        OnDemand("wherry.controllers.certificates.cleaner", lambda m: m.CSRCleanerController()),
+    )
 
 
 def _csi(config: Config, _clock: Clock) -> Sequence[Controller]:

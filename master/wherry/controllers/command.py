@@ -8,12 +8,12 @@ from typing import Annotated, Final
 
 import click
 
+from wherry.controllers.autoscaler.controller import AutoscalerConfig
+from wherry.controllers.autoscaler.replica_calculator import StartUp
 from wherry.controllers.catalogue import CONTROLLERS, choose
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.controllers.horizontal_pod_autoscaler import AutoscalerConfig
-from wherry.controllers.replica_calculator import StartUp
-from wherry.controllers.zones import EvictionRates
+from wherry.controllers.node.zones import EvictionRates
 from wherry.pki.subject import KeyPair
 from wherry.process.client import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command

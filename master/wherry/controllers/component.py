@@ -26,7 +26,7 @@ from wherry.controllers.catalogue import choose
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.custom_kinds import referenced_kind
 from wherry.controllers.driver import Driver
-from wherry.controllers.manifests import NAME, Manifests
+from wherry.controllers.manifests.applier import NAME, Manifests
 
 LEASE_NAME: Final = "kube-controller-manager"
 

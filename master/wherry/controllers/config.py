@@ -4,9 +4,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from wherry.controllers.horizontal_pod_autoscaler import AutoscalerConfig
-from wherry.controllers.node_lifecycle import GRACE_S, STARTUP_GRACE_S
-from wherry.controllers.zones import EvictionRates
+from wherry.controllers.autoscaler.controller import AutoscalerConfig
+from wherry.controllers.node.lifecycle import GRACE_S, STARTUP_GRACE_S
+from wherry.controllers.node.zones import EvictionRates
 from wherry.pki.subject import KeyPair
 
 SIGNING_S: Final = 365 * 86_400.0

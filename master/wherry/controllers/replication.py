@@ -41,8 +41,8 @@ from wherry.controllers.framework import (
     reference,
 )
 from wherry.controllers.live import confirmed
-from wherry.controllers.ownership import claim
 from wherry.controllers.views import ReplicaSet, ReplicaSetStatus, ReplicationController
+from wherry.controllers.workload.ownership import claim
 
 BURST_REPLICAS: Final = 500
 """Most pods created or deleted in one pass (kube-controller-manager's default)."""

@@ -26,9 +26,9 @@ from wherry.api.objects import (
     resource_slice,
     storage,
 )
-from wherry.controllers.autoscaler_views import HorizontalPodAutoscaler
-from wherry.controllers.batch_views import CronJob, Job
+from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler
 from wherry.controllers.custom_kinds import Definition
+from wherry.controllers.job.views import CronJob, Job
 
 
 class ReplicaSetSpec(View, frozen=True):

@@ -26,7 +26,7 @@ from wherry.api.times import format_micro_time, format_time, parse_time
 from wherry.client.fake import FakeApi
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.controllers.daemon_pod import target_node
+from wherry.controllers.daemon_set.pod import target_node
 
 Story = Callable[["Cluster"], Awaitable[None]]
 

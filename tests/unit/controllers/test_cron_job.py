@@ -9,10 +9,10 @@ from workload_objects import Json, meta, owner, view
 
 from wherry.api.kinds import CRON_JOB
 from wherry.api.times import format_time, parse_time
-from wherry.controllers.batch_views import CronJob, Job
-from wherry.controllers.cron_job import SCHEDULED, reconcile
 from wherry.controllers.framework import Action, Create, Delete, Emit, Patch, Result
-from wherry.controllers.ttl_after_finished import reconcile as expire
+from wherry.controllers.job.cron_job import SCHEDULED, reconcile
+from wherry.controllers.job.ttl_after_finished import reconcile as expire
+from wherry.controllers.job.views import CronJob, Job
 
 NOON = parse_time("2026-06-01T12:00:00Z")
 MINUTE = int(NOON) // 60

@@ -27,10 +27,10 @@ from wherry.api.times import format_time
 from wherry.apiserver.serving.names import keep_names
 from wherry.apiserver.verbs import Action, Context, User
 from wherry.cli.layout import Host, identities
-from wherry.controllers import csr_cleaner
+from wherry.controllers.certificates import cleaner
+from wherry.controllers.certificates.policy import Order, judge, lifetime_s, order
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.controllers.csr import Order, judge, lifetime_s, order
 from wherry.controllers.views import SigningRequest
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.pki.certificates import create_ca, create_key, identity, issue
@@ -267,7 +267,7 @@ def test_how_long_it_lasts(
 )
 def test_how_long_a_request_is_kept(status: dict[str, Any], kept_s: int) -> None:
     body = {"metadata": meta("x"), "status": status}  # made a minute before NOW
-    assert csr_cleaner.until(seen(body)) == NOW - 60 + kept_s
+    assert cleaner.until(seen(body)) == NOW - 60 + kept_s
 
 
 # -- the loops, on the real registry ----------------------------------------------------------

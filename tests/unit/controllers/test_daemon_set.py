@@ -10,8 +10,8 @@ from workload_objects import NOW, Json, meta, pod, template, view
 from wherry.api.kinds import DAEMON_SET
 from wherry.api.objects import Node, Pod
 from wherry.api.times import format_time
-from wherry.controllers.daemon_pod import Fit, daemon_pod, fitting, target_node
-from wherry.controllers.daemon_set import Backoff, hash_of, reconcile
+from wherry.controllers.daemon_set.controller import Backoff, hash_of, reconcile
+from wherry.controllers.daemon_set.pod import Fit, daemon_pod, fitting, target_node
 from wherry.controllers.framework import Action, Create
 from wherry.controllers.views import DaemonSet
 

@@ -11,8 +11,8 @@ from workload_objects import template, view
 
 from wherry.api.kinds import DAEMON_SET, NODE, POD, Kind
 from wherry.api.objects import Pod
-from wherry.controllers.daemon_pod import target_node
-from wherry.controllers.daemon_set import DaemonSetController
+from wherry.controllers.daemon_set.controller import DaemonSetController
+from wherry.controllers.daemon_set.pod import target_node
 
 SPEC: dict[str, Any] = {
     "selector": {"matchLabels": {"app": "web"}},

@@ -12,10 +12,10 @@ from workload_objects import NOW, Json, meta, owner, pod, template, view
 
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
-from wherry.controllers import replication, rollout
-from wherry.controllers.deployment import reconcile
-from wherry.controllers.framework import Action, Create, Delete, Patch, Result
-from wherry.controllers.revision import (
+from wherry.controllers import replication
+from wherry.controllers.deployment import rollout
+from wherry.controllers.deployment.controller import reconcile
+from wherry.controllers.deployment.revision import (
     DESIRED_REPLICAS,
     HASH_LABEL,
     MAX_REPLICAS,
@@ -25,6 +25,7 @@ from wherry.controllers.revision import (
     normalized,
     template_hash,
 )
+from wherry.controllers.framework import Action, Create, Delete, Patch, Result
 from wherry.controllers.views import Deployment, ReplicaSet
 from wherry.kinds.rules.names import dns1123_subdomain
 

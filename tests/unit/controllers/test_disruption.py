@@ -7,10 +7,10 @@ from workload_objects import NOW, Json, meta, owner, pod, view
 
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
-from wherry.controllers import pod_disruption
-from wherry.controllers.disruption import DELETION_TIMEOUT_S, Scale, reconcile
 from wherry.controllers.framework import Emit, Patch, Result
+from wherry.controllers.policy.disruption import DELETION_TIMEOUT_S, Scale, reconcile
 from wherry.controllers.views import DisruptionBudget
+from wherry.controllers.workload import pod_disruption
 
 SELECTOR = {"matchLabels": {"app": "web"}}
 SCALES = {"uid-rs": Scale("uid-d", 4), "uid-old": Scale("uid-d", 4), "uid-rc": Scale("uid-rc", 3)}

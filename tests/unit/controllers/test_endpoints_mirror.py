@@ -12,7 +12,7 @@ from wherry.api.kinds import ENDPOINT_SLICE, ENDPOINTS, EVENT, SERVICE
 from wherry.client.events import EventRecorder
 from wherry.controllers.caches import InformerSet
 from wherry.controllers.driver import Driver
-from wherry.controllers.endpoints_mirror import EndpointSliceMirroringController
+from wherry.controllers.endpoints.mirroring import EndpointSliceMirroringController
 
 Json = dict[str, Any]
 

@@ -28,7 +28,7 @@ from wherry.client.events import EventRecorder
 from wherry.controllers.caches import InformerSet
 from wherry.controllers.driver import Driver
 from wherry.controllers.framework import Action, Delete, Emit, Patch
-from wherry.controllers.garbage import (
+from wherry.controllers.garbage.collector import (
     FOREGROUND,
     ORPHAN,
     Dependent,

@@ -8,8 +8,8 @@ from workload_objects import Json, meta, owner, template, view
 from wherry.api.kinds import DAEMON_SET
 from wherry.api.objects import ObjectMeta
 from wherry.controllers.framework import Action, Create, Delete, Patch
-from wherry.controllers.history import read, record, revision_name, surplus, template_of
 from wherry.controllers.views import ControllerRevision
+from wherry.controllers.workload.history import read, record, revision_name, surplus, template_of
 
 OWNER = view(ObjectMeta, meta("web", annotations={"kubernetes.io/change-cause": "first"}))
 HASH = "controller-revision-hash"

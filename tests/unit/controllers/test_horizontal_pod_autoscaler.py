@@ -23,19 +23,19 @@ from wherry.api.times import format_time
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.client.api import ObjectList
 from wherry.client.events import EventRecorder
-from wherry.controllers.autoscaler_views import HorizontalPodAutoscaler, PodMetrics, Scale
-from wherry.controllers.caches import InformerSet
-from wherry.controllers.driver import Driver
-from wherry.controllers.framework import Emit, Patch, Result
-from wherry.controllers.horizontal_pod_autoscaler import (
+from wherry.controllers.autoscaler.controller import (
     AutoscalerConfig,
     HorizontalPodAutoscalerController,
     Memory,
     Target,
     reconcile,
 )
+from wherry.controllers.autoscaler.scaling_rules import Recommendation
+from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler, PodMetrics, Scale
+from wherry.controllers.caches import InformerSet
+from wherry.controllers.driver import Driver
+from wherry.controllers.framework import Emit, Patch, Result
 from wherry.controllers.replication import ReplicaSetController
-from wherry.controllers.scaling_rules import Recommendation
 from wherry.kinds.metrics import POD_METRICS
 
 CPU: Json = {

@@ -11,11 +11,11 @@ from workload_objects import NOW, Json, meta, owner, view
 
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
-from wherry.controllers.batch_views import Job
 from wherry.controllers.framework import Action, Create, Delete, Emit, Patch
-from wherry.controllers.job import reconcile
-from wherry.controllers.job_orphans import is_abandoned
-from wherry.controllers.job_pod import INDEX, INDEX_FAILURES, INDEX_IGNORED, TRACKING, new_pod
+from wherry.controllers.job.controller import reconcile
+from wherry.controllers.job.orphans import is_abandoned
+from wherry.controllers.job.pod import INDEX, INDEX_FAILURES, INDEX_IGNORED, TRACKING, new_pod
+from wherry.controllers.job.views import Job
 
 START = format_time(NOW - 100)
 

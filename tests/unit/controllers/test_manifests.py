@@ -21,8 +21,8 @@ from wherry.api.kinds import (
 from wherry.client.events import EventRecorder
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.controllers.manifest_file import ManifestError, parse
-from wherry.controllers.manifests import NAME, RETRY_S, Manifests, record_name
+from wherry.controllers.manifests.applier import NAME, RETRY_S, Manifests, record_name
+from wherry.controllers.manifests.file import ManifestError, parse
 
 TWO = """\
 # a shop

@@ -8,7 +8,7 @@ from wherry.api.kinds import CONFIG_MAP, EVENT, POD, SECRET, Kind
 from wherry.api.objects import Meta
 from wherry.api.times import format_time
 from wherry.controllers.framework import Delete, Finalize, Patch, Result
-from wherry.controllers.namespace import reconcile
+from wherry.controllers.garbage.namespace import reconcile
 from wherry.controllers.views import Namespace
 
 DATE = format_time(NOW)

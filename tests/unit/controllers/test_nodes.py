@@ -9,16 +9,17 @@ from workload_objects import NOW, Json, meta, pod, view
 
 from wherry.api.objects import Lease, Node, Pod, Taint
 from wherry.api.times import format_micro_time, format_time
-from wherry.controllers import podgc, taint_eviction
 from wherry.controllers.framework import Delete, Emit, Patch, Result
-from wherry.controllers.node_lifecycle import (
+from wherry.controllers.garbage import podgc
+from wherry.controllers.node import taint_eviction
+from wherry.controllers.node.lifecycle import (
     Heartbeat,
     NodeLifecycleController,
     awaits_eviction,
     observe,
     reconcile,
 )
-from wherry.controllers.zones import EvictionRates, Zone, ZoneState, rate_of, state_of, survey
+from wherry.controllers.node.zones import EvictionRates, Zone, ZoneState, rate_of, state_of, survey
 
 FRESH, STALE = Heartbeat(("", ""), NOW - 10), Heartbeat(("", ""), NOW - 51)
 

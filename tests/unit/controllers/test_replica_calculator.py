@@ -8,8 +8,7 @@ from workload_objects import NOW, Json, meta, view
 
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
-from wherry.controllers.autoscaler_views import PodMetrics, ResourceMetric
-from wherry.controllers.replica_calculator import (
+from wherry.controllers.autoscaler.replica_calculator import (
     Proposal,
     Sample,
     StartUp,
@@ -17,6 +16,7 @@ from wherry.controllers.replica_calculator import (
     propose,
     samples,
 )
+from wherry.controllers.autoscaler.views import PodMetrics, ResourceMetric
 
 
 def pod(

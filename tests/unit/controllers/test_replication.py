@@ -15,7 +15,6 @@ from wherry.api.kinds import POD, REPLICA_SET
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
 from wherry.controllers.framework import Action, Create, Delete, Patch
-from wherry.controllers.ownership import claim
 from wherry.controllers.replication import (
     BURST_REPLICAS,
     DELETION_COST,
@@ -25,6 +24,7 @@ from wherry.controllers.replication import (
     reconcile,
 )
 from wherry.controllers.views import ReplicaSet, ReplicationController
+from wherry.controllers.workload.ownership import claim
 
 COUNTED = {"observedGeneration": 1, "terminatingReplicas": 0}
 

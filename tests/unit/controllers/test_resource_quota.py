@@ -24,7 +24,7 @@ from wherry.api.kinds import (
 from wherry.client.events import EventRecorder
 from wherry.controllers.caches import InformerSet
 from wherry.controllers.driver import Driver
-from wherry.controllers.resource_quota import ResourceQuotaController
+from wherry.controllers.policy.resource_quota import ResourceQuotaController
 
 Json = dict[str, Any]
 Story = Callable[[World], Awaitable[None]]

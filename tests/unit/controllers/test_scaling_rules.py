@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from workload_objects import Json, view
 
-from wherry.controllers.autoscaler_views import AutoscalerSpec
-from wherry.controllers.scaling_rules import Allowed, Change, Recommendation, allow
+from wherry.controllers.autoscaler.scaling_rules import Allowed, Change, Recommendation, allow
+from wherry.controllers.autoscaler.views import AutoscalerSpec
 
 NOW: Final = 10_000.0
 WINDOW_S: Final = 300.0

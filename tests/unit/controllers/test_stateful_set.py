@@ -11,7 +11,7 @@ from wherry.api.kinds import STATEFUL_SET
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.times import format_time
 from wherry.controllers.framework import Action, Create, Patch, Result
-from wherry.controllers.stateful_set import HASH_LABEL, reconcile
+from wherry.controllers.stateful_set.controller import HASH_LABEL, reconcile
 from wherry.controllers.views import StatefulSet
 
 OLD = revision(STATEFUL_SET, 1, "nginx:1", hash_label=HASH_LABEL)

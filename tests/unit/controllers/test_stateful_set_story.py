@@ -12,8 +12,8 @@ from workload_objects import template
 
 from wherry.api.kinds import POD, STATEFUL_SET, Kind
 from wherry.api.objects import Pod
-from wherry.controllers.history import POD_REVISION
-from wherry.controllers.stateful_set import StatefulSetController
+from wherry.controllers.stateful_set.controller import StatefulSetController
+from wherry.controllers.workload.history import POD_REVISION
 
 
 def body(replicas: int, most_away: int = 1, **spec: Any) -> bytes:

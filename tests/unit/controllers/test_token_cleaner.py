@@ -14,9 +14,9 @@ from virtual_loop import EPOCH_S
 from wherry.api.kinds import NAMESPACE, SECRET
 from wherry.api.times import format_time
 from wherry.apiserver.verbs import Action, Context, ListOptions, User
+from wherry.controllers.accounts.token_cleaner import expires_s
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.controllers.token_cleaner import expires_s
 from wherry.controllers.views import Secret
 from wherry.kinds.catalogue import BUILT_IN
 

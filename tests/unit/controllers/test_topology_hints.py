@@ -7,9 +7,14 @@ import pytest
 from workload_objects import Json, meta, pod, view
 
 from wherry.api.objects import Node, Service
-from wherry.controllers import endpoints
+from wherry.controllers.endpoints import slices as endpoints
+from wherry.controllers.endpoints.topology_hints import (
+    Allocation,
+    add_by_cpu,
+    allocate,
+    zone_shares,
+)
 from wherry.controllers.framework import Create, Emit, Patch
-from wherry.controllers.topology_hints import Allocation, add_by_cpu, allocate, zone_shares
 from wherry.controllers.views import EndpointSlice
 
 ZONE = "topology.kubernetes.io/zone"

@@ -1,7 +1,7 @@
 """Publishes the hosts of this API server's certificate, so that no node gets one for them.
 
 Each master has a certificate of its own, and the controller manager that signs may run on any of
-them. So each API server keeps its own key in one ConfigMap, which `controllers/csr_approving.py`
+them. So each API server keeps its own key in one ConfigMap, which `controllers/certificates/approving.py`
 reads. The key stays when the API server stops: its clients still trust these names.
 """
 

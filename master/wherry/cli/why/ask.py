@@ -48,7 +48,7 @@ from wherry.cli.why.workload import (
     explain_replicas,
     explain_stateful_set,
 )
-from wherry.controllers.batch_views import CronJob, Job
+from wherry.controllers.job.views import CronJob, Job
 from wherry.controllers.views import (
     DaemonSet,
     Deployment,

@@ -26,9 +26,8 @@ from wherry.api.objects import Meta, ObjectMeta
 from wherry.api.selectors import parse_labels
 from wherry.cli.why import leader
 from wherry.cli.why.sight import Sight
-from wherry.controllers.cron_job import CronJobController
-from wherry.controllers.daemon_set import DaemonSetController
-from wherry.controllers.deployment import DeploymentController
+from wherry.controllers.daemon_set.controller import DaemonSetController
+from wherry.controllers.deployment.controller import DeploymentController
 from wherry.controllers.framework import (
     Action,
     Controller,
@@ -38,9 +37,10 @@ from wherry.controllers.framework import (
     Patch,
     Result,
 )
-from wherry.controllers.job import JobController
+from wherry.controllers.job.controller import JobController
+from wherry.controllers.job.cron_job import CronJobController
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
-from wherry.controllers.stateful_set import StatefulSetController
+from wherry.controllers.stateful_set.controller import StatefulSetController
 from wherry.controllers.views import view_of
 
 CONTROLLERS: Final[Mapping[Kind, type[Controller]]] = {

@@ -26,9 +26,9 @@ from wherry.cli.why.controller import next_step
 from wherry.cli.why.pod import event_table, explain_pod
 from wherry.cli.why.sight import Sight
 from wherry.cli.why.views import Pod
-from wherry.controllers.batch_views import CronJob, Job
 from wherry.controllers.conditions import find
-from wherry.controllers.revision import find_new
+from wherry.controllers.deployment.revision import find_new
+from wherry.controllers.job.views import CronJob, Job
 from wherry.controllers.views import (
     DaemonSet,
     Deployment,

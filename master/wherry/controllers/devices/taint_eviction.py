@@ -25,8 +25,8 @@ from wherry.controllers.framework import (
 )
 from wherry.controllers.guarded import normal
 from wherry.controllers.live import BEHIND, same_spec
-from wherry.controllers.pod_disruption import mark
-from wherry.controllers.taint_eviction import NO_EXECUTE, TaintId, taint_id, tolerated_until
+from wherry.controllers.node.taint_eviction import NO_EXECUTE, TaintId, taint_id, tolerated_until
+from wherry.controllers.workload.pod_disruption import mark
 
 _WHY: Final = (
     "DeletionByDeviceTaintManager",

@@ -24,7 +24,7 @@ from wherry.api.objects import Condition, Node, Pod, Service
 from wherry.api.objects.service import PortStatus
 from wherry.api.objects.view import null_free
 from wherry.controllers import conditions
-from wherry.controllers.endpoints import SERVICE_NAME
+from wherry.controllers.endpoints.slices import SERVICE_NAME
 from wherry.controllers.framework import (
     Action,
     Caches,

@@ -1,0 +1,1 @@
+"""ServiceAccounts, their tokens, and aggregated roles."""

@@ -1,0 +1,72 @@
+"""Reads an autoscaler's metrics of type Pods, Object and External from their adapters. Pure.
+
+The API server forwards the requests to the aggregated APIs (`apiserver/aggregation/adapters.py`).
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from wherry.api.errors import InvalidQuantityError, StatusError, UnavailableError
+from wherry.api.kinds import NAMESPACE, Kind
+from wherry.controllers.autoscaler.replica_calculator import thousandths
+from wherry.controllers.autoscaler.views import Metric, MetricValue, OtherMetric
+from wherry.controllers.framework import Environment
+from wherry.kinds.columns import selector_text
+from wherry.kinds.metrics import CUSTOM_GROUP, EXTERNAL_GROUP
+
+Reading = Sequence[tuple[str, int]] | str
+"""Each value in thousandths, with the name of the object that it describes; or why there is none."""
+_LARGEST: Final = 2**63 - 1
+
+
+async def read(
+    env: Environment, metric: Metric, namespace: str, pods: str, described: Kind | None
+) -> Reading:
+    """Read a metric; one of type Resource or ContainerResource has no values here.
+
+    Args:
+        env: Reads from the API server.
+        metric: One of the autoscaler's.
+        namespace: The autoscaler's.
+        pods: The selector of the workload's pods.
+        described: The kind of an Object metric's object, None if it is not served.
+    """
+    match metric.type:
+        case "Pods":
+            path = f"pods/*/{metric.pods.metric.name}"
+            return await _fetch(env, CUSTOM_GROUP, path, namespace, pods, _selector(metric.pods))
+        case "Object":
+            of, name = metric.object.described_object, metric.object.metric.name
+            if described is None:
+                return f'no matches for kind "{of.kind}" in group "{of.group}"'
+            # An autoscaler sees the metrics of its own namespace only, whichever it names.
+            where = "metrics" if described == NAMESPACE else f"{described.qualified}/{of.name}"
+            selector = _selector(metric.object)
+            return await _fetch(env, CUSTOM_GROUP, f"{where}/{name}", namespace, "", selector)
+        case "External":
+            name, selector = metric.external.metric.name, _selector(metric.external)
+            return await _fetch(env, EXTERNAL_GROUP, name, namespace, selector, "")
+        case _:
+            return ()
+
+
+def _selector(metric: OtherMetric) -> str:
+    selector = metric.metric.selector or {}
+    return selector_text(selector) if any(selector.values()) else ""
+
+
+async def _fetch(
+    env: Environment, group: str, path: str, namespace: str, labels: str, fields: str
+) -> Reading:
+    kind, api = Kind(group, "", "MetricValue", path), f"{group.partition('.')[0]} metrics API"
+    try:
+        found = await env.fetch_objects(kind, namespace, labels=labels, fields=fields)
+        values = [
+            (each.described_object.name, max(-_LARGEST, min(thousandths(each.value), _LARGEST)))
+            for each in msgspec.convert(found, list[MetricValue])
+        ]
+    except (StatusError, UnavailableError, msgspec.ValidationError, InvalidQuantityError) as error:
+        return f"unable to fetch metrics from {api}: {error}"
+    return values or f"no metrics returned from {api}"

@@ -1,0 +1,460 @@
+"""HorizontalPodAutoscaler controller: scales a workload by the usage of its pods. Pure.
+
+Each sync period (`--horizontal-pod-autoscaler-sync-period`) it reads the workload's `scale`
+subresource and the usage of its pods from `metrics.k8s.io`, and `reconcile` decides:
+
+    usage -> replica_calculator -> the largest of all metrics -> scaling_rules -> scale
+
+The rules need to know what was asked for and done before: that is `Memory`. A new leader begins with
+the present replicas as the first recommendation, so it scales down only after a whole stabilisation
+window. Of changes it knows the last, from the autoscaler's status: how many replicas until the next
+pass has written the status, and later only when.
+
+Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from wherry.api import kinds
+from wherry.api.errors import InvalidSelectorError, StatusError, UnavailableError
+from wherry.api.kinds import HORIZONTAL_POD_AUTOSCALER, POD, Kind
+from wherry.api.objects import LabelSelector, Pod
+from wherry.api.selectors import parse_labels
+from wherry.api.times import format_time, parse_time
+from wherry.controllers.autoscaler.adapters import Reading, read
+from wherry.controllers.autoscaler.metrics import ask
+from wherry.controllers.autoscaler.replica_calculator import (
+    StartUp,
+    Tolerance,
+    propose,
+    propose_total,
+    thousandths,
+)
+from wherry.controllers.autoscaler.scaling_rules import Change, Reason, Recommendation, allow
+from wherry.controllers.autoscaler.views import (
+    HorizontalPodAutoscaler,
+    PodMetrics,
+    Scale,
+    TargetRef,
+)
+from wherry.controllers.certificates.on_demand import nobody
+from wherry.controllers.custom_kinds import referenced_kind
+from wherry.controllers.framework import (
+    NAMESPACE_INDEX,
+    Caches,
+    Emit,
+    Environment,
+    Index,
+    Json,
+    Patch,
+    Result,
+    Source,
+    Telling,
+    namespace_index,
+    reference,
+)
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.metrics import POD_METRICS
+
+SCALABLE: Final = (
+    kinds.DEPLOYMENT,
+    kinds.REPLICA_SET,
+    kinds.REPLICATION_CONTROLLER,
+    kinds.STATEFUL_SET,
+)
+_REMEMBERED_S: Final = 3600.0
+"""The longest window that `behavior` may have."""
+_ABLE, _ACTIVE, _LIMITED = "AbleToScale", "ScalingActive", "ScalingLimited"
+
+
+@dataclass(frozen=True, slots=True)
+class AutoscalerConfig:
+    """What the flags `--horizontal-pod-autoscaler-...` say; times in seconds."""
+
+    sync_period_s: float = 15.0
+    downscale_stabilization_s: float = 300.0
+    tolerance: float = 0.1
+    start_up: StartUp = field(default_factory=StartUp)
+
+
+@dataclass(slots=True)
+class Memory:
+    """What the controller knows of an autoscaler's past."""
+
+    recent: list[Recommendation] = field(default_factory=list)
+    changes: list[Change] = field(default_factory=list)
+
+    def begin(self, replicas: int, now: float) -> None:
+        """Begin a pass: forget what is old, and begin with the present `replicas` if nothing is left."""
+        self.recent = [r for r in self.recent if r.at >= now - _REMEMBERED_S]
+        self.changes = [c for c in self.changes if c.at >= now - _REMEMBERED_S]
+        if not self.recent:
+            self.recent = [Recommendation(replicas, now)]
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """What a pass has read about the workload.
+
+    Attributes:
+        scale: Its scale, or why that cannot be read.
+        pods: Those that the scale's selector matches.
+        usage: Their usage, or why that cannot be read.
+        autoscalers: Keys of all autoscalers that scale these pods.
+        custom: Its kind, if that is a custom one.
+        readings: What adapters have answered, by the index of the metric.
+    """
+
+    scale: Scale | str
+    pods: Sequence[Pod] = ()
+    usage: Sequence[PodMetrics] | str = ()
+    autoscalers: Sequence[str] = ()
+    custom: Kind | None = None
+    readings: Mapping[int, Reading] = field(default_factory=dict)
+
+
+def reconcile(
+    hpa: HorizontalPodAutoscaler,
+    target: Target,
+    memory: Memory,
+    *,
+    config: AutoscalerConfig,
+    failure: str,
+    now: float,
+) -> Result:
+    """Decide about an autoscaler.
+
+    Args:
+        hpa: It.
+        target: What it scales, read just now.
+        memory: Its past, to which the metrics' answer is added.
+        config: The flags.
+        failure: Why the workload could not be scaled a moment ago, "" if it could.
+        now: The date.
+    """
+    this = _Pass(hpa, config, now)
+    scale = target.scale
+    if isinstance(scale, str):
+        this.warn("FailedGetScale", scale)
+        why = f"the HPA controller was unable to get the target's current scale: {scale}"
+        this.set(_ABLE, "False", Reason("FailedGetScale", why))
+        return this.result({})
+    why = "the HPA controller was able to get the target's current scale"
+    this.set(_ABLE, "True", Reason("SucceededGetScale", why))
+    current = scale.spec.replicas
+    memory.begin(current, now)
+    statuses: Sequence[Json] = ()
+    if not current:
+        why = "scaling is disabled since the replica count of the target is zero"
+        this.set(_ACTIVE, "False", Reason("ScalingDisabled", why))
+        return this.result(_status(0, 0))
+    if current > hpa.spec.max_replicas:
+        wanted, why = hpa.spec.max_replicas, "Current number of replicas above Spec.MaxReplicas"
+    elif current < hpa.spec.min_replicas:
+        wanted, why = hpa.spec.min_replicas, "Current number of replicas below Spec.MinReplicas"
+    else:
+        answer = _by_metrics(this, target, scale, memory)
+        if isinstance(answer, _Unknown):
+            this.warn("FailedComputeMetricsReplicas", answer.why)
+            return this.result(_status(current, None, answer.statuses))
+        wanted, why, statuses = answer
+    if wanted == current:
+        return this.result(_status(current, current, statuses))
+    if failure:
+        why = f"the HPA controller was unable to update the target scale: {failure}"
+        this.set(_ABLE, "False", Reason("FailedUpdateScale", why))
+        return this.result(_status(current, None, statuses))
+    done = f"the HPA controller was able to update the target scale to {wanted}"
+    this.set(_ABLE, "True", Reason("SucceededRescale", done))
+    this.scale(target.custom or scaled_kind(hpa.spec.scale_target_ref), wanted, why)
+    return this.result(_status(current, wanted, statuses) | {"lastScaleTime": format_time(now)})
+
+
+def _status(current: int, desired: int | None, metrics: Sequence[Json] = ()) -> Json:
+    """Return what changes in the status: null removes; without `desired` that stays."""
+    status: Json = {"currentReplicas": current or None, "currentMetrics": list(metrics) or None}
+    return status if desired is None else status | {"desiredReplicas": desired}
+
+
+class _Pass:
+    """Collects events and conditions of one pass."""
+
+    def __init__(self, hpa: HorizontalPodAutoscaler, config: AutoscalerConfig, now: float) -> None:
+        self.hpa = hpa
+        self.config = config
+        self.now = now
+        self._ref = reference(HORIZONTAL_POD_AUTOSCALER, hpa.metadata)
+        self._actions: list[Emit | Patch] = []
+        self._conditions: list[Json] = list(hpa.status.get("conditions", ()))
+
+    def warn(self, reason: str, message: str) -> None:
+        """Record a warning."""
+        self._actions.append(Emit(self._ref, "Warning", reason, message))
+
+    def set(self, type_: str, status: str, why: Reason) -> None:
+        """Set a condition in its place; its date is that of the last change of `status`."""
+        places = [at for at, each in enumerate(self._conditions) if each["type"] == type_]
+        old = self._conditions[places[0]] if places else {}
+        kept = old.get("status") == status and "lastTransitionTime" in old
+        new = {
+            "type": type_,
+            "status": status,
+            "lastTransitionTime": old["lastTransitionTime"] if kept else format_time(self.now),
+            "reason": why.reason,
+            "message": why.message,
+        }
+        at = places[0] if places else len(self._conditions)
+        self._conditions[at : at + 1] = [new]
+
+    def scale(self, kind: Kind | None, replicas: int, why: str) -> None:
+        """Scale the workload."""
+        size = f"New size: {replicas}; reason: {why}"
+        telling = Telling(
+            self._ref, ("SuccessfulRescale", size), ("FailedRescale", f"{size}; error: {{error}}")
+        )
+        meta = self.hpa.metadata
+        name, body = self.hpa.spec.scale_target_ref.name, {"spec": {"replicas": replicas}}
+        if kind is not None:
+            self._actions.append(
+                Patch(kind, meta.namespace, name, body, subresource="scale", telling=telling)
+            )
+
+    def result(self, status: Json) -> Result:
+        """Return what to do: the status is written if it changes."""
+        old = self.hpa.status
+        new = status | {"conditions": self._conditions}
+        if any(old.get(name) != value for name, value in new.items()):
+            meta = self.hpa.metadata
+            self._actions.append(
+                Patch(
+                    HORIZONTAL_POD_AUTOSCALER,
+                    meta.namespace,
+                    meta.name,
+                    {"status": new},
+                    subresource="status",
+                    uid=meta.uid,
+                )
+            )
+        return Result(self._actions, self.config.sync_period_s)
+
+
+@dataclass(frozen=True, slots=True)
+class _Unknown:
+    """The metrics do not say how many replicas there should be."""
+
+    why: str
+    statuses: Sequence[Json] = ()
+
+
+def _by_metrics(
+    this: _Pass, target: Target, scale: Scale, memory: Memory
+) -> tuple[int, str, Sequence[Json]] | _Unknown:
+    """Return how many replicas there should be, why, and what the metrics are."""
+    selector, spec, now = scale.status.selector, this.hpa.spec, this.now
+    current = scale.spec.replicas
+    if wrong := _wrong_selector(selector, target.autoscalers):
+        reason, event, why = wrong
+        this.warn(event, why)
+        missing = "the HPA target's scale is missing a selector"
+        this.set(_ACTIVE, "False", Reason(reason, why if selector else missing))
+        return _Unknown(why)
+    pods, tolerance = target.pods, _tolerance(this.hpa, this.config.tolerance)
+    asked = ask(
+        spec.metrics,
+        target.usage,
+        target.readings,
+        partial(
+            propose,
+            pods=pods,
+            current=current,
+            tolerance=tolerance,
+            start_up=this.config.start_up,
+            now=now,
+        ),
+        partial(
+            propose_total,
+            pods=pods,
+            current=current,
+            existing=scale.status.replicas,
+            tolerance=tolerance,
+        ),
+        current=current,
+        namespace=this.hpa.metadata.namespace,
+    )
+    for each in asked.failures:
+        this.warn(each.reason, each.message)
+    if asked.replicas is None:
+        first = asked.failures[0]
+        why = f"the HPA was unable to compute the replica count: {first.message}"
+        this.set(_ACTIVE, "False", Reason(first.reason, why))
+        return _Unknown(asked.summary, asked.statuses)
+    why = f"the HPA was able to successfully calculate a replica count from {asked.metric}"
+    this.set(_ACTIVE, "True", Reason("ValidMetricFound", why))
+    allowed = allow(
+        spec,
+        asked.replicas,
+        current=current,
+        recent=memory.recent,
+        changes=memory.changes,
+        window_s=this.config.downscale_stabilization_s,
+        now=now,
+    )
+    memory.recent.append(Recommendation(asked.replicas, now))
+    this.set(_ABLE, "True", allowed.able)
+    this.set(_LIMITED, str(allowed.is_limited), allowed.limited)
+    why = f"{asked.metric} above target" if asked.replicas > current else ""
+    why = "All metrics below target" if asked.replicas < current else why
+    return allowed.replicas, why, asked.statuses
+
+
+def _wrong_selector(selector: str, autoscalers: Sequence[str]) -> tuple[str, str, str] | None:
+    """Return reason of the condition, reason of the event and message of what is wrong, if anything."""
+    if not selector:
+        return "InvalidSelector", "SelectorRequired", "selector is required"
+    try:
+        parse_labels(selector)
+    except InvalidSelectorError as error:  # a custom resource's is any text
+        why = f"couldn't convert selector into a corresponding internal selector object: {error}"
+        return "InvalidSelector", "InvalidSelector", why
+    if len(autoscalers) > 1:
+        keys = " ".join(sorted(autoscalers))
+        why = f"pods by selector {selector} are controlled by multiple HPAs: [{keys}]"
+        return "AmbiguousSelector", "AmbiguousSelector", why
+    return None
+
+
+def _tolerance(hpa: HorizontalPodAutoscaler, default: float) -> Tolerance:
+    behavior = hpa.spec.behavior
+    own = (behavior.scale_down.tolerance, behavior.scale_up.tolerance) if behavior else (None, None)
+    down, up = (default if text is None else thousandths(text) / 1000 for text in own)
+    return Tolerance(down, up)
+
+
+def scaled_kind(ref: TargetRef) -> Kind | None:
+    """Return the kind that an autoscaler means, in whichever version it names it."""
+    found = (k for k in BUILT_IN if (k.group, k.kind) == (ref.group, ref.kind))
+    return next(found, None)
+
+
+def _any_kind(caches: Caches, ref: TargetRef) -> Kind | None:
+    return scaled_kind(ref) or referenced_kind(caches, ref.api_version, ref.kind)
+
+
+class HorizontalPodAutoscalerController:
+    """Scales for every autoscaler."""
+
+    name = "horizontal-pod-autoscaler-controller"
+    indices = (
+        Index(POD, NAMESPACE_INDEX, namespace_index),
+        Index(HORIZONTAL_POD_AUTOSCALER, NAMESPACE_INDEX, namespace_index),
+    )
+
+    def __init__(self, config: AutoscalerConfig) -> None:
+        self._config = config
+        self._memories: dict[str, Memory] = {}
+        self.sources = (
+            Source(HORIZONTAL_POD_AUTOSCALER, self._follow, config.sync_period_s),
+            *(Source(kind, nobody) for kind in (POD, kinds.CUSTOM_RESOURCE_DEFINITION, *SCALABLE)),
+        )
+
+    def _follow(
+        self,
+        _caches: Caches,
+        old: HorizontalPodAutoscaler | None,
+        new: HorizontalPodAutoscaler | None,
+    ) -> Iterable[str]:
+        """Remember the change of replicas that a status tells of, and wake the autoscaler."""
+        if old is not None and (new is None or new.metadata.uid != old.metadata.uid):
+            self._memories.pop(old.metadata.key, None)
+        if new is None:
+            return ()
+        status, key = new.status, new.metadata.key
+        scaled = status.get("lastScaleTime")
+        if scaled and (old is None or old.status.get("lastScaleTime") != scaled):
+            by = status.get("desiredReplicas", 0) - status.get("currentReplicas", 0)
+            self._memory(key).changes.append(Change(by or None, parse_time(scaled)))
+        return (key,)
+
+    def _memory(self, key: str) -> Memory:
+        return self._memories.setdefault(key, Memory())
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """See `reconcile` of this module."""
+        hpa: HorizontalPodAutoscaler | None = env.caches[HORIZONTAL_POD_AUTOSCALER].get(key)
+        if hpa is None or not env.current:
+            return Result()
+        target = await self._read(hpa, env)
+        return reconcile(
+            hpa,
+            target,
+            self._memory(key),
+            config=self._config,
+            failure=env.failure,
+            now=env.now,
+        )
+
+    async def _read(self, hpa: HorizontalPodAutoscaler, env: Environment) -> Target:
+        ref, namespace = hpa.spec.scale_target_ref, hpa.metadata.namespace
+        custom = referenced_kind(env.caches, ref.api_version, ref.kind)
+        kind = custom or scaled_kind(ref)
+        if kind is None:
+            return Target(f'no matches for kind "{ref.kind}" in group "{ref.group}"')
+        if custom is None and BUILT_IN[kind].subresource("scale") is None:
+            return Target("the server could not find the requested resource")
+        try:
+            found = await env.fetch_object(kind, ref.name, namespace, subresource="scale")
+        except StatusError as error:
+            return Target(error.message)
+        scale = msgspec.convert(found, Scale)
+        text = scale.status.selector
+        if _wrong_selector(text, ()):
+            return Target(scale, custom=custom)
+        selector = parse_labels(text)
+        pods: Sequence[Pod] = [
+            pod
+            for pod in env.caches[POD].by_index(NAMESPACE_INDEX, namespace)
+            if selector.matches(pod.metadata.labels)
+        ]
+        measured = any(metric.type.endswith("Resource") for metric in hpa.spec.metrics)
+        usage = await _usage(env, namespace, text) if measured else ()
+        readings = {
+            at: await read(
+                env, each, namespace, text, _any_kind(env.caches, each.object.described_object)
+            )
+            for at, each in enumerate(hpa.spec.metrics)
+        }
+        return Target(
+            scale, pods, usage, _autoscalers_of(env.caches, namespace, pods), custom, readings
+        )
+
+
+async def _usage(env: Environment, namespace: str, selector: str) -> Sequence[PodMetrics] | str:
+    """Return the usage of pods, or why it cannot be read."""
+    try:
+        found = await env.fetch_objects(POD_METRICS, namespace, labels=selector)
+    except (StatusError, UnavailableError) as error:
+        return f"unable to fetch metrics from resource metrics API: {error}"
+    return msgspec.convert(found, list[PodMetrics])
+
+
+def _autoscalers_of(caches: Caches, namespace: str, pods: Sequence[Pod]) -> list[str]:
+    """Return the keys of the autoscalers whose workload selects any of `pods`."""
+    found = []
+    for hpa in caches[HORIZONTAL_POD_AUTOSCALER].by_index(NAMESPACE_INDEX, namespace):
+        ref = hpa.spec.scale_target_ref
+        kind = scaled_kind(ref)
+        workload = caches[kind].get(f"{namespace}/{ref.name}") if kind in SCALABLE else None
+        if workload is None:
+            continue
+        selector = workload.spec.selector
+        if not isinstance(selector, LabelSelector):  # a ReplicationController's
+            selector = LabelSelector(match_labels=selector or {})
+        compiled = selector.compiled()
+        if any(compiled.matches(pod.metadata.labels) for pod in pods):
+            found.append(hpa.metadata.key)
+    return found

@@ -1,0 +1,212 @@
+"""How far and how fast an autoscaler may follow what its metrics ask for. Pure.
+
+    asked for -> stabilisation window -> rate, minimum and maximum -> replicas
+
+*Stabilisation*: the autoscaler remembers what was asked for, and scales down only to the highest
+number of the last five minutes (`scaleDown.stabilizationWindowSeconds`); with `scaleUp`'s window, up
+only to the lowest. *Rate*: `policies` bound the change within a period. Example: 10 replicas, of which
+4 were added 20 s ago, and `value: 5, periodSeconds: 60`: the minute began with 6, so 11 are allowed.
+If it is not known how many were added in the period, the policy allows no more until it is over.
+
+Without `behavior` an autoscaler may double the replicas, or go to 4, in one step.
+Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`.
+"""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from wherry.controllers.autoscaler.views import AutoscalerSpec, Behavior, ScalingPolicy
+
+_FACTOR: Final = 2
+_AT_LEAST: Final = 4
+"""Replicas that are always allowed in one step without `behavior`."""
+
+
+class Recommendation(NamedTuple):
+    """What the metrics asked for at a time, before any rule."""
+
+    replicas: int
+    at: float
+
+
+class Change(NamedTuple):
+    """Replicas added (or removed, below 0) at a time; None where the number is not known."""
+
+    by: int | None
+    at: float
+
+
+class Reason(NamedTuple):
+    """Why, for a condition."""
+
+    reason: str
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
+class Allowed:
+    """The replicas that the rules allow.
+
+    `able` and `limited` are for the conditions AbleToScale and ScalingLimited; `is_limited` tells
+    whether the rate, the minimum or the maximum changed the number.
+    """
+
+    replicas: int
+    able: Reason
+    limited: Reason
+    is_limited: bool
+
+
+_READY: Final = Reason("ReadyForNewScale", "recommended size matches current size")
+_IN_RANGE: Final = Reason("DesiredWithinRange", "the desired count is within the acceptable range")
+_TOO_FEW: Final = Reason(
+    "TooFewReplicas", "the desired replica count is less than the minimum replica count"
+)
+_TOO_MANY: Final = Reason(
+    "TooManyReplicas", "the desired replica count is more than the maximum replica count"
+)
+_UP_RATE: Final = Reason(
+    "ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate"
+)
+_DOWN_RATE: Final = Reason(
+    "ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate"
+)
+_HELD_UP: Final = Reason(
+    "ScaleDownStabilized",
+    "recent recommendations were higher than current one, applying the highest recent recommendation",
+)
+_HELD_DOWN: Final = Reason(
+    "ScaleUpStabilized",
+    "recent recommendations were lower than current one, applying the lowest recent recommendation",
+)
+
+
+def allow(
+    spec: AutoscalerSpec,
+    asked: int,
+    *,
+    current: int,
+    recent: Sequence[Recommendation],
+    changes: Sequence[Change],
+    window_s: float,
+    now: float,
+) -> Allowed:
+    """Return how many replicas there may be.
+
+    Args:
+        spec: The autoscaler's; `current` is not 0 and within its minimum and maximum.
+        asked: Replicas that the metrics ask for.
+        current: Replicas that there should be now.
+        recent: Earlier recommendations.
+        changes: What the autoscaler did earlier.
+        window_s: Stabilisation window for scaling down where `behavior` has none.
+        now: The date.
+    """
+    if spec.behavior is None:
+        steady = max([asked, *(r.replicas for r in recent if r.at >= now - window_s)])
+        able = _READY if steady == asked else _HELD_UP
+        bounded, limited = _bounded(spec, steady, current)
+    else:
+        steady = _stabilized(spec.behavior, asked, current, recent, window_s, now)
+        held = _HELD_DOWN if asked >= current else _HELD_UP
+        able = _READY if steady == asked else held
+        bounded, limited = _rated(spec, spec.behavior, steady, current, changes, now)
+    return Allowed(bounded, able, limited, bounded != steady)
+
+
+def _bounded(spec: AutoscalerSpec, wanted: int, current: int) -> tuple[int, Reason]:
+    most, why = max(_FACTOR * current, _AT_LEAST), _UP_RATE
+    if spec.max_replicas <= most:
+        most, why = spec.max_replicas, _TOO_MANY
+    if wanted < spec.min_replicas:
+        return spec.min_replicas, _TOO_FEW
+    return (most, why) if wanted > most else (wanted, _IN_RANGE)
+
+
+def _stabilized(
+    behavior: Behavior,
+    asked: int,
+    current: int,
+    recent: Sequence[Recommendation],
+    window_s: float,
+    now: float,
+) -> int:
+    """Return the number nearest to `current` that both windows allow."""
+    up_s = behavior.scale_up.stabilization_window_seconds or 0
+    own_s = behavior.scale_down.stabilization_window_seconds
+    down_s = window_s if own_s is None else own_s
+    lowest = min([asked, *(r.replicas for r in recent if r.at > now - up_s)])
+    highest = max([asked, *(r.replicas for r in recent if r.at > now - down_s)])
+    return min(max(current, lowest), highest)
+
+
+def _rated(
+    spec: AutoscalerSpec,
+    behavior: Behavior,
+    wanted: int,
+    current: int,
+    changes: Sequence[Change],
+    now: float,
+) -> tuple[int, Reason]:
+    if wanted > current:
+        most, why = _most(behavior, current, changes, now), _UP_RATE
+        if spec.max_replicas <= most:
+            most, why = spec.max_replicas, _TOO_MANY
+        if wanted > most:
+            return most, why
+    elif wanted < current:
+        least, why = _least(behavior, current, changes, now), _DOWN_RATE
+        if spec.min_replicas >= least:
+            least, why = spec.min_replicas, _TOO_FEW
+        if wanted < least:
+            return least, why
+    return wanted, _IN_RANGE
+
+
+def _most(behavior: Behavior, current: int, changes: Sequence[Change], now: float) -> int:
+    """Return how far the policies allow to scale up: never below `current`."""
+    rules = behavior.scale_up
+    if rules.select_policy == "Disabled" or not rules.policies:
+        return current
+    limits = []
+    for policy in rules.policies:
+        begun = _at_begin(policy, current, changes, now)
+        if begun is None:
+            limits.append(current)
+        elif policy.type == "Pods":
+            limits.append(begun + policy.value)
+        else:  # rounded up, or one replica stays one
+            limits.append(math.ceil(begun * (1 + policy.value / 100)))
+    return max(current, min(limits) if rules.select_policy == "Min" else max(limits))
+
+
+def _least(behavior: Behavior, current: int, changes: Sequence[Change], now: float) -> int:
+    """Return how far the policies allow to scale down: never above `current`."""
+    rules = behavior.scale_down
+    if rules.select_policy == "Disabled" or not rules.policies:
+        return current
+    limits = []
+    for policy in rules.policies:
+        begun = _at_begin(policy, current, changes, now)
+        if begun is None:
+            limits.append(current)
+        elif policy.type == "Pods":
+            limits.append(begun - policy.value)
+        else:
+            limits.append(int(begun * (1 - policy.value / 100)))
+    return min(current, max(limits) if rules.select_policy == "Min" else min(limits))
+
+
+def _at_begin(
+    policy: ScalingPolicy, current: int, changes: Sequence[Change], now: float
+) -> int | None:
+    """Return the replicas at the beginning of a policy's period, None if they are not known."""
+    begun = current
+    for change in changes:
+        if change.at > now - policy.period_seconds:
+            if change.by is None:
+                return None
+            begun -= change.by
+    return begun

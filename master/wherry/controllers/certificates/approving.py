@@ -1,0 +1,107 @@
+"""Approves or denies requests for nodes' certificates (`csrapproving`); see `csr` for who gets what.
+
+Pure. Source: kubernetes `pkg/controller/certificates/approver`.
+"""
+
+from contextlib import suppress
+
+from wherry.api.errors import NotFoundError
+from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, ENDPOINTS, NODE, SERVICE
+from wherry.api.objects import Condition
+from wherry.api.times import format_time
+from wherry.controllers.certificates.on_demand import CSR_SOURCES
+from wherry.controllers.certificates.policy import APPROVED, DENIED, asking_node, has, judge
+from wherry.controllers.conditions import to_json
+from wherry.controllers.framework import (
+    NOTHING,
+    Caches,
+    Environment,
+    Index,
+    Patch,
+    Result,
+)
+from wherry.controllers.views import SigningRequest
+from wherry.pki.node import SIGNER
+from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE, canonical_host
+
+_MASTERS = "default/kubernetes"
+
+
+async def reserved_hosts(csr: SigningRequest, env: Environment) -> frozenset[str]:
+    """Return the hosts at which clients expect an API server or a Service, for a node's request.
+
+    A certificate cannot be revoked, so the API servers' names are read past the cache.
+
+    Raises:
+        NotFoundError: no API server has published its names yet; the request waits for that.
+    """
+    if csr.spec.signer_name != SIGNER:
+        return frozenset()
+    published = await env.fetch_object(CONFIG_MAP, NAMES_CONFIG_MAP, NAMES_NAMESPACE)
+    names = [host for text in published.get("data", {}).values() for host in text.split()]
+    return frozenset(map(canonical_host, (*names, *_addresses(env.caches))))
+
+
+async def own_hosts(csr: SigningRequest, env: Environment) -> list[str]:
+    """Return the name and the addresses of the Node that has made a request, if there is one."""
+    if name := asking_node(csr):
+        with suppress(NotFoundError):
+            status = (await env.fetch_object(NODE, name, "")).get("status", {})
+            return [name, *(each.get("address", "") for each in status.get("addresses", ()))]
+    return []
+
+
+def _addresses(caches: Caches) -> set[str]:
+    found = {
+        ip for s in caches[SERVICE].values() for ip in (s.spec.cluster_ip, *s.spec.cluster_ips)
+    }
+    masters = caches[ENDPOINTS].get(_MASTERS)
+    if masters is not None:
+        found |= {a.ip for subset in masters.subsets for a in subset.addresses}
+    return found
+
+
+def condition(type_: str, reason: str, message: str, now: float) -> Condition:
+    """Build a condition of a request; all of them are "True"."""
+    date = format_time(now)
+    return Condition(
+        type=type_,
+        status="True",
+        reason=reason,
+        message=message,
+        last_update_time=date,
+        last_transition_time=date,
+    )
+
+
+def add_condition(csr: SigningRequest, new: Condition, subresource: str) -> Patch:
+    """Return the patch that adds a condition to the request as it was seen."""
+    conditions = [to_json(c, updated=True) for c in (*csr.status.conditions, new)]
+    return Patch(
+        CERTIFICATE_SIGNING_REQUEST,
+        "",
+        csr.metadata.name,
+        {"status": {"conditions": conditions}},
+        subresource=subresource,
+        uid=csr.metadata.uid,
+        revision=csr.metadata.resource_version,
+    )
+
+
+class CSRApprovingController:
+    """See the module."""
+
+    name = "certificatesigningrequest-approving-controller"
+    indices: tuple[Index, ...] = ()
+    sources = CSR_SOURCES
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Decide once; `key` is the request's name."""
+        csr: SigningRequest | None = env.caches[CERTIFICATE_SIGNING_REQUEST].get(key)
+        if csr is None or csr.status.certificate or has(csr, APPROVED, DENIED):
+            return NOTHING
+        verdict = judge(csr, await reserved_hosts(csr, env), await own_hosts(csr, env))
+        if verdict is None:
+            return NOTHING
+        new = condition(verdict.type_, verdict.reason, verdict.message, env.now)
+        return Result([add_condition(csr, new, "approval")])

@@ -1,0 +1,436 @@
+"""DaemonSet controller: one pod on every node that fits. Pure.
+
+A pass first puts every node in order, and takes a step of a rolling update only when there was
+nothing to put in order:
+
+    the node should have a pod and has none     create one
+    the node may not keep its pods              delete them
+    a pod has ended                             delete it, later and later if it keeps failing
+    several pods on one node                    keep the oldest (and during a surge the newest template's)
+
+    RollingUpdate, maxUnavailable    delete old pods; new ones follow when those are gone
+    RollingUpdate, maxSurge          create new pods beside old ones, which go when those are available
+
+Source: kubernetes `pkg/controller/daemon`.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.api.kinds import CONTROLLER_REVISION, DAEMON_SET, NODE, POD
+from wherry.api.objects import Node, Pod
+from wherry.controllers.daemon_set.pod import Fit, daemon_pod, fitting, target_node
+from wherry.controllers.deployment.rollout import ROLLING_UPDATE, Bounds, resolve
+from wherry.controllers.framework import (
+    NOTHING,
+    Action,
+    Caches,
+    Create,
+    Delete,
+    Emit,
+    Environment,
+    Json,
+    Patch,
+    Result,
+    Source,
+    Telling,
+    own_key,
+    reference,
+)
+from wherry.controllers.live import confirmed
+from wherry.controllers.replication import count_available
+from wherry.controllers.views import (
+    ControllerRevision,
+    DaemonSet,
+    DaemonSetStatus,
+    SetRollingUpdate,
+)
+from wherry.controllers.workload.dependents import INDICES, dependents_of
+from wherry.controllers.workload.history import (
+    POD_REVISION,
+    History,
+    read,
+    record,
+    revision_name,
+    surplus,
+)
+from wherry.controllers.workload.ownership import claimant_keys
+
+BURST: Final = 250
+"""Most pods created, and most deleted, in one pass."""
+FIRST_WAIT_S: Final = 1.0
+LONGEST_WAIT_S: Final = 900.0
+_COALESCE_S: Final = 0.1
+"""Changes of this long become one pass: with 1000 nodes a pass takes 20 ms."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Cluster:
+    """One DaemonSet's part of the cluster; `pods` are by node, the oldest first."""
+
+    ds: DaemonSet
+    nodes: Sequence[tuple[str, Fit]]
+    pods: Mapping[str, Sequence[Pod]]
+    bounds: Bounds
+    available: frozenset[str]
+    hashes: frozenset[str]
+
+    def is_available(self, pod: Pod) -> bool:
+        return pod.metadata.uid in self.available
+
+    def is_new(self, pod: Pod) -> bool:
+        """Tell whether the pod was made from the present template."""
+        return pod.metadata.labels.get(POD_REVISION) in self.hashes
+
+    def alive(self, node: str) -> list[Pod]:
+        return [pod for pod in self.pods.get(node, ()) if not pod.metadata.deleting]
+
+    @property
+    def surges(self) -> bool:
+        """Tell whether a node may have two pods for the time of an update."""
+        return self.bounds.max_surge > 0
+
+
+@dataclass(slots=True)
+class _Plan:
+    """Nodes that get a pod, and pods that go."""
+
+    create: list[str] = field(default_factory=list)
+    delete: list[Pod] = field(default_factory=list)
+    told: list[Action] = field(default_factory=list)
+    again_s: float | None = None
+
+    def wait(self, wait_s: float) -> None:
+        self.again_s = wait_s if self.again_s is None else min(self.again_s, wait_s)
+
+
+def reconcile(
+    ds: DaemonSet,
+    pods: Sequence[Pod],
+    nodes: Iterable[Node],
+    revisions: Sequence[ControllerRevision],
+    *,
+    now: float,
+    current: bool = True,
+    name_taken: bool = False,
+    wait_s: Callable[[str], float] = lambda _node: 0.0,
+) -> Result:
+    """Decide the next actions for one DaemonSet.
+
+    Args:
+        ds: The desired state.
+        pods: The pods that it controls.
+        nodes: All nodes.
+        revisions: The ControllerRevisions that it controls.
+        now: The date.
+        current: False while the cache lacks writes of an earlier pass; then only the
+            status is decided.
+        name_taken: An object that is not its own has the name that the template's revision
+            would get; then another hash is tried.
+        wait_s: How long a failed pod of a node must stay yet.
+
+    Returns:
+        The status first, counted from what is; then one write to the history, or creations
+        and deletions.
+    """
+    if ds.metadata.deleting:  # its revisions may be gone: every pod would look outdated
+        return NOTHING
+    history = read(ds.spec.template, revisions)
+    cluster, again_s = _look(ds, pods, nodes, history, now)
+    status = _status(cluster, current=current)
+    if current and history.current is None and name_taken:
+        status = replace(status, collision_count=(status.collision_count or 0) + 1)
+        return Result([_set_status(ds, status)])
+    actions: list[Action] = [_set_status(ds, status)] if status != ds.status else []
+    if not current:
+        return Result(actions, again_s)
+    step = record(
+        DAEMON_SET,
+        ds.metadata,
+        ds.spec.template,
+        history,
+        hash_label=POD_REVISION,
+        collision_count=ds.status.collision_count or 0,
+    )
+    if step is not None or history.current is None:
+        return Result([*actions, *([step] if step is not None else [])])
+    plan = _settle(cluster, wait_s)
+    if again_s is not None:
+        plan.wait(again_s)
+    if not plan.create and not plan.delete and ds.spec.update_strategy.type == ROLLING_UPDATE:
+        _roll(cluster, plan)
+    actions += plan.told
+    actions += _perform(ds, plan, hash_of(history.current))
+    used = {pod.metadata.labels.get(POD_REVISION) for pod in pods}
+    in_use = [r.metadata.name for r in history.old if hash_of(r) in used]
+    actions += surplus(history, in_use, ds.spec.revision_history_limit)
+    return Result(actions, plan.again_s)
+
+
+def hash_of(revision: ControllerRevision) -> str:
+    """Return what pods of a revision carry as `controller-revision-hash`."""
+    return revision.metadata.labels.get(POD_REVISION, revision.metadata.name)
+
+
+def _look(
+    ds: DaemonSet, pods: Sequence[Pod], nodes: Iterable[Node], history: History, now: float
+) -> tuple[_Cluster, float | None]:
+    """Return what is there, and when the next pod will have been ready for long enough."""
+    by_node: defaultdict[str, list[Pod]] = defaultdict(list)
+    for pod in sorted(pods, key=_by_age):
+        if not (pod.finished and pod.metadata.deleting):  # a finalizer may keep it for long
+            by_node[target_node(pod)].append(pod)
+    by_node.pop("", None)
+    counted = {p.metadata.uid: count_available((p,), ds.spec.min_ready_seconds, now) for p in pods}
+    fits = fitting(ds.spec.template)
+    places = [(node.metadata.name, fits(node)) for node in nodes]
+    cluster = _Cluster(
+        ds,
+        sorted(places, key=lambda place: place[0]),
+        by_node,
+        _bounds(ds, sum(fit.wanted for _, fit in places)),
+        frozenset(uid for uid, (available, _) in counted.items() if available),
+        frozenset(hash_of(revision) for revision in history.same),
+    )
+    return cluster, min((s for _, s in counted.values() if s is not None), default=None)
+
+
+def _bounds(ds: DaemonSet, wanted: int) -> Bounds:
+    """Resolve the strategy's bounds for the number of nodes; both round up."""
+    strategy = ds.spec.update_strategy
+    if strategy.type != ROLLING_UPDATE:
+        return Bounds(0, 0)
+    rolling = strategy.rolling_update or SetRollingUpdate()
+    surge = resolve(rolling.max_surge, wanted, up=True)
+    unavailable = resolve(rolling.max_unavailable, wanted, up=True)
+    return Bounds(surge, unavailable if surge or unavailable else 1)
+
+
+def _by_age(pod: Pod) -> tuple[bool, str, str]:
+    """Sort pods that were bound first, then the oldest."""
+    meta = pod.metadata
+    return not pod.spec.node_name, meta.creation_timestamp or "", meta.name
+
+
+def _settle(cluster: _Cluster, wait_s: Callable[[str], float]) -> _Plan:
+    """Bring every node to one pod, or to none where it does not fit."""
+    plan = _Plan()
+    for node, fit in cluster.nodes:
+        alive = cluster.alive(node)
+        if fit.wanted and not (alive if cluster.surges else cluster.pods.get(node)):
+            plan.create.append(node)
+        elif not fit.may_stay:
+            plan.delete += alive
+        else:
+            running = [pod for pod in alive if not pod.finished]
+            for pod in alive:
+                if pod.finished:
+                    _replace_ended(cluster, node, pod, plan, wait_s(node))
+            plan.delete += _surplus_on_node(cluster, running)
+    there = {node for node, _ in cluster.nodes}
+    for node, pods in cluster.pods.items():
+        if node not in there:  # nobody will bind these or end them
+            plan.delete += [p for p in pods if not p.spec.node_name and not p.metadata.deleting]
+    return plan
+
+
+def _replace_ended(cluster: _Cluster, node: str, pod: Pod, plan: _Plan, wait_s: float) -> None:
+    """Delete a pod that has ended; one that failed only when its node's back-off is over."""
+    meta = pod.metadata
+    ref = reference(DAEMON_SET, cluster.ds.metadata)
+    if pod.status.phase == "Succeeded":
+        text = f"Found succeeded daemon pod {meta.key} on node {node}, will try to delete it"
+        plan.told.append(Emit(ref, "Normal", "SucceededDaemonPod", text))
+    elif wait_s > 0:
+        plan.wait(wait_s)
+        return
+    else:
+        text = f"Found failed daemon pod {meta.key} on node {node}, will try to kill it"
+        plan.told.append(Emit(ref, "Warning", "FailedDaemonPod", text))
+    plan.delete.append(pod)
+
+
+def _surplus_on_node(cluster: _Cluster, running: Sequence[Pod]) -> Sequence[Pod]:
+    """Return the pods of one node that are too many, given those that have not ended.
+
+    During a surge there may be an old pod and a new one, until the new one is available or
+    the old one serves nobody any more.
+    """
+    if not cluster.surges:
+        return running[1:]
+    new = [pod for pod in running if cluster.is_new(pod)]
+    old = [pod for pod in running if not cluster.is_new(pod)]
+    replaced = new and old and (not old[0].ready or cluster.is_available(new[0]))
+    return [*new[1:], *(old if replaced else old[1:])]
+
+
+def _roll(cluster: _Cluster, plan: _Plan) -> None:
+    """Take one step from old pods to new ones.
+
+    Only nodes that should have a pod count and are touched. A silent node is none of them:
+    it does not use up `maxUnavailable`, and its pod is replaced when it is back.
+    """
+    pairs = [(node, cluster.alive(node)) for node, fit in cluster.nodes if fit.wanted]
+    old = [
+        (node, pods[0]) for node, pods in pairs if len(pods) == 1 and not cluster.is_new(pods[0])
+    ]
+    broken = [(node, pod) for node, pod in old if not cluster.is_available(pod)]
+    working = [(node, pod) for node, pod in old if cluster.is_available(pod)]
+    bounds = cluster.bounds
+    if cluster.surges:
+        surging = sum(len(pods) > 1 for _, pods in pairs)
+        plan.create += [node for node, _ in broken]
+        plan.create += [node for node, _ in working[: max(0, bounds.max_surge - surging)]]
+        return
+    unavailable = sum(not any(map(cluster.is_available, pods)) for _, pods in pairs)
+    plan.delete += [pod for _, pod in broken]
+    plan.delete += [pod for _, pod in working[: max(0, bounds.max_unavailable - unavailable)]]
+
+
+def _perform(ds: DaemonSet, plan: _Plan, revision_hash: str) -> list[Action]:
+    ref, namespace = reference(DAEMON_SET, ds.metadata), ds.metadata.namespace
+    created = Telling(
+        ref,
+        success=("SuccessfulCreate", "Created pod: {name}"),
+        failure=("FailedCreate", "Error creating: {error}"),
+    )
+    deleted = Telling(
+        ref,
+        success=("SuccessfulDelete", "Deleted pod: {name}"),
+        failure=("FailedDelete", "Error deleting: {error}"),
+    )
+    return [
+        *(
+            Delete(POD, namespace, pod.metadata.name, pod.metadata.uid, telling=deleted)
+            for pod in plan.delete[:BURST]
+        ),
+        *(
+            Create(POD, namespace, daemon_pod(ds, node, revision_hash), telling=created)
+            for node in plan.create[:BURST]
+        ),
+    ]
+
+
+def _status(cluster: _Cluster, *, current: bool) -> DaemonSetStatus:
+    """Count the nodes. A count from a stale cache does not set `observedGeneration`."""
+    wanted = [node for node, fit in cluster.nodes if fit.wanted]
+    first = [pods[0] for node in wanted if (pods := cluster.pods.get(node))]
+    available = sum(map(cluster.is_available, first))
+    was = cluster.ds.status
+    return DaemonSetStatus(
+        observed_generation=cluster.ds.metadata.generation if current else was.observed_generation,
+        desired_number_scheduled=len(wanted),
+        current_number_scheduled=len(first),
+        number_misscheduled=sum(
+            not fit.wanted and bool(cluster.pods.get(node)) for node, fit in cluster.nodes
+        ),
+        number_ready=sum(pod.ready for pod in first),
+        updated_number_scheduled=sum(map(cluster.is_new, first)),
+        number_available=available,
+        number_unavailable=len(wanted) - available,
+        collision_count=was.collision_count,
+    )
+
+
+def _set_status(ds: DaemonSet, status: DaemonSetStatus) -> Patch:
+    """Write the counters; those that upstream leaves out of the object at zero are left out."""
+    body: Json = {
+        "observedGeneration": status.observed_generation or None,
+        "desiredNumberScheduled": status.desired_number_scheduled,
+        "currentNumberScheduled": status.current_number_scheduled,
+        "numberMisscheduled": status.number_misscheduled,
+        "numberReady": status.number_ready,
+        "updatedNumberScheduled": status.updated_number_scheduled or None,
+        "numberAvailable": status.number_available or None,
+        "numberUnavailable": status.number_unavailable or None,
+        "collisionCount": status.collision_count,
+    }
+    meta = ds.metadata
+    return Patch(
+        DAEMON_SET, meta.namespace, meta.name, {"status": body}, subresource="status", uid=meta.uid
+    )
+
+
+class Backoff:
+    """How long a failed pod stays before it is replaced: not at all, then 1 s, 2 s, ... 15 minutes.
+
+    A node that has been quiet for twice the longest time begins anew. A new controller
+    manager does, too.
+    """
+
+    def __init__(self) -> None:
+        self._waits: dict[tuple[str, str], tuple[float, float]] = {}  # key -> (since, wait)
+
+    def wait_s(self, key: tuple[str, str], now: float) -> float:
+        """Return how long from now a failed pod must stay; at most 0 for no longer."""
+        since, wait = self._waits.get(key, (now, 0.0))
+        return since + wait - now
+
+    def replaced(self, key: tuple[str, str], now: float) -> None:
+        """Note that a failed pod is replaced now."""
+        self._waits = {
+            k: (since, wait)
+            for k, (since, wait) in self._waits.items()
+            if now - since < 2 * LONGEST_WAIT_S
+        }
+        _, wait = self._waits.get(key, (now, 0.0))
+        self._waits[key] = now, min(max(FIRST_WAIT_S, 2 * wait), LONGEST_WAIT_S)
+
+
+class DaemonSetController:
+    """Runs `reconcile` for DaemonSets."""
+
+    name = "daemonset-controller"
+
+    def __init__(self) -> None:
+        self._backoff = Backoff()
+        self.sources = (
+            Source(DAEMON_SET, own_key),
+            Source(NODE, _node_keys, _COALESCE_S),
+            Source(POD, claimant_keys(DAEMON_SET), _COALESCE_S),
+            Source(CONTROLLER_REVISION, claimant_keys(DAEMON_SET)),
+        )
+        self.indices = INDICES
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """See `reconcile` of this module."""
+        ds: DaemonSet | None = env.caches[DAEMON_SET].get(key)
+        if ds is None:
+            return NOTHING
+        found = await dependents_of(DAEMON_SET, ds, env)
+        if isinstance(found, Result):
+            return found
+        pods, revisions = found
+        count = ds.status.collision_count or 0
+        name = revision_name(ds.metadata, ds.spec.template, count)
+        taken = env.caches[CONTROLLER_REVISION].get(f"{ds.metadata.namespace}/{name}")
+        scope = f"{ds.metadata.uid}/{ds.metadata.generation}"
+        result = reconcile(
+            ds,
+            pods,
+            env.caches[NODE].values(),
+            revisions,
+            now=env.now,
+            current=env.current,
+            name_taken=taken is not None,
+            wait_s=lambda node: self._backoff.wait_s((scope, node), env.now),
+        )
+        result = await confirmed(result, env, DAEMON_SET, ds.metadata)
+        gone = {action.uid for action in result.actions if isinstance(action, Delete)}
+        for pod in pods:
+            if pod.status.phase == "Failed" and pod.metadata.uid in gone:
+                self._backoff.replaced((scope, target_node(pod)), env.now)
+        return result
+
+
+def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> Iterable[str]:
+    """Wake every DaemonSet, if the change can matter to where pods belong."""
+    if old is not None and new is not None:
+        before, after = old.metadata.labels, new.metadata.labels
+        if before == after and old.spec.taints == new.spec.taints:
+            return ()
+    return [ds.metadata.key for ds in caches[DAEMON_SET].values()]

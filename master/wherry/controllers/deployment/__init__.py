@@ -1,0 +1,1 @@
+"""Deployments: revisions and rolling updates."""

@@ -1,0 +1,205 @@
+"""Endpoints controller: the older Endpoints object of each Service with a selector. Pure.
+
+Addresses that share their ports form a subset; ready and not ready ones are listed apart.
+At most 1000 addresses are listed; those who need more read EndpointSlices.
+Source: kubernetes `pkg/controller/endpoint/endpoints_controller.go`, `pkg/api/v1/endpoints`.
+"""
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+import msgspec
+
+from wherry.api.families import family_of
+from wherry.api.kinds import ENDPOINTS, POD, SERVICE
+from wherry.api.objects import Pod, Service
+from wherry.controllers.endpoints.pod_memo import FEWEST_PODS, PodMemo
+from wherry.controllers.endpoints.slices import (
+    HEADLESS,
+    INDICES,
+    PortSet,
+    addresses_of,
+    eligible,
+    families_of,
+    hostname_of,
+    is_headless,
+    pod_reference,
+    pod_service_keys,
+    ports_of,
+    ports_to_json,
+    selected_pods,
+)
+from wherry.controllers.framework import (
+    Action,
+    Create,
+    Environment,
+    Json,
+    Patch,
+    Result,
+    Source,
+    own_key,
+    split_key,
+)
+from wherry.controllers.guarded import delete
+from wherry.controllers.live import BEHIND
+from wherry.controllers.views import Endpoints, EndpointSubset
+
+MAX_ADDRESSES: Final = 1000
+BATCH_S: Final = 0.1
+"""Longer than for slices, which proxies wait for: this object is up to ten times as large."""
+OVER_CAPACITY: Final = "endpoints.kubernetes.io/over-capacity"
+MANAGED_BY: Final = "endpoints.kubernetes.io/managed-by"
+_MANAGER: Final = "endpoint-controller"
+
+
+class _Entry(NamedTuple):
+    order: tuple[str, str]
+    ports: PortSet
+    ready: bool
+    address: Json
+
+
+def reconcile(
+    service: Service,
+    pods: Iterable[Pod],
+    have: Endpoints | None,
+    memo: PodMemo[_Entry | None] | None = None,
+) -> list[Action]:
+    """Decide how to bring the Endpoints of a Service up to date.
+
+    Args:
+        service: With a selector.
+        pods: The pods that it selects.
+        have: The object as it is, None if there is none yet.
+        memo: Of the last pass; it changes the speed, not the decision.
+    """
+    subsets, truncated = _subsets((memo or PodMemo()).map(_entry, service, list(pods)))
+    labels = {k: v for k, v in service.metadata.labels.items() if k != HEADLESS}
+    labels[MANAGED_BY] = _MANAGER
+    if is_headless(service):
+        labels[HEADLESS] = ""
+    annotation = "truncated" if truncated else None
+    meta = service.metadata
+    if have is None:
+        annotations = {"annotations": {OVER_CAPACITY: annotation}} if annotation else {}
+        body = {
+            "apiVersion": ENDPOINTS.api_version,
+            "kind": ENDPOINTS.kind,
+            "metadata": {
+                "name": meta.name,
+                "namespace": meta.namespace,
+                "labels": labels,
+                **annotations,
+            },
+            "subsets": subsets,
+        }
+        return [Create(ENDPOINTS, meta.namespace, body)]
+    same = (
+        have.subsets == msgspec.convert(subsets, list[EndpointSubset])
+        and labels == have.metadata.labels
+        and have.metadata.annotations.get(OVER_CAPACITY) == annotation
+    )
+    if same:
+        return []
+    body = {
+        "metadata": {
+            "labels": {**dict.fromkeys(have.metadata.labels), **labels},
+            "annotations": {OVER_CAPACITY: annotation},
+        },
+        "subsets": subsets,
+    }
+    revision = have.metadata.resource_version
+    return [
+        Patch(ENDPOINTS, meta.namespace, meta.name, body, uid=have.metadata.uid, revision=revision)
+    ]
+
+
+def _comparable(subset: Json) -> Json:
+    return {key: value for key, value in subset.items() if value}
+
+
+def _entry(service: Service, pod: Pod) -> _Entry | None:
+    everybody = service.spec.publish_not_ready_addresses
+    if not eligible(pod) or (pod.metadata.deleting and not everybody):
+        return None
+    ports, family = ports_of(service, pod), families_of(service)[0]
+    ip = next((ip for ip in addresses_of(pod) if family_of(ip) == family), "")
+    if not ip or (service.spec.ports and not ports):
+        return None
+    order = (pod.status.pod_ip, pod.metadata.uid)
+    return _Entry(order, ports, everybody or pod.ready, _address(service, pod, ip))
+
+
+def _subsets(entries: Iterable[_Entry | None]) -> tuple[list[Json], bool]:
+    """Return the subsets of the primary family, and whether addresses had to be left out."""
+    listed = sorted(filter(None, entries), key=lambda entry: entry.order)
+    groups: dict[PortSet, tuple[list[Json], list[Json]]] = {}
+    for entry in listed[:MAX_ADDRESSES]:
+        ready, not_ready = groups.setdefault(entry.ports, ([], []))
+        (ready if entry.ready else not_ready).append(entry.address)
+    subsets = [
+        _comparable(
+            {
+                "addresses": ready,
+                "notReadyAddresses": not_ready,
+                "ports": [_without_empty(p) for p in ports_to_json(ports)],
+            }
+        )
+        for ports, (ready, not_ready) in sorted(groups.items())
+    ]
+    return subsets, len(listed) > MAX_ADDRESSES
+
+
+def _without_empty(port: Json) -> Json:
+    return {key: value for key, value in port.items() if value != ""}
+
+
+def _address(service: Service, pod: Pod, ip: str) -> Json:
+    full = {
+        "ip": ip,
+        "hostname": hostname_of(service, pod),
+        "nodeName": pod.spec.node_name,
+        "targetRef": pod_reference(pod),
+    }
+    return {key: value for key, value in full.items() if value}
+
+
+class EndpointsController:
+    """Runs `reconcile` for Services with a selector."""
+
+    name = "endpoints-controller"
+
+    def __init__(self) -> None:
+        self.sources = (
+            Source(SERVICE, own_key),
+            Source(POD, pod_service_keys, BATCH_S),
+            Source(ENDPOINTS, own_key),
+        )
+        self.indices = INDICES
+        self._memos: dict[str, PodMemo[_Entry | None]] = {}
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """See `reconcile` of this module.
+
+        The Endpoints of a Service that is gone go too, if they are of our making.
+        """
+        if not env.current:
+            return Result()
+        memo = self._memos.pop(key, None) or PodMemo()
+        have: Endpoints | None = env.caches[ENDPOINTS].get(key)
+        service: Service | None = env.caches[SERVICE].get(key)
+        if service is None:
+            namespace, name = split_key(key)
+            ours = have is not None and have.metadata.labels.get(MANAGED_BY) == _MANAGER
+            if have is None or not ours or have.metadata.deleting:
+                return Result()
+            if await env.fetch(SERVICE, name, namespace) is not None:
+                return BEHIND
+            return Result([delete(ENDPOINTS, have.metadata)])
+        ignored = not service.spec.selector or service.spec.type == "ExternalName"
+        if ignored or service.metadata.deleting:
+            return Result()
+        pods = selected_pods(env.caches, service)
+        if len(pods) >= FEWEST_PODS:
+            self._memos[key] = memo
+        return Result(reconcile(service, pods, have, memo)).paced(len(pods))

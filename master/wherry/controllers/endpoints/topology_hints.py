@@ -1,0 +1,182 @@
+"""Topology hints: which zone or node each endpoint of a Service should serve. Pure.
+
+`spec.trafficDistribution` gives each endpoint to its own zone, with PreferSameNode also to its own
+node. The annotation `service.kubernetes.io/topology-mode: Auto` instead gives each zone a part of the
+endpoints that fits its share of the CPU:
+
+    zone a has 8 of 12 cores and 2 endpoints, zone b has 4 cores and 4 endpoints
+      desired        a 4, b 2
+      hints          a keeps its 2 and gets 2 of those in zone b
+
+Proxies ignore the hints of a Service unless every ready endpoint has one.
+Source: kubernetes `staging/src/k8s.io/endpointslice`, `topologycache` and `trafficdist`.
+"""
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from wherry.api.objects import Node, Service
+from wherry.api.quantity import cpu_millicores
+from wherry.controllers.node.zones import node_ready
+
+Json = dict[str, Any]
+ZONE: Final = "topology.kubernetes.io/zone"
+_ANNOTATIONS: Final = (
+    "service.kubernetes.io/topology-aware-hints",
+    "service.kubernetes.io/topology-mode",
+)
+_MASTER_LABELS: Final = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")
+_OVERLOAD: Final = 0.2
+"""How much more than its share of the traffic an endpoint may get."""
+SAME_NODE: Final = "PreferSameNode"
+_CLOSE: Final = ("PreferClose", "PreferSameZone", SAME_NODE)
+_FEW_NODES: Final = (
+    "Insufficient Node information: allocatable CPU or zone not specified on one or more nodes"
+)
+_NO_ZONE: Final = "One or more endpoints do not have a zone specified"
+_FEW_ENDPOINTS: Final = "Insufficient number of endpoints"
+_OVERLOADED: Final = "Unable to allocate minimum required endpoints to each zone without exceeding overload threshold"
+
+
+@dataclass(frozen=True, slots=True)
+class Allocation:
+    """How many endpoints a zone should have."""
+
+    minimum: int
+    maximum: int
+    desired: float
+
+
+def is_auto(service: Service) -> bool:
+    """Tell whether hints follow the CPUs of the zones; the older annotation wins."""
+    notes = service.metadata.annotations
+    value = next((notes[name] for name in _ANNOTATIONS if name in notes), "")
+    return value in ("Auto", "auto")
+
+
+def add_near(service: Service, endpoints: Iterable[Json]) -> None:
+    """Add the hints that `trafficDistribution` asks for."""
+    distribution = service.spec.traffic_distribution
+    if distribution not in _CLOSE:
+        return
+    for endpoint in filter(_ready, endpoints):
+        hints = {}
+        if "zone" in endpoint:
+            hints["forZones"] = [{"name": endpoint["zone"]}]
+        if distribution == SAME_NODE and "nodeName" in endpoint:
+            hints["forNodes"] = [{"name": endpoint["nodeName"]}]
+        if hints:
+            endpoint["hints"] = hints
+
+
+def zone_shares(nodes: Iterable[Node]) -> dict[str, float]:
+    """Return each zone's share of the CPUs of ready nodes; {} where that is not known, or all is one zone."""
+    cores: Counter[str] = Counter()
+    for node in nodes:
+        labels = node.metadata.labels
+        if not node_ready(node) or any(label in labels for label in _MASTER_LABELS):
+            continue
+        zone, cpu = labels.get(ZONE), cpu_millicores(node.status.allocatable.get("cpu", "0"))
+        if not zone or not cpu:
+            return {}
+        cores[zone] += cpu
+    return {zone: cpu / cores.total() for zone, cpu in cores.items()} if len(cores) > 1 else {}
+
+
+def allocate(count: int, shares: Mapping[str, float]) -> dict[str, Allocation] | str:
+    """Divide endpoints among zones; return why, in upstream's words, where that is impossible."""
+    if not shares:
+        return _FEW_NODES
+    counts = f"({count} endpoints, {len(shares)} zones)"
+    if len(shares) > count:
+        return f"{_FEW_ENDPOINTS} {counts}"
+    least = {zone: math.ceil(share * count / (1 + _OVERLOAD)) for zone, share in shares.items()}
+    spare = count - sum(least.values())
+    if spare < 0:
+        return f"{_OVERLOADED} {counts}"
+    return {
+        zone: Allocation(least[zone], least[zone] + spare, max(share * count, least[zone]))
+        for zone, share in shares.items()
+    }
+
+
+def add_by_cpu(
+    slices: Sequence[tuple[Sequence[Json], Sequence[Json]]], shares: Mapping[str, float]
+) -> str:
+    """Add hints by the zones' shares of CPU; return why there are none, "" if there are.
+
+    Args:
+        slices: The endpoints of each slice, and what the slice has now. One that changes in nothing
+            else keeps its hints if they still fit, because every proxy reads each slice that changes.
+        shares: See `zone_shares`.
+    """
+    ready = [[e for e in new if _ready(e)] for new, _ in slices]
+    allocations = allocate(sum(map(len, ready)), shares)
+    if isinstance(allocations, str):
+        return allocations
+    if any("zone" not in e for each in ready for e in each):
+        return _NO_ZONE
+    given: Counter[str] = Counter()
+    free: list[Json] = []
+    for endpoints, (new, old) in zip(ready, slices, strict=True):
+        kept = _kept(new, old, given, allocations)
+        for endpoint in endpoints:
+            zone = kept.get(endpoint["addresses"][0]) or endpoint["zone"]
+            endpoint["hints"] = {"forZones": [{"name": zone}]}
+            given[zone] += 1
+        free += [] if kept else endpoints
+    gives, gets = _moves(allocations, given)
+    for endpoint in free:
+        zone = endpoint["zone"]
+        if gives[zone] and gets:
+            endpoint["hints"] = {"forZones": [{"name": gets.pop()}]}
+            gives[zone] -= 1
+    return ""
+
+
+def _ready(endpoint: Json) -> bool:
+    return bool(endpoint["conditions"]["ready"])
+
+
+def _kept(
+    new: Sequence[Json],
+    old: Sequence[Json],
+    given: Mapping[str, int],
+    allocations: Mapping[str, Allocation],
+) -> dict[str, str]:
+    """Return the zones by address of a slice whose hints may stay, {} where they may not."""
+    if [{k: v for k, v in e.items() if k != "hints"} for e in old] != list(new):
+        return {}
+    zones: dict[str, str] = {}
+    for endpoint in filter(_ready, old):
+        named = endpoint.get("hints", {}).get("forZones") or [{"name": ""}]
+        zones[endpoint["addresses"][0]] = named[0]["name"]
+    for zone, count in Counter(zones.values()).items():
+        if zone not in allocations or count + given.get(zone, 0) > allocations[zone].maximum:
+            return {}
+    return zones
+
+
+def _moves(
+    allocations: Mapping[str, Allocation], given: Mapping[str, int]
+) -> tuple[dict[str, int], list[str]]:
+    """Return how many endpoints each zone gives away, and a zone for each of them."""
+    surplus = {
+        zone: given.get(zone, 0) - (allocations[zone].desired if zone in allocations else 0.0)
+        for zone in {*allocations, *given}
+    }
+    gives: dict[str, int] = defaultdict(int)
+    gets: list[str] = []
+    while True:
+        giver = max(sorted(surplus), key=lambda zone: surplus[zone])
+        getter = min(sorted(surplus), key=lambda zone: surplus[zone])
+        much, little = surplus[giver], -surplus[getter]
+        if min(much, little) < 0.5 or max(much, little) < 1:
+            return gives, gets
+        gives[giver] += 1
+        gets.append(getter)
+        surplus[giver] -= 1
+        surplus[getter] += 1

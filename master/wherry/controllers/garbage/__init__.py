@@ -1,0 +1,1 @@
+"""Deletion of what has lost its owner, its namespace or its node."""

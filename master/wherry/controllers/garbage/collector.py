@@ -1,0 +1,371 @@
+"""Garbage collector: deletes objects whose owners are gone. Pure.
+
+`owner_graph` finds the dependents of an owner, custom resources included. For one object:
+
+    being deleted, finalizer `foregroundDeletion`  its dependents are deleted (their pass);
+                                                   when none blocks it any more: finalizer off
+    being deleted, finalizer `orphan`              dependents lose the reference; finalizer off
+    all owners absent, or waiting in foreground    deleted
+    some owner solid                               references to absent ones are dropped
+
+Caches lag, each on its own, so no object is deleted on their word alone:
+
+* An owner is called absent or waiting after a read from the server, by namespace, name and uid.
+  Neither can be undone, since a uid never comes back.
+* The deletion names the resourceVersion whose ownerReferences were judged. If an owner was added
+  since then, the server answers with a conflict, and the object is judged again.
+
+An owner is looked for in the namespace of the object that names it, since no owner is valid
+across namespaces. Objects that own each other would wait for each other for ever in the
+foreground: of a circle in which all wait, each may go.
+
+An owner of a kind that is not served counts as solid, unless a watch has reported its deletion.
+That its definition is gone proves nothing: the object may still be stored, and return with it.
+Source: kubernetes `pkg/controller/garbagecollector`.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from enum import Enum
+from typing import Any, Final
+
+from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, Kind
+from wherry.api.objects import ObjectMeta, OwnerReference
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds
+from wherry.controllers.framework import (
+    Action,
+    Caches,
+    Delete,
+    Emit,
+    Environment,
+    Index,
+    Keys,
+    Patch,
+    Result,
+    Source,
+    reference,
+)
+from wherry.controllers.garbage.owner_graph import OwnerGraph, owner_uids
+from wherry.controllers.live import BEHIND, live_custom_kinds
+from wherry.controllers.workload.ownership import without_owners
+from wherry.kinds.catalogue import KINDS
+
+_UNSEEN_S: Final = 30.0
+"""When to ask again for an owner that only the API server shows."""
+FOREGROUND: Final = "foregroundDeletion"
+ORPHAN: Final = "orphan"
+_REMEMBERED: Final = 500
+
+
+class OwnerState(Enum):
+    """What has become of an owner."""
+
+    SOLID = "solid"
+    WAITING = "waiting for its dependents to be deleted"
+    ABSENT = "absent"
+    ELSEWHERE = "in another namespace, which is as good as absent"
+
+
+@dataclass(frozen=True, slots=True)
+class Dependent:
+    """An object that names the one in question as its owner.
+
+    `blocks`: the owner has to wait for it, unless both are part of a circle that waits.
+    """
+
+    kind: Kind
+    meta: ObjectMeta
+    blocks: bool
+
+
+def reconcile(
+    kind: Kind,
+    meta: ObjectMeta,
+    owners: Sequence[OwnerState],
+    dependents: Sequence[Dependent],
+) -> Result:
+    """Decide about one object.
+
+    Args:
+        kind: Its kind.
+        meta: Its metadata.
+        owners: The state of each of its ownerReferences, in their order.
+        dependents: The objects that name it as owner.
+    """
+    if meta.deleting:
+        return _going(kind, meta, dependents)
+    states = list(zip(meta.owner_references, owners, strict=True))
+    told: list[Action] = [
+        _misplaced(kind, meta, ref) for ref, state in states if state is OwnerState.ELSEWHERE
+    ]
+    gone = frozenset(ref.uid for ref, state in states if state is not OwnerState.SOLID)
+    if not gone:
+        return Result()
+    if OwnerState.SOLID in owners:
+        return Result([*told, without_owners(kind, meta, gone)])
+    deletion = Delete(
+        kind,
+        meta.namespace,
+        meta.name,
+        meta.uid,
+        propagation=_propagation(meta, owners, dependents),
+        revision=meta.resource_version,
+    )
+    return Result([*told, deletion])
+
+
+def _propagation(
+    meta: ObjectMeta, owners: Sequence[OwnerState], dependents: Sequence[Dependent]
+) -> str:
+    """Go on in the foreground where an owner waits; else as the object's finalizers ask."""
+    if OwnerState.WAITING in owners and dependents:
+        return "Foreground"
+    if ORPHAN in meta.finalizers:
+        return "Orphan"
+    return "Foreground" if FOREGROUND in meta.finalizers else "Background"
+
+
+def _misplaced(kind: Kind, meta: ObjectMeta, ref: OwnerReference) -> Emit:
+    owner = (
+        f"[{ref.api_version}/{ref.kind}, namespace: {meta.namespace}, name: {ref.name}, "
+        f"uid: {ref.uid}]"
+    )
+    message = f'ownerRef {owner} does not exist in namespace "{meta.namespace}"'
+    return Emit(reference(kind, meta), "Warning", "OwnerRefInvalidNamespace", message)
+
+
+def _going(kind: Kind, meta: ObjectMeta, dependents: Sequence[Dependent]) -> Result:
+    if ORPHAN in meta.finalizers:
+        uids = frozenset((meta.uid,))
+        patches = [without_owners(d.kind, d.meta, uids) for d in dependents]
+        return Result([*patches, _without_finalizer(kind, meta, ORPHAN)])
+    if FOREGROUND in meta.finalizers and not any(d.blocks for d in dependents):
+        return Result([_without_finalizer(kind, meta, FOREGROUND)])
+    return Result()
+
+
+def _without_finalizer(kind: Kind, meta: ObjectMeta, finalizer: str) -> Patch:
+    kept = [f for f in meta.finalizers if f != finalizer]
+    return Patch(
+        kind,
+        meta.namespace,
+        meta.name,
+        {"metadata": {"finalizers": kept or None}},
+        uid=meta.uid,
+        revision=meta.resource_version,
+    )
+
+
+def _waits(meta: ObjectMeta) -> bool:
+    """Tell whether an object is kept until its dependents are deleted."""
+    return meta.deleting and FOREGROUND in meta.finalizers
+
+
+def _blocks(meta: ObjectMeta, uid: str) -> bool:
+    return any(r.uid == uid and r.block_owner_deletion for r in meta.owner_references)
+
+
+def _dependents(caches: Caches, graph: OwnerGraph, owner: ObjectMeta) -> list[Dependent]:
+    return [
+        Dependent(
+            kind,
+            meta,
+            _blocks(meta, owner.uid) and not _waits_for(caches, graph, meta, owner.uid),
+        )
+        for kind, meta in graph.owned_by(caches, owner.uid)
+    ]
+
+
+def _waits_for(caches: Caches, graph: OwnerGraph, first: ObjectMeta, uid: str) -> bool:
+    """Tell whether `first` waits in the foreground for `uid`, perhaps by way of others."""
+    todo, seen = [first], {first.uid}
+    while todo:
+        meta = todo.pop()
+        if not _waits(meta):
+            continue
+        if meta.uid == uid:
+            return True
+        blocking = [m for _, m in graph.owned_by(caches, meta.uid) if _blocks(m, meta.uid)]
+        if any(dependent.uid == uid for dependent in blocking):
+            return True
+        todo += [dependent for dependent in blocking if dependent.uid not in seen]
+        seen.update(dependent.uid for dependent in blocking)
+    return False
+
+
+async def _knows_all_kinds(env: Environment, meta: ObjectMeta) -> bool:
+    """Tell whether the cache has every definition that is older than this version of an object."""
+    revision = env.caches[CUSTOM_RESOURCE_DEFINITION].revision
+    return revision >= int(meta.resource_version) or await live_custom_kinds(env) is not None
+
+
+class GarbageCollector:
+    """Runs `reconcile` for every object of every kind but Events, which own and are owned by nothing."""
+
+    name = "garbage-collector-controller"
+    indices: tuple[Index, ...] = ()
+
+    def __init__(self, kinds: Sequence[Kind] = KINDS) -> None:
+        self._kinds = [kind for kind in kinds if kind != EVENT]
+        self._graph = OwnerGraph(self._kinds)
+        self._unresolved: set[str] = set()
+        """Keys of objects with an owner whose kind is not served."""
+        self._absent: dict[tuple[Kind, str, str, str], OwnerState] = {}
+        self.sources = (
+            *(Source(kind, self._keys(kind)) for kind in (*self._kinds, EVERY_CUSTOM_KIND)),
+            Source(CUSTOM_RESOURCE_DEFINITION, lambda *_: sorted(self._unresolved)),
+        )
+
+    def _keys(self, kind: Kind) -> Keys:
+        """Wake what a change may concern: the object, those it owns, and those it may hold back."""
+
+        def keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+            if new is not None and not self._concerns(old, new):
+                return ()
+            self._graph.follow(kind, old, new)
+            key = self._graph.key(kind, new or old)
+            self._unresolved.discard(key)
+            found = set() if new is None else {key}
+            for gone in self._gone_or_going(old, new):
+                found.update(self._graph.keys_owned_by(gone.metadata.uid))
+            for obj in (old, new):
+                found.update(self._waiting_owners(caches, obj) if obj is not None else ())
+            return found
+
+        return keys
+
+    @staticmethod
+    def _concerns(old: Any, new: Any) -> bool:
+        """Skip the many changes that are of status only."""
+        if old is None:
+            return bool(new.metadata.owner_references) or new.metadata.deleting
+        before, after = old.metadata, new.metadata
+        return bool(
+            before.uid != after.uid
+            or before.owner_references != after.owner_references
+            or before.finalizers != after.finalizers
+            or before.deleting != after.deleting
+        )
+
+    @staticmethod
+    def _gone_or_going(old: Any, new: Any) -> Iterable[Any]:
+        if old is not None and (new is None or new.metadata.uid != old.metadata.uid):
+            yield old
+        if new is not None and new.metadata.deleting:
+            yield new
+
+    def _waiting_owners(self, caches: Caches, obj: Any) -> Iterable[str]:
+        """Return the owners that are being deleted and may have waited for `obj`.
+
+        Those of a circle lie further up: each of them waits for `obj` by way of others.
+        """
+        todo, seen = [obj.metadata], {obj.metadata.uid}
+        while todo:
+            meta = todo.pop()
+            for ref in meta.owner_references:
+                kind, owner = self._cached(caches, meta, ref)
+                if kind is None or owner is None or not owner.deleting or owner.uid in seen:
+                    continue
+                seen.add(owner.uid)
+                todo.append(owner)
+                yield self._graph.key(kind, caches[kind].get(owner.key))
+
+    def _cached(
+        self, caches: Caches, meta: ObjectMeta, ref: OwnerReference
+    ) -> tuple[Kind | None, ObjectMeta | None]:
+        """Return an owner as the caches have it."""
+        kind = self._graph.kind_of(caches, ref)
+        if kind is None or kind not in caches:
+            return None, None
+        prefix = f"{meta.namespace}/" if kind.namespaced else ""
+        owner = caches[kind].get(prefix + ref.name)
+        return kind, owner.metadata if owner is not None and owner.metadata.uid == ref.uid else None
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """See `reconcile` of this module; the key is `pods:namespace/name`."""
+        found = self._graph.get(env.caches, key)
+        if found is None or not env.current:
+            return Result()
+        kind, meta = found[0], found[1].metadata
+        if not all(self._graph.kind_of(env.caches, ref) for ref in meta.owner_references):
+            self._unresolved.add(key)
+        if meta.deleting:
+            if ORPHAN in meta.finalizers and not await _knows_all_kinds(env, meta):
+                return BEHIND
+            return reconcile(kind, meta, (), await self._left(env, meta))
+        if all(self._looks_solid(env.caches, meta, ref) for ref in meta.owner_references):
+            return Result()
+        if not kind.namespaced and (lost := self._namespaced_owners(env.caches, meta)):
+            return Result([_misplaced(kind, meta, ref) for ref in lost])
+        owners = [await self._state(env, meta, ref) for ref in meta.owner_references]
+        result = reconcile(kind, meta, owners, _dependents(env.caches, self._graph, meta))
+        unseen = any(self._is_unseen(env.caches, meta, ref) for ref in meta.owner_references)
+        return Result(result.actions, again_s=result.again_s or _UNSEEN_S) if unseen else result
+
+    def _is_unseen(self, caches: Caches, meta: ObjectMeta, ref: OwnerReference) -> bool:
+        """Tell whether the cache of an owner's kind lacks it.
+
+        An owner may come and go between two lists of its informer; no event then wakes its dependents.
+        """
+        kind, owner = self._cached(caches, meta, ref)
+        return kind is not None and owner is None
+
+    async def _left(self, env: Environment, meta: ObjectMeta) -> list[Dependent]:
+        """Return the dependents of an object that is being deleted.
+
+        Dependents to be orphaned are read from the server, because a cache may not show them yet
+        and they would be deleted without their owner.
+        """
+        found = _dependents(env.caches, self._graph, meta)
+        if ORPHAN not in meta.finalizers:
+            return found
+        known = {dependent.meta.uid for dependent in found}
+        revisions = {k: env.caches[k].revision for k in (*self._kinds, *custom_kinds(env.caches))}
+        for kind, revision in revisions.items():
+            possible = kind.namespaced or not meta.namespace
+            if not possible or revision >= int(meta.resource_version):
+                continue
+            found += [
+                Dependent(kind, obj.metadata, blocks=True)
+                for obj in await env.fetch_all(kind, meta.namespace)
+                if meta.uid in owner_uids(obj) and obj.metadata.uid not in known
+            ]
+        return found
+
+    def _looks_solid(self, caches: Caches, meta: ObjectMeta, ref: OwnerReference) -> bool:
+        kind, owner = self._cached(caches, meta, ref)
+        if kind is None:
+            return ref.uid not in self._graph.deleted
+        return owner is not None and not _waits(owner)
+
+    def _namespaced_owners(self, caches: Caches, meta: ObjectMeta) -> list[OwnerReference]:
+        """Return the owners that an object without a namespace cannot have."""
+        found = [(ref, self._graph.kind_of(caches, ref)) for ref in meta.owner_references]
+        return [ref for ref, kind in found if kind is not None and kind.namespaced]
+
+    async def _state(self, env: Environment, meta: ObjectMeta, ref: OwnerReference) -> OwnerState:
+        """Ask the server what has become of an owner."""
+        kind = self._graph.kind_of(env.caches, ref)
+        if kind is None:
+            return OwnerState.ABSENT if ref.uid in self._graph.deleted else OwnerState.SOLID
+        namespace = meta.namespace if kind.namespaced else ""
+        place = (kind, namespace, ref.name, ref.uid)
+        if place in self._absent:
+            return self._absent[place]
+        live = await env.fetch(kind, ref.name, namespace)
+        if live is not None and live.metadata.uid == ref.uid:
+            return OwnerState.WAITING if _waits(live.metadata) else OwnerState.SOLID
+        known = env.caches[kind].values() if kind in env.caches else ()
+        elsewhere = any(
+            other.metadata.uid == ref.uid and other.metadata.namespace != namespace
+            for other in known
+        )
+        state = OwnerState.ELSEWHERE if elsewhere else OwnerState.ABSENT
+        self._remember(place, state)
+        return state
+
+    def _remember(self, place: tuple[Kind, str, str, str], state: OwnerState) -> None:
+        """A uid never comes back, so the other dependents need not ask the server again."""
+        self._absent[place] = state
+        if len(self._absent) > _REMEMBERED:
+            del self._absent[next(iter(self._absent))]

@@ -1,0 +1,460 @@
+"""Job controller: run pods until enough of them have succeeded, or too many have failed. Pure.
+
+    pods --tally--> counters, indexes --ending--> none yet: create or delete pods
+                                                  SuccessCriteriaMet or FailureTarget: delete the
+                                                  rest, count it, then Complete or Failed
+
+Each pass writes the status first, and only at the revision that it decided on; then it lets go
+of the pods that the status counts (`job_tracking`), and changes their number last.
+Source: kubernetes `pkg/controller/job/job_controller.go`.
+"""
+
+import dataclasses
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.api.kinds import JOB, POD
+from wherry.api.objects import Condition, Pod
+from wherry.api.times import format_time, parse_time
+from wherry.controllers.conditions import find, to_json
+from wherry.controllers.framework import (
+    CONTROLLER_UID,
+    ORPHANS,
+    Action,
+    Create,
+    Delete,
+    Emit,
+    Environment,
+    Index,
+    Json,
+    Patch,
+    Result,
+    Source,
+    Telling,
+    controller_uid_index,
+    orphan_index,
+    own_key,
+    reference,
+)
+from wherry.controllers.job.indexes import Indexes, indexes
+from wherry.controllers.job.pod import (
+    failures_before,
+    finished_at,
+    is_tracked,
+    new_pod,
+    release,
+    set_finalizers,
+)
+from wherry.controllers.job.policy import IGNORE, action_for, reason_to_fail, success_rule
+from wherry.controllers.job.tracking import (
+    Tally,
+    has_failed,
+    replaces_only_failed,
+    tally,
+    valid_index,
+)
+from wherry.controllers.job.views import Job, JobStatus
+from wherry.controllers.live import confirmed
+from wherry.controllers.replication import cost_of_deletion, still_there
+from wherry.controllers.workload.ownership import claim, claimant_keys
+
+MOST_PODS: Final = 500
+"""Most pods created or deleted in one pass."""
+FIRST_BACKOFF_S: Final = 10.0
+MOST_BACKOFF_S: Final = 600.0
+"""A failed pod is replaced after 10 s, the next in a row after 20 s, and so on up to this."""
+_COALESCE_S: Final = 0.05
+"""Pod changes of this long become one pass."""
+
+Ending = tuple[str, str, str]
+"""Type, reason and message of the condition that announces how a Job ends."""
+
+
+def reconcile(job: Job, pods: Sequence[Pod], *, now: float) -> Result:
+    """Decide the next actions for one Job.
+
+    Args:
+        job: The Job.
+        pods: The pods that it controls.
+        now: The date.
+    """
+    if job.ended or not job.ours:
+        return Result()
+    count = tally(job, pods)
+    active = [pod for pod in pods if pod.active]
+    ending = _ending(job, pods, count, now)
+    status = replace(
+        count.status,
+        active=len(active),
+        ready=sum(pod.ready for pod in active),
+        terminating=sum(pod.metadata.deleting and not pod.finished for pod in pods),
+    )
+    told: list[Action] = []
+    if ending is None:
+        status = _progress(job, status, now, told)
+        changes, wait_s = _scale(job, active, pods, count, now)
+        again_s = _sooner(wait_s, _deadline_in(job, status, now))
+    else:
+        status = _end(job, status, ending, now, told, unfinished=count.unfinished)
+        changes, again_s = _stop(job, active, ending), None
+    written = [] if status == job.status else [_set_status(job, status)]
+    actions = [*written, *told, *(release(pod) for pod in count.release), *changes]
+    return Result(actions, again_s)
+
+
+# -- how it ends -------------------------------------------------------------------------
+
+
+def _ending(job: Job, pods: Sequence[Pod], count: Tally, now: float) -> Ending | None:
+    """Return how the Job ends; what was announced once stays."""
+    held = job.true("SuccessCriteriaMet") or job.true("FailureTarget")
+    if held is not None:
+        return held.type, held.reason, held.message
+    why = reason_to_fail(job, (pod for pod in pods if has_failed(job, pod)))
+    if why:
+        return "FailureTarget", "PodFailurePolicy", why
+    failure = _failure(job, pods, count, now)
+    if failure is not None:
+        return "FailureTarget", *failure
+    rule = success_rule(job, count.done)
+    if rule is not None:
+        return "SuccessCriteriaMet", "SuccessPolicy", f"Matched rules at index {rule}"
+    wanted = job.spec.completions
+    enough = count.succeeded > 0 if wanted is None else count.succeeded >= wanted
+    if enough and not any(pod.active for pod in pods):
+        message = "Reached expected number of succeeded pods"
+        return "SuccessCriteriaMet", "CompletionsReached", message
+    return None
+
+
+def _failure(job: Job, pods: Sequence[Pod], count: Tally, now: float) -> tuple[str, str] | None:
+    spec = job.spec
+    if count.failed > spec.backoff_limit or _restarted_too_often(job, pods):
+        return "BackoffLimitExceeded", "Job has reached the specified backoff limit"
+    left_s = _deadline_in(job, job.status, now)
+    if left_s is not None and left_s <= 0:
+        return "DeadlineExceeded", "Job was active longer than specified deadline"
+    if spec.max_failed_indexes is not None and len(count.lost) > spec.max_failed_indexes:
+        message = "Job has exceeded the specified maximal number of failed indexes"
+        return "MaxFailedIndexesExceeded", message
+    if count.lost and len(count.lost) + len(count.done) >= (spec.completions or 0):
+        return "FailedIndexes", "Job has failed indexes"
+    return None
+
+
+def _restarted_too_often(job: Job, pods: Iterable[Pod]) -> bool:
+    """Containers that restart in their pod count as failures, too."""
+    if (job.spec.template.get("spec") or {}).get("restartPolicy") != "OnFailure":
+        return False
+    restarts = sum(
+        container.restart_count
+        for pod in pods
+        if pod.status.phase in ("Running", "Pending")
+        for container in (*pod.status.init_container_statuses, *pod.status.container_statuses)
+    )
+    return restarts >= max(job.spec.backoff_limit, 1)
+
+
+def _deadline_in(job: Job, status: JobStatus, now: float) -> float | None:
+    """Return the seconds until the deadline, None where none runs."""
+    limit_s = job.spec.active_deadline_seconds
+    if limit_s is None or status.start_time is None or job.spec.suspend:
+        return None
+    return parse_time(status.start_time) + limit_s - now
+
+
+def _end(
+    job: Job, status: JobStatus, ending: Ending, now: float, told: list[Action], *, unfinished: bool
+) -> JobStatus:
+    """Announce the end, and declare it once no pod is left that could change the counters."""
+    type_, reason, message = ending
+    status = _started(job, status, now)
+    status = _with(status, type_, "True", reason, message, now)
+    if unfinished or status.active or status.terminating:
+        return status
+    if type_ == "FailureTarget":
+        told.append(_event(job, "Warning", reason, message))
+        return _with(status, "Failed", "True", reason, message, now)
+    wanted = job.spec.completions
+    if wanted is not None and status.succeeded > wanted:
+        message_ = "Too many succeeded pods running after completion count reached"
+        told.append(_event(job, "Warning", "TooManySucceededPods", message_))
+    told.append(_event(job, "Normal", "Completed", "Job completed"))
+    # Clocks of two masters differ; the API server refuses an end before the beginning.
+    end = max(format_time(now), status.start_time or "")
+    return replace(_with(status, "Complete", "True", reason, message, now), completion_time=end)
+
+
+def _stop(job: Job, active: Sequence[Pod], ending: Ending) -> list[Action]:
+    """Delete what still runs: it counts as failed, unless the others were enough."""
+    if ending[0] == "SuccessCriteriaMet":
+        return _remove(job, active)
+    return [_delete(job, pod) for pod in active]
+
+
+# -- while it runs -----------------------------------------------------------------------
+
+
+def _progress(job: Job, status: JobStatus, now: float, told: list[Action]) -> JobStatus:
+    """Note a start, a suspension, and a resumption, from which the deadline counts anew."""
+    if job.metadata.deleting:
+        return status
+    if job.spec.suspend:
+        if job.true("Suspended") is None:
+            told.append(_event(job, "Normal", "Suspended", "Job suspended"))
+        status = replace(status, start_time=None)
+        return _with(status, "Suspended", "True", "JobSuspended", "Job suspended", now)
+    if job.true("Suspended") is not None:
+        told.append(_event(job, "Normal", "Resumed", "Job resumed"))
+        status = _with(status, "Suspended", "False", "JobResumed", "Job resumed", now)
+        return replace(status, start_time=format_time(now))
+    return _started(job, status, now)
+
+
+def _started(job: Job, status: JobStatus, now: float) -> JobStatus:
+    """Give the Job a start; also one that ends while suspended needs it, unless it had no work."""
+    if status.start_time is not None or (job.spec.suspend and job.spec.completions == 0):
+        return status
+    return replace(status, start_time=format_time(now))
+
+
+def _scale(
+    job: Job, active: Sequence[Pod], pods: Sequence[Pod], count: Tally, now: float
+) -> tuple[list[Action], float | None]:
+    """Delete pods that are too many, else create those that are missing and may be."""
+    if job.metadata.deleting:
+        return [], None
+    wanted = 0 if job.spec.suspend else _wanted(job, len(active), count)
+    surplus = _surplus(job, active, len(active) - wanted, now)
+    if surplus:
+        return _remove(job, surplus[:MOST_PODS]), None
+    going = [pod for pod in pods if pod.metadata.deleting and not pod.finished]
+    holders = [*active, *(going if replaces_only_failed(job) else [])]
+    missing = min(wanted - len(holders), MOST_PODS)
+    return _add(job, holders, pods, count, missing, now) if missing > 0 else ([], None)
+
+
+def _add(
+    job: Job, holders: Sequence[Pod], pods: Sequence[Pod], count: Tally, missing: int, now: float
+) -> tuple[list[Action], float | None]:
+    """Create pods, or say how long that has to wait after failures."""
+    if job.spec.backoff_limit_per_index is not None:
+        return _replace_indexes(job, holders, count, missing, now)
+    wait_s = _backoff_s(job, pods, now)
+    if wait_s > 0:
+        return [], wait_s
+    if not job.indexed:
+        return [_create(job, new_pod(job), missing)], None
+    free = _taken(job, holders, count).free(job.spec.completions or 0, missing)
+    return [_create(job, new_pod(job, index)) for index in free], None
+
+
+def _wanted(job: Job, active: int, count: Tally) -> int:
+    """Return how many pods should run.
+
+    Without a number of completions the pods agree among themselves when the work is done: once
+    one has succeeded no more are started.
+    """
+    if job.spec.completions is None:
+        return active if count.succeeded else job.spec.parallelism
+    return max(min(job.spec.completions - count.succeeded, job.spec.parallelism), 0)
+
+
+def _surplus(job: Job, active: Sequence[Pod], number: int, now: float) -> list[Pod]:
+    """Choose at least `number` pods to delete.
+
+    First those that cannot count: without finalizer (an earlier pass had begun to remove them),
+    without a valid index, or with an index that another pod has, too.
+    """
+    ranked = sorted(active, key=lambda pod: cost_of_deletion(pod, now, {}), reverse=True)
+    useless: list[Pod] = []
+    useful: list[Pod] = []
+    taken: set[int | None] = {None}
+    for pod in ranked:
+        index = valid_index(job, pod)
+        if not is_tracked(pod) or (job.indexed and index in taken):
+            useless.append(pod)
+        else:
+            taken.add(index)
+            useful.append(pod)
+    more = max(number - len(useless), 0)
+    return [*useless, *useful[len(useful) - more :]]
+
+
+def _taken(job: Job, holders: Iterable[Pod], count: Tally) -> Indexes:
+    held = (valid_index(job, pod) for pod in holders)
+    return count.done | count.lost | indexes(index for index in held if index is not None)
+
+
+def _replace_indexes(
+    job: Job, holders: Sequence[Pod], count: Tally, missing: int, now: float
+) -> tuple[list[Action], float | None]:
+    """Create pods where each index has its own failures and its own back-off."""
+    taken = _taken(job, holders, count)
+    actions: list[Action] = []
+    wait_s: float | None = None
+    for index in taken.free(job.spec.completions or 0, missing + len(count.retried)):
+        last = count.retried.get(index)
+        failures = (0, 0)
+        if last is not None:
+            counted, ignored = failures_before(last)
+            left_s = finished_at(last) + _delay_s(counted + ignored + 1) - now
+            if left_s > 0:
+                wait_s = _sooner(wait_s, left_s)
+                continue
+            is_ignored = action_for(job, last) == IGNORE
+            failures = counted + (not is_ignored), ignored + is_ignored
+        if len(actions) < missing:
+            actions.append(_create(job, new_pod(job, index, failures)))
+    return actions, wait_s
+
+
+def _backoff_s(job: Job, pods: Sequence[Pod], now: float) -> float:
+    """Return how long to wait after failures in a row, judged by the pods that still exist."""
+    succeeded = [finished_at(pod) for pod in pods if pod.status.phase == "Succeeded"]
+    wanted = (pod for pod in pods if is_tracked(pod) or not pod.metadata.deleting)
+    failed = [finished_at(pod) for pod in wanted if has_failed(job, pod)]
+    in_a_row = [date for date in failed if date > max(succeeded, default=0.0)]
+    return max(in_a_row) + _delay_s(len(in_a_row)) - now if in_a_row else 0.0
+
+
+def _delay_s(failures: int) -> float:
+    return min(FIRST_BACKOFF_S * 2.0 ** min(failures - 1, 10), MOST_BACKOFF_S)
+
+
+def _sooner(one: float | None, other: float | None) -> float | None:
+    return min((each for each in (one, other) if each is not None), default=None)
+
+
+# -- actions -----------------------------------------------------------------------------
+
+
+def _create(job: Job, body: Json, count: int = 1) -> Create:
+    telling = Telling(
+        reference(JOB, job.metadata),
+        success=("SuccessfulCreate", "Created pod: {name}"),
+        failure=("FailedCreate", "Error creating: {error}"),
+    )
+    return Create(POD, job.metadata.namespace, body, count, telling=telling)
+
+
+def _delete(job: Job, pod: Pod) -> Delete:
+    telling = Telling(
+        reference(JOB, job.metadata),
+        success=("SuccessfulDelete", "Deleted pod: {name}"),
+        failure=("FailedDelete", "Error deleting: {error}"),
+    )
+    meta = pod.metadata
+    return Delete(POD, meta.namespace, meta.name, meta.uid, telling=telling)
+
+
+def _remove(job: Job, pods: Iterable[Pod]) -> list[Action]:
+    """Delete pods that are to count as nothing: without the finalizer nobody counts them."""
+    pods = list(pods)
+    released = [release(pod) for pod in pods if is_tracked(pod)]
+    return [*released, *(_delete(job, pod) for pod in pods)]
+
+
+def _event(job: Job, type_: str, reason: str, message: str) -> Emit:
+    return Emit(reference(JOB, job.metadata), type_, reason, message)
+
+
+def _with(
+    status: JobStatus, type_: str, value: str, reason: str, message: str, now: float
+) -> JobStatus:
+    """Set a condition, in its place; a Job's conditions are dated anew whenever they change."""
+    old = find(status.conditions, type_)
+    if old is not None and (old.status, old.reason, old.message) == (value, reason, message):
+        return status
+    date = format_time(now)
+    new = Condition(
+        type=type_,
+        status=value,
+        reason=reason,
+        message=message,
+        last_probe_time=date,
+        last_transition_time=date,
+    )
+    if old is None:
+        return replace(status, conditions=[*status.conditions, new])
+    return replace(status, conditions=[new if c is old else c for c in status.conditions])
+
+
+def _set_status(job: Job, status: JobStatus) -> Patch:
+    """Write the whole status; counters that are zero are left out, as upstream does."""
+    uncounted = status.uncounted_terminated_pods
+    body: Json = {
+        "active": status.active or None,
+        "ready": status.ready,
+        "terminating": status.terminating,
+        "succeeded": status.succeeded or None,
+        "failed": status.failed or None,
+        "completedIndexes": status.completed_indexes or None,
+        "failedIndexes": status.failed_indexes,
+        "uncountedTerminatedPods": {
+            "succeeded": uncounted.succeeded or None,
+            "failed": uncounted.failed or None,
+        },
+        "startTime": status.start_time,
+        "completionTime": status.completion_time,
+        "conditions": [to_json(c) for c in status.conditions] or None,
+    }
+    meta = job.metadata
+    return Patch(
+        JOB,
+        meta.namespace,
+        meta.name,
+        {"status": body},
+        subresource="status",
+        uid=meta.uid,
+        revision=meta.resource_version,
+    )
+
+
+# -- what there is -----------------------------------------------------------------------
+
+
+class JobController:
+    """Runs `reconcile` for Jobs."""
+
+    name = "job-controller"
+
+    def __init__(self) -> None:
+        self.sources = (Source(JOB, own_key), Source(POD, claimant_keys(JOB), _COALESCE_S))
+        self.indices = (
+            Index(POD, CONTROLLER_UID, controller_uid_index),
+            Index(POD, ORPHANS, orphan_index),
+        )
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """See `reconcile` of this module."""
+        job: Job | None = env.caches[JOB].get(key)
+        if job is None or job.ended or not job.ours or not env.current:
+            return Result()
+        cache = env.caches[POD]
+        candidates = [
+            *cache.by_index(CONTROLLER_UID, job.metadata.uid),
+            *(pod for pod in cache.by_index(ORPHANS, job.metadata.namespace) if pod.active),
+        ]
+        selector = job.spec.selector.compiled()
+        mine, claims = claim(JOB, job.metadata, selector, POD, candidates)
+        if claims:
+            alive = await still_there(JOB, job.metadata, env)
+            return Result(_tracking(claims, candidates) if alive else ())
+        return await confirmed(reconcile(job, mine, now=env.now), env, JOB, job.metadata)
+
+
+def _tracking(claims: Iterable[Action], pods: Iterable[Pod]) -> list[Action]:
+    """Let a pod get the finalizer with its owner, and lose it with him."""
+    by_uid = {pod.metadata.uid: pod for pod in pods}
+    found: list[Action] = []
+    for action in claims:
+        if not isinstance(action, Patch):
+            raise TypeError(action)
+        pod = by_uid[action.uid]
+        also = set_finalizers(pod, tracked=pod.metadata.controller is None)
+        body = {"metadata": {**action.body["metadata"], **also.body["metadata"]}}
+        found.append(dataclasses.replace(action, body=body))
+    return found

@@ -1,0 +1,328 @@
+"""CronJob controller: a Job for each time of a schedule. Pure.
+
+The name of a Job ends in the minute that it was due at, so the API server refuses to make it
+twice, whatever was forgotten in between. Of several times that were missed only the last is
+made up for.
+Source: kubernetes `pkg/controller/cronjob/cronjob_controllerv2.go`, `utils.go`.
+"""
+
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime, tzinfo
+from email.utils import format_datetime
+from typing import Final
+from zoneinfo import ZoneInfo
+
+from msgspec.structs import replace
+
+from wherry.api.kinds import CRON_JOB, JOB
+from wherry.api.objects import ObjectReference
+from wherry.api.times import format_time, parse_time
+from wherry.controllers.framework import (
+    CONTROLLER_UID,
+    Action,
+    Create,
+    Delete,
+    Emit,
+    Environment,
+    Index,
+    Json,
+    Patch,
+    Result,
+    Source,
+    Telling,
+    controller_keys,
+    controller_reference,
+    controller_uid_index,
+    own_key,
+    reference,
+)
+from wherry.controllers.job.views import CronJob, CronJobStatus, Job
+from wherry.controllers.live import confirmed
+from wherry.controllers.views import to_dict
+from wherry.kinds.cron import Schedule, ScheduleError, parse_schedule, zone_in
+
+SCHEDULED: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
+"""Annotation of a Job with the time that it was due at."""
+MANY: Final = 100
+"""Missed times that are worth a warning."""
+
+
+def reconcile(cron: CronJob, jobs: Sequence[Job], *, now: float) -> Result:
+    """Decide the next actions for one CronJob.
+
+    Args:
+        cron: The CronJob.
+        jobs: The Jobs that it controls.
+        now: The date.
+    """
+    actions: list[Action] = []
+    status = _observed(cron, jobs, actions)
+    if status != cron.status:
+        actions.insert(0, _set_status(cron, status))
+    if cron.metadata.deleting:
+        return Result(actions)
+    actions += _history(cron, jobs)
+    if cron.spec.suspend:
+        return Result(actions)
+    try:
+        schedule, zone = parse_schedule(cron.spec.schedule), _zone(cron)
+    except ScheduleError as error:
+        text = f'unparseable schedule: "{cron.spec.schedule}" : {error}'
+        return Result([*actions, _event(cron, "Warning", "UnparseableSchedule", text)])
+    except (ValueError, OSError) as error:  # ZoneInfo: no such name, or none that may be one
+        text = f'invalid timeZone: "{cron.spec.time_zone}": {error}'
+        return Result([*actions, _event(cron, "Warning", "UnknownTimeZone", text)])
+    due = _due(cron, schedule, zone, now, actions)
+    if due is not None:
+        actions += _start(cron, status, jobs, due, zone)
+    upcoming = schedule.next(now, zone)
+    return Result(actions, None if upcoming is None else upcoming - now)
+
+
+# -- what became of the Jobs -------------------------------------------------------------
+
+
+def _observed(cron: CronJob, jobs: Sequence[Job], told: list[Action]) -> CronJobStatus:
+    """Return the status with the scheduled Jobs that run, and the last success."""
+    by_uid = {job.metadata.uid: job for job in jobs}
+    known = {ref.uid for ref in cron.status.active}
+    active: list[ObjectReference] = []
+    for ref in cron.status.active:
+        job = by_uid.get(ref.uid)
+        end = job.ended if job is not None else None
+        if job is None:
+            text = f"Active job went missing: {ref.name}"
+            told.append(_event(cron, "Normal", "MissingJob", text))
+        elif end is not None:
+            text = f"Saw completed job: {ref.name}, condition: {end.type}"
+            told.append(_event(cron, "Normal", "SawCompletedJob", text))
+        else:
+            active.append(ref)
+    active += [
+        _reference(job)
+        for job in sorted(jobs, key=_started)
+        if job.metadata.uid not in known
+        and job.ended is None
+        and SCHEDULED in job.metadata.annotations
+    ]
+    ends = [job.status.completion_time for job in jobs if job.true("Complete")]
+    last = max((end for end in ends if end), default=None)
+    before = cron.status.last_successful_time
+    return replace(
+        cron.status,
+        active=active,
+        last_successful_time=max((date for date in (last, before) if date), default=None),
+    )
+
+
+def _reference(job: Job) -> ObjectReference:
+    meta = job.metadata
+    return ObjectReference(
+        api_version=JOB.api_version,
+        kind=JOB.kind,
+        namespace=meta.namespace,
+        name=meta.name,
+        uid=meta.uid,
+    )
+
+
+def _started(job: Job) -> tuple[str, str]:
+    """Order Jobs by age; those that have not started are the youngest."""
+    return job.status.start_time or "~", job.metadata.name
+
+
+def _history(cron: CronJob, jobs: Sequence[Job]) -> list[Action]:
+    """Delete the oldest ended Jobs that are more than shall be kept."""
+    actions: list[Action] = []
+    for condition, limit in (
+        ("Complete", cron.spec.successful_jobs_history_limit),
+        ("Failed", cron.spec.failed_jobs_history_limit),
+    ):
+        ended = sorted((job for job in jobs if job.true(condition)), key=_started)
+        surplus = ended[: max(len(ended) - limit, 0)] if limit is not None else []
+        actions += [
+            _delete(cron, _reference(job), job.metadata.resource_version)
+            for job in surplus
+            if not job.metadata.deleting
+        ]
+    return actions
+
+
+# -- the next one ------------------------------------------------------------------------
+
+
+def _zone(cron: CronJob) -> tzinfo:
+    """Return the time zone of the schedule, UTC where none is said.
+
+    Raises:
+        ValueError: there is no such zone.
+        OSError: likewise.
+    """
+    name = cron.spec.time_zone or zone_in(cron.spec.schedule)
+    try:
+        return ZoneInfo(name) if name not in ("", "UTC") else UTC
+    except KeyError as error:  # ZoneInfoNotFoundError, whose text is quoted by str()
+        raise ValueError(f"unknown time zone {name}") from error
+
+
+def _due(
+    cron: CronJob, schedule: Schedule, zone: tzinfo, now: float, told: list[Action]
+) -> float | None:
+    """Return the last time that a Job was due at and was not made, None if there is none."""
+    since = cron.status.last_schedule_time or cron.metadata.creation_timestamp
+    begin = parse_time(since) if since else now
+    first = schedule.next(begin, zone)
+    if first is None:
+        text = f"invalid schedule: {cron.spec.schedule} : it is never due"
+        told.append(_event(cron, "Warning", "InvalidSchedule", text))
+        return None
+    if first > now:
+        return None
+    due = latest(schedule, zone, first, now)
+    deadline_s = cron.spec.starting_deadline_seconds
+    if deadline_s is not None and due + deadline_s < now:
+        date = format_datetime(datetime.fromtimestamp(due, UTC))
+        text = f"Missed scheduled time to start a job: {date}"
+        told.append(_event(cron, "Warning", "MissSchedule", text))
+        return None
+    earliest = first if deadline_s is None else max(first, now - deadline_s)
+    second = schedule.next(first, zone) or now
+    if (now - earliest) / max(second - first, 1.0) + 1 > MANY:
+        text = (
+            "too many missed start times. Set or decrease .spec.startingDeadlineSeconds "
+            "or check clock skew"
+        )
+        told.append(_event(cron, "Warning", "TooManyMissedTimes", text))
+    return due
+
+
+def latest(schedule: Schedule, zone: tzinfo, first: float, now: float) -> float:
+    """Return the last time of the schedule up to `now`; `first` is one.
+
+    It looks back twice as far each time: after a year the times of each minute are too many to
+    go through.
+    """
+    back_s, due = 60.0, first
+    while now - back_s > first:
+        found = schedule.next(now - back_s, zone)
+        if found is not None and found <= now:
+            due = found
+            break
+        back_s *= 2
+    while (following := schedule.next(due, zone)) is not None and following <= now:
+        due = following
+    return due
+
+
+def _start(
+    cron: CronJob, status: CronJobStatus, jobs: Iterable[Job], due: float, zone: tzinfo
+) -> list[Action]:
+    """Create the Job that is due, as far as those that still run allow it."""
+    meta = cron.metadata
+    name = f"{meta.name}-{int(due) // 60}"
+    done: Json = {"lastScheduleTime": format_time(due)}
+    if any(job.metadata.name == name for job in jobs):
+        return [_note(cron, done)]  # a pass before was cut off between the two
+    policy = cron.spec.concurrency_policy
+    if status.active and policy == "Forbid":
+        text = (
+            "Not starting job because prior execution is running and concurrency policy is Forbid"
+        )
+        return [_event(cron, "Normal", "JobAlreadyActive", text)]
+    replaced = [_delete(cron, ref) for ref in status.active] if policy == "Replace" else []
+    if replaced:
+        done["active"] = None
+    telling = Telling(
+        reference(CRON_JOB, meta),
+        success=("SuccessfulCreate", "Created job {name}"),
+        failure=("FailedCreate", "Error creating job: {error}"),
+    )
+    body = new_job(cron, name, due, zone)
+    create = Create(JOB, meta.namespace, body, exists_ok=True, telling=telling)
+    return [*replaced, create, _note(cron, done)]
+
+
+def new_job(cron: CronJob, name: str, due: float, zone: tzinfo) -> Json:
+    """Build the Job of one time."""
+    template = cron.spec.job_template
+    date = datetime.fromtimestamp(due, zone).isoformat().replace("+00:00", "Z")
+    return {
+        "apiVersion": JOB.api_version,
+        "kind": JOB.kind,
+        "metadata": {
+            "name": name,
+            "namespace": cron.metadata.namespace,
+            "labels": template.metadata.labels,
+            "annotations": {**template.metadata.annotations, SCHEDULED: date},
+            "ownerReferences": [controller_reference(CRON_JOB, cron.metadata)],
+        },
+        "spec": template.spec,
+    }
+
+
+# -- actions -----------------------------------------------------------------------------
+
+
+def _delete(cron: CronJob, job: ObjectReference, revision: str = "") -> Delete:
+    telling = Telling(
+        reference(CRON_JOB, cron.metadata),
+        success=("SuccessfulDelete", "Deleted job {name}"),
+        failure=("FailedDelete", "Deleted job: {error}"),
+    )
+    return Delete(
+        JOB,
+        job.namespace,
+        job.name,
+        job.uid,
+        propagation="Background",
+        revision=revision,
+        telling=telling,
+    )
+
+
+def _event(cron: CronJob, type_: str, reason: str, message: str) -> Emit:
+    return Emit(reference(CRON_JOB, cron.metadata), type_, reason, message)
+
+
+def _set_status(cron: CronJob, status: CronJobStatus) -> Patch:
+    body = {
+        "active": [to_dict(ref) for ref in status.active] or None,
+        "lastSuccessfulTime": status.last_successful_time,
+    }
+    return _note(cron, body, revision=cron.metadata.resource_version)
+
+
+def _note(cron: CronJob, status: Json, *, revision: str = "") -> Patch:
+    meta = cron.metadata
+    return Patch(
+        CRON_JOB,
+        meta.namespace,
+        meta.name,
+        {"status": status},
+        subresource="status",
+        uid=meta.uid,
+        revision=revision,
+    )
+
+
+class CronJobController:
+    """Runs `reconcile` for CronJobs."""
+
+    name = "cronjob-controller"
+
+    def __init__(self) -> None:
+        self.sources = (Source(CRON_JOB, own_key), Source(JOB, controller_keys(CRON_JOB)))
+        self.indices = (Index(JOB, CONTROLLER_UID, controller_uid_index),)
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """See `reconcile` of this module; a Job that seems to be missing is looked for first."""
+        cron: CronJob | None = env.caches[CRON_JOB].get(key)
+        if cron is None or not env.current:
+            return Result()
+        jobs: Sequence[Job] = env.caches[JOB].by_index(CONTROLLER_UID, cron.metadata.uid)
+        seen = {job.metadata.uid for job in jobs}
+        for ref in cron.status.active:
+            live = None if ref.uid in seen else await env.fetch(JOB, ref.name, ref.namespace)
+            if live is not None and live.metadata.uid == ref.uid:
+                return Result(again_s=1.0)
+        return await confirmed(reconcile(cron, jobs, now=env.now), env, CRON_JOB, cron.metadata)

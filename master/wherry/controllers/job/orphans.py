@@ -1,0 +1,79 @@
+"""Lets go of pods that wait to be counted by a Job that will not: it is gone, or has ended. Pure.
+
+Such a pod still has its Job's finalizer, and could never be deleted. A Job that exists counts
+and releases its own pods (`job_tracking`).
+Source: kubernetes `syncOrphanPod` in `pkg/controller/job/job_controller.go`.
+"""
+
+from collections.abc import Sequence
+
+from wherry.api.kinds import JOB, POD
+from wherry.api.objects import Pod
+from wherry.controllers.framework import (
+    CONTROLLER_UID,
+    Caches,
+    Environment,
+    Index,
+    Result,
+    Source,
+    controller_uid_index,
+)
+from wherry.controllers.job.pod import is_tracked, release
+from wherry.controllers.job.views import Job
+
+
+def _job_of(caches: Caches, pod: Pod) -> Job | None:
+    ref = pod.metadata.controller
+    job: Job | None = caches[JOB].get(f"{pod.metadata.namespace}/{ref.name}") if ref else None
+    return job if ref is not None and job is not None and job.metadata.uid == ref.uid else None
+
+
+def is_abandoned(pod: Pod, job: Job | None) -> bool:
+    """Tell whether nobody will count the pod.
+
+    Args:
+        pod: A pod.
+        job: The Job that controls it, None where there is none (any more).
+    """
+    ref = pod.metadata.controller
+    if not is_tracked(pod) or (ref is not None and ref.kind != JOB.kind):
+        return False
+    return job is None or (job.ours and job.ended is not None)
+
+
+def _pod_keys(caches: Caches, _old: Pod | None, new: Pod | None) -> Sequence[str]:
+    gone = new is None or not is_abandoned(new, _job_of(caches, new))
+    return () if gone or new is None else (new.metadata.key,)
+
+
+def _job_keys(caches: Caches, old: Job | None, new: Job | None) -> Sequence[str]:
+    """Wake the pods of a Job that is gone or has ended."""
+    job = new or old
+    if job is None or (new is not None and new.ended is None):
+        return ()
+    pods: Sequence[Pod] = caches[POD].by_index(CONTROLLER_UID, job.metadata.uid)
+    return [pod.metadata.key for pod in pods if is_tracked(pod)]
+
+
+class JobOrphanController:
+    """Releases abandoned pods, one for each key."""
+
+    name = "job-orphan-pod-controller"
+
+    def __init__(self) -> None:
+        self.sources = (Source(JOB, _job_keys), Source(POD, _pod_keys))
+        self.indices = (Index(POD, CONTROLLER_UID, controller_uid_index),)
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Release the pod if its Job is surely not there: one cache may be behind the other."""
+        pod: Pod | None = env.caches[POD].get(key)
+        if pod is None or not env.current:
+            return Result()
+        job, ref = _job_of(env.caches, pod), pod.metadata.controller
+        if not is_abandoned(pod, job):
+            return Result()
+        if job is None and ref is not None:
+            live = await env.fetch(JOB, ref.name, pod.metadata.namespace)
+            if live is not None and live.metadata.uid == ref.uid:
+                return Result(again_s=1.0)
+        return Result([release(pod)])

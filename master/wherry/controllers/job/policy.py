@@ -1,0 +1,85 @@
+"""What a Job's own rules say: about a pod that failed, and about success before the end. Pure.
+
+Source: kubernetes `pkg/controller/job/pod_failure_policy.go`, `success_policy.go`.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from wherry.api.objects import ContainerStatus, Pod
+from wherry.controllers.job.indexes import Indexes
+from wherry.controllers.job.views import ExitCodes, FailureRule, Job
+
+COUNT: Final = "Count"
+FAIL_INDEX: Final = "FailIndex"
+FAIL_JOB: Final = "FailJob"
+IGNORE: Final = "Ignore"
+
+
+def action_for(job: Job, pod: Pod) -> str:
+    """Return what the pod failure policy says about a failed pod; where nothing fits, Count."""
+    return _judge(job, pod)[0]
+
+
+def reason_to_fail(job: Job, failed: Iterable[Pod]) -> str:
+    """Return why one of the failed pods fails the whole Job, "" if none does."""
+    if job.spec.pod_failure_policy is None:
+        return ""
+    judged = (_judge(job, pod) for pod in failed)
+    return next((why for action, why in judged if action == FAIL_JOB), "")
+
+
+def _judge(job: Job, pod: Pod) -> tuple[str, str]:
+    policy = job.spec.pod_failure_policy
+    for number, rule in enumerate(policy.rules if policy is not None else ()):
+        fits = _fits(rule, pod)
+        if fits:
+            return rule.action, f"{fits} matching {rule.action} rule at index {number}"
+    return COUNT, ""
+
+
+def _fits(rule: FailureRule, pod: Pod) -> str:
+    """Return what it is about the pod that fits the rule, "" if nothing does."""
+    meta, status = pod.metadata, pod.status
+    if rule.on_exit_codes is not None:
+        for container in (*status.container_statuses, *status.init_container_statuses):
+            code = _exit_code(container)
+            if code and _names(rule.on_exit_codes, container.name, code):
+                return (
+                    f"Container {container.name} for pod {meta.namespace}/{meta.name} failed "
+                    f"with exit code {code}"
+                )
+        return ""
+    wanted = {(pattern.type, pattern.status) for pattern in rule.on_pod_conditions}
+    for condition in status.conditions:
+        if (condition.type, condition.status) in wanted:
+            return f"Pod {meta.namespace}/{meta.name} has condition {condition.type}"
+    return ""
+
+
+def _exit_code(container: ContainerStatus) -> int:
+    code: int = (container.state.terminated or {}).get("exitCode", 0)
+    return code
+
+
+def _names(codes: ExitCodes, container: str, code: int) -> bool:
+    meant = codes.container_name in (None, container)
+    return meant and (code in codes.values) == (codes.operator == "In")
+
+
+def success_rule(job: Job, succeeded: Indexes) -> int | None:
+    """Return the number of the first rule of the success policy that is met, None if none is."""
+    policy, completions = job.spec.success_policy, job.spec.completions or 0
+    for number, rule in enumerate(policy.rules if policy is not None and succeeded else ()):
+        if rule.succeeded_indexes is None:
+            enough, done = rule.succeeded_count, len(succeeded)
+        else:
+            wanted = Indexes.parse(rule.succeeded_indexes, completions)
+            if not wanted:
+                continue
+            enough, done = rule.succeeded_count, wanted.common(succeeded)
+            if done == len(wanted):
+                return number
+        if enough is not None and done >= enough:
+            return number
+    return None

@@ -1,0 +1,203 @@
+"""Counting the ended pods of a Job, each exactly once. Pure.
+
+A counter and the pod that it counts are two objects, so no write changes both. A pod
+therefore carries a finalizer until it is counted, and goes through three states:
+
+    the pod                     status.uncountedTerminatedPods    status.succeeded, .failed
+    has the finalizer           -                                 without it
+    has the finalizer           has its uid                       without it
+    has it no more, or is gone  has its uid                       without it
+    likewise                    -                                 with it
+
+Each arrow down is one write, and a process that dies between two of them leaves a state
+that says what the next one is. Example: `failed: 2`, uncounted `[a]`, and pod `a` without
+finalizer: the next status is `failed: 3`, uncounted `[]`. An index that succeeded needs no
+uid: it is in `completedIndexes`, and counts once however often it is put there.
+
+Source: kubernetes `trackJobStatusAndRemoveFinalizers` in `pkg/controller/job/job_controller.go`.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.api.objects import Pod
+from wherry.controllers.job.indexes import Indexes, indexes
+from wherry.controllers.job.pod import failures_before, finished_at, index_of, is_tracked
+from wherry.controllers.job.policy import FAIL_INDEX, IGNORE, action_for
+from wherry.controllers.job.views import Job, JobStatus, UncountedPods
+
+MOST_UNCOUNTED: Final = 500
+"""Uids in the status at once, and so pods counted in one pass: the status stays below 20 KB."""
+
+
+class Verdict(Enum):
+    """What a pod that still has its finalizer counts as."""
+
+    RUNNING = auto()
+    SUCCEEDED = auto()
+    FAILED = auto()
+    DROPPED = auto()
+    """Nothing: its Job does not want it, so it is let go."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tally:
+    """Where a Job stands.
+
+    Attributes:
+        status: The next status, as far as it is counters and uids.
+        succeeded: Pods that succeeded (of an Indexed Job: indexes), counted or not yet.
+        failed: Pods that failed, likewise, without those that the failure policy ignores.
+        done: Indexes that succeeded.
+        lost: Indexes that failed for good.
+        retried: The last failed pod of each index that waits for a replacement. It stays until
+            then, because the replacement takes the number of failures from it.
+        release: Pods whose finalizer may go once `status` is written.
+        unfinished: Whether pods remain that still have to be counted or released.
+    """
+
+    status: JobStatus
+    succeeded: int
+    failed: int
+    done: Indexes
+    lost: Indexes
+    retried: dict[int, Pod]
+    release: list[Pod]
+    unfinished: bool
+
+
+def replaces_only_failed(job: Job) -> bool:
+    """Tell whether a pod that is being deleted still holds its place until it has ended."""
+    spec = job.spec
+    return spec.pod_replacement_policy == "Failed" or spec.pod_failure_policy is not None
+
+
+def has_failed(job: Job, pod: Pod) -> bool:
+    """Tell whether a pod failed; one that is being deleted did, unless its end is waited for."""
+    if pod.status.phase == "Failed":
+        return True
+    going = pod.metadata.deleting and pod.status.phase != "Succeeded"
+    return going and not replaces_only_failed(job)
+
+
+def valid_index(job: Job, pod: Pod) -> int | None:
+    """Return the pod's index, None where the Job has no such index."""
+    index = index_of(pod)
+    return index if index is not None and index < (job.spec.completions or 0) else None
+
+
+def judge(job: Job, pod: Pod) -> Verdict:
+    """Return what a pod with finalizer counts as."""
+    if pod.active:
+        return Verdict.DROPPED if job.metadata.deleting else Verdict.RUNNING
+    if job.indexed and valid_index(job, pod) is None:
+        return Verdict.DROPPED
+    if pod.status.phase == "Succeeded":
+        return Verdict.SUCCEEDED
+    if job.true("SuccessCriteriaMet") and pod.metadata.deleting:
+        return Verdict.DROPPED  # stopped because the others were enough
+    if has_failed(job, pod) or job.true("FailureTarget"):
+        return Verdict.FAILED
+    return Verdict.DROPPED if job.metadata.deleting else Verdict.RUNNING
+
+
+def tally(job: Job, pods: Sequence[Pod]) -> Tally:
+    """Count the pods that a Job controls."""
+    tracked = [pod for pod in pods if is_tracked(pod)]
+    judged = [(pod, judge(job, pod)) for pod in tracked]
+    uncounted = job.status.uncounted_terminated_pods
+    named = {*uncounted.succeeded, *uncounted.failed}
+    won = [p for p, v in judged if v is Verdict.SUCCEEDED and p.metadata.uid not in named]
+    ended = [p for p, v in judged if v is Verdict.FAILED]
+    new = [p for p in ended if p.metadata.uid not in named and action_for(job, p) != IGNORE]
+
+    done, lost = _indexes(job, won, ended)
+    retried = _retried(job, pods, ended, done, lost)
+    waiting = {pod.metadata.uid for pod in retried.values()}
+    over = [p for p, v in judged if v is not Verdict.RUNNING and p.metadata.uid not in waiting]
+    release = over[:MOST_UNCOUNTED]
+    status = _name(_moved(job, tracked), release, [] if job.indexed else won, new)
+    succeeded = job.status.succeeded + len(uncounted.succeeded) + len(won)
+    if job.indexed:
+        succeeded = len(done)
+        status = replace(status, succeeded=succeeded, completed_indexes=str(done))
+    if job.spec.backoff_limit_per_index is not None:
+        status = replace(status, failed_indexes=str(lost))
+    return Tally(
+        status=status,
+        succeeded=succeeded,
+        failed=job.status.failed + len(uncounted.failed) + len(new),
+        done=done,
+        lost=lost,
+        retried=retried,
+        release=release,
+        unfinished=bool(tracked) or status.uncounted_terminated_pods != UncountedPods(),
+    )
+
+
+def _moved(job: Job, tracked: Sequence[Pod]) -> JobStatus:
+    """Add the uids to the counters whose pods have lost their finalizer, or are gone."""
+    held = {pod.metadata.uid for pod in tracked}
+    old = job.status.uncounted_terminated_pods
+    succeeded = [uid for uid in old.succeeded if uid in held]
+    failed = [uid for uid in old.failed if uid in held]
+    return replace(
+        job.status,
+        succeeded=job.status.succeeded + len(old.succeeded) - len(succeeded),
+        failed=job.status.failed + len(old.failed) - len(failed),
+        uncounted_terminated_pods=UncountedPods(succeeded=succeeded, failed=failed),
+    )
+
+
+def _name(
+    status: JobStatus, release: Sequence[Pod], won: Sequence[Pod], failed: Sequence[Pod]
+) -> JobStatus:
+    """Add the uids of those that are to be released."""
+    going = {pod.metadata.uid for pod in release}
+    old = status.uncounted_terminated_pods
+    new = [[p.metadata.uid for p in pods if p.metadata.uid in going] for pods in (won, failed)]
+    uncounted = UncountedPods(succeeded=old.succeeded + new[0], failed=old.failed + new[1])
+    return replace(status, uncounted_terminated_pods=uncounted)
+
+
+def _indexes(job: Job, won: Sequence[Pod], ended: Sequence[Pod]) -> tuple[Indexes, Indexes]:
+    """Return the indexes that succeeded, and those that failed for good; never one in both."""
+    if not job.indexed:
+        return Indexes(), Indexes()
+    completions = job.spec.completions or 0
+    done = Indexes.parse(job.status.completed_indexes, completions)
+    lost = Indexes.parse(job.status.failed_indexes, completions)
+    found = {valid_index(job, pod) for pod in won}
+    done |= indexes(index for index in found if index is not None and index not in lost)
+    if job.spec.backoff_limit_per_index is None:
+        return done, Indexes()
+    found = {valid_index(job, pod) for pod in ended if _fails_its_index(job, pod)}
+    return done, lost | indexes(i for i in found if i is not None and i not in done)
+
+
+def _fails_its_index(job: Job, pod: Pod) -> bool:
+    action = action_for(job, pod)
+    counted, _ignored = failures_before(pod)
+    past = action != IGNORE and counted >= (job.spec.backoff_limit_per_index or 0)
+    return action == FAIL_INDEX or past
+
+
+def _retried(
+    job: Job, pods: Sequence[Pod], ended: Sequence[Pod], done: Indexes, lost: Indexes
+) -> dict[int, Pod]:
+    """Return the last failed pod of each index without a later one; see `Tally.retried`."""
+    if job.spec.backoff_limit_per_index is None or job.metadata.deleting:
+        return {}
+    if job.true("FailureTarget") or job.true("SuccessCriteriaMet"):
+        return {}
+    running = {index_of(pod) for pod in pods if pod.active}
+    last: dict[int, Pod] = {}
+    for pod in sorted(ended, key=lambda pod: (sum(failures_before(pod)), finished_at(pod))):
+        index = valid_index(job, pod)
+        if index is not None and not (index in running or index in done or index in lost):
+            last[index] = pod
+    return last

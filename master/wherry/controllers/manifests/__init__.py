@@ -1,0 +1,1 @@
+"""The directory of manifests that a master applies."""

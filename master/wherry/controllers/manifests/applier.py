@@ -1,0 +1,358 @@
+"""Applies the manifests of a directory, at the start and when a file changes.
+
+Like the deploy controller of k3s: an object that a file no longer names is deleted; the objects of
+a file that is removed stay. For each file, a ConfigMap in kube-system records what was applied from
+it, and Events about that ConfigMap tell the outcome.
+
+A file is applied once it has stayed the same from one look to the next, because editors may save in
+several steps. Only its refused objects are tried again, so that a later change by an administrator
+to one of the others stays.
+
+Pruning cannot be undone, so it needs complete knowledge. An object that left a.yaml may have moved
+to b.yaml: while any file or directory is empty, invalid, unreadable or changing, nothing is pruned.
+What is in memory only says where to look; the files, the record and the object are read again before
+a deletion. Namespaces, definitions, claims and volumes are never pruned.
+
+The record of a removed file is deleted: another file of that name must not inherit its objects.
+"""
+
+import asyncio
+import contextlib
+import hashlib
+import logging
+import os
+import re
+import stat
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import orjson
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConflictError, NotFoundError, StatusError, UnavailableError
+from wherry.api.kinds import CONFIG_MAP
+from wherry.api.objects import Decoder, Meta
+from wherry.client.api import Api
+from wherry.client.events import EventRecorder
+from wherry.controllers.framework import Json, reference
+from wherry.controllers.manifests.file import (
+    CustomKinds,
+    Identity,
+    Manifest,
+    ManifestError,
+    from_text,
+    no_custom_kinds,
+    no_matches,
+    parse,
+    to_text,
+)
+from wherry.kinds.catalogue import BUILT_IN
+
+log = logging.getLogger(__name__)
+NAME: Final = "deploy"
+"""In events and `managedFields`."""
+NAMESPACE: Final = "kube-system"
+PERIOD_S: Final = 2.0
+RETRY_S: Final = 15.0
+_SUBDOMAIN: Final = re.compile(r"[a-z0-9]+(-+[a-z0-9]+)*(\.[a-z0-9]+(-+[a-z0-9]+)*)*")
+_PAGE: Final = 50
+_LONGEST: Final = 200
+_SUFFIXES: Final = (".yaml", ".yml", ".json")
+_decode = Decoder(Meta)
+Stamp = tuple[int, int]
+"""Modification time in nanoseconds, and size."""
+
+
+@dataclass(slots=True)
+class _Listing:
+    """The manifests below the directory, those with a `.skip`, and the paths that are unreadable."""
+
+    files: dict[str, Stamp] = field(default_factory=dict)
+    skipped: set[str] = field(default_factory=set)
+    unreadable: dict[str, str] = field(default_factory=dict)
+
+    def lacks(self, name: str) -> bool:
+        """Tell whether a file is known to be absent."""
+        hidden = any(Path(name).is_relative_to(path) for path in self.unreadable)
+        return not (hidden or name in self.files or name in self.skipped)
+
+
+@dataclass(slots=True)
+class _File:
+    """How far one version of a file is applied."""
+
+    stamp: Stamp
+    named: frozenset[Identity] | None = None
+    """Its objects; None while they are unknown."""
+    accepted: set[int] = field(default_factory=set)
+    """The positions of the objects that the API server has accepted."""
+    applied: dict[Identity, str] = field(default_factory=dict)
+    """The objects of its record, with their uids."""
+    record: Json | None = None
+    """The reference of its record, for events."""
+    done: bool = False
+    retry_s: float = 0.0
+    told: set[str] = field(default_factory=set)
+
+
+class Manifests:
+    """See the module.
+
+    Args:
+        directory: Where the files are; it may be missing.
+        api: Where they are applied.
+        clock: When to try again.
+        events: Where outcomes are told.
+        custom: Finds the kinds of CustomResourceDefinitions.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        api: Api,
+        *,
+        clock: Clock,
+        events: EventRecorder,
+        custom: CustomKinds = no_custom_kinds,
+    ) -> None:
+        self._custom = custom
+        self._directory = directory
+        self._api = api
+        self._clock = clock
+        self._events = events
+        self._listing = _Listing()
+        self._files: dict[str, _File] = {}
+        self._recorded: set[str] = set()
+        """The files that may have a record."""
+        self._records_listed = False
+        self._removed: set[str] = set()
+        """The files that were seen absent, until their records are deleted."""
+
+    async def run(self) -> None:
+        """Look at the directory until cancelled."""
+        while True:
+            await self.look()
+            await asyncio.sleep(PERIOD_S)
+
+    async def look(self) -> None:
+        """Apply each file that has changed, and then stayed the same since the last look."""
+        before, self._listing = self._listing, _list(self._directory)
+        for path, why in self._listing.unreadable.items() - before.unreadable.items():
+            log.error("cannot read %s: %s", self._directory / path, why)
+        stamps = self._listing.files
+        known = {name: file for name, file in self._files.items() if file.stamp == stamps.get(name)}
+        self._files = {name: known.get(name) or _File(stamp) for name, stamp in stamps.items()}
+        try:
+            await self._forget_removed()
+        except (StatusError, UnavailableError) as error:
+            log.warning("%s: %s", self._directory, error)
+        now_s = self._clock.monotonic()
+        for name, file in sorted(known.items()):
+            due = now_s >= file.retry_s or self._is_newly_served(file)
+            if due and not file.done and name not in self._removed:
+                file.done = await self._deploy(name, file)
+                file.retry_s = now_s + RETRY_S
+        if before == self._listing and self._records_listed:
+            try:
+                await self._prune()
+            except (OSError, ManifestError, StatusError, UnavailableError) as error:
+                log.warning("%s: not pruned: %s", self._directory, error)
+
+    async def _forget_removed(self) -> None:
+        """Delete the records of absent files, also of those removed while another process led."""
+        self._recorded |= self._files.keys()
+        self._removed |= set(filter(self._listing.lacks, self._recorded))
+        if not self._records_listed:
+            self._recorded |= await self._list_records()
+            self._removed |= set(filter(self._listing.lacks, self._recorded))
+            self._records_listed = True
+        for name in sorted(self._removed):
+            with contextlib.suppress(NotFoundError):
+                raw = await self._api.get(CONFIG_MAP, record_name(name), NAMESPACE)
+                if _source(raw) == name:
+                    uid = _decode(raw).metadata.uid
+                    await self._api.delete(CONFIG_MAP, record_name(name), NAMESPACE, uid=uid)
+            self._removed.remove(name)
+            if name not in self._files:
+                self._recorded.remove(name)
+
+    async def _list_records(self) -> set[str]:
+        found: set[str] = set()
+        token = ""
+        while True:
+            page = await self._api.list(CONFIG_MAP, NAMESPACE, limit=_PAGE, continue_token=token)
+            found.update(filter(None, map(_source, page.items)))
+            if not (token := page.continue_token):
+                return found
+
+    def _is_newly_served(self, file: _File) -> bool:
+        """Tell whether a kind that a file waits for has come."""
+        waiting = {each.kind for each in file.named or () if not each.kind.plural}
+        found = ((kind, self._custom(kind.api_version, kind.kind)) for kind in waiting)
+        return any(now is not None and now.version == kind.version for kind, now in found)
+
+    async def _deploy(self, name: str, file: _File) -> bool:
+        """Apply one file; tell whether nothing is left to do before it changes."""
+        path = self._directory / name
+        try:
+            recorded, file.record = await self._record(name)
+            file.applied, file.named = recorded | file.applied, None
+            try:
+                warn = partial(self._warn, name, "RepeatedKey")
+                manifests = parse(path.read_bytes(), self._custom, warn)
+            except (OSError, ManifestError) as error:
+                unreadable = isinstance(error, OSError)
+                reason = "ReadManifestFailed" if unreadable else "ParseManifestFailed"
+                self._warn(name, reason, str(error))
+                return not unreadable
+            file.named = frozenset(each.identity for each in manifests)
+            failures = await self._apply(manifests, file)
+            await self._write_record(name, file.applied)
+        except (StatusError, UnavailableError) as error:
+            log.warning("%s: %s", path, error)
+            return False
+        except Exception:  # a bug that one file meets must not stop the others
+            log.exception("%s: not applied", path)
+            return False
+        if failures:
+            self._warn(name, "ApplyManifestFailed", "; ".join(failures))
+            return False
+        self._events.event(
+            file.record, "Normal", "AppliedManifest", f'Applied manifest at "{path}"'
+        )
+        log.info("applied", extra={"manifest": path, "objects": len(manifests)})
+        return True
+
+    async def _apply(self, manifests: Sequence[Manifest], file: _File) -> list[str]:
+        """Apply the objects of a file that are not yet accepted, and return what was refused."""
+        failures = []
+        for position, each in enumerate(manifests):
+            if position in file.accepted:
+                continue
+            of, body = each.identity, orjson.dumps(each.body)
+            if not of.kind.plural:
+                failures.append(no_matches(each.line, of.kind.api_version, of.kind.kind))
+                continue
+            try:
+                raw = await self._api.apply(of.kind, of.name, body, of.namespace, manager=NAME)
+            except StatusError as error:
+                failures.append(f"line {each.line}: {of}: {error.message}")
+            else:
+                file.applied[of] = _decode(raw).metadata.uid
+                file.accepted.add(position)
+        return failures
+
+    async def _prune(self) -> None:
+        """Delete what was applied from a file that no longer names it, if no other file does."""
+        unknown = [*self._listing.unreadable]
+        unknown += (name for name, file in self._files.items() if file.named is None)
+        for name, file in self._files.items():
+            if not file.done or file.named is None or file.applied.keys() <= file.named:
+                continue
+            if unknown:
+                cause = f"{self._directory / min(unknown)} is empty, invalid or unreadable"
+                self._warn(name, "PruneDeferred", f"nothing is deleted while {cause}")
+                continue
+            recorded, _ = await self._record(name)
+            named = {each: self._named_now(each) for each in self._files}
+            if _list(self._directory) != self._listing:
+                return
+            for of in recorded.keys() - frozenset[Identity]().union(*named.values()):
+                await self._delete(name, of, recorded[of])
+            left = {of: uid for of, uid in recorded.items() if of in named[name]}
+            await self._write_record(name, left)
+            file.applied = left
+
+    def _named_now(self, name: str) -> set[Identity]:
+        data = (self._directory / name).read_bytes()
+        return {each.identity for each in parse(data, self._custom)}
+
+    async def _delete(self, name: str, of: Identity, uid: str) -> None:
+        kind = of.kind if of.kind in BUILT_IN else self._custom(of.kind.api_version, of.kind.kind)
+        if kind is None:
+            return  # its definition is gone, and has taken it along
+        with contextlib.suppress(NotFoundError, ConflictError):  # gone, or made again meanwhile
+            if _decode(await self._api.get(kind, of.name, of.namespace)).metadata.uid != uid:
+                return
+            if of.holds_data:
+                why = f"{of} is in no file, and stays because it may hold data; use kubectl delete"
+                self._warn(name, "PruneSkipped", why)
+                return
+            await self._api.delete(kind, of.name, of.namespace, uid=uid, propagation="Background")
+            log.info("pruned", extra={"manifest": self._directory / name, "object": str(of)})
+
+    async def _record(self, name: str) -> tuple[dict[Identity, str], Json]:
+        """Return what was applied from a file, and the reference of the ConfigMap that says so."""
+        try:
+            raw = await self._api.get(CONFIG_MAP, record_name(name), NAMESPACE)
+        except NotFoundError:
+            raw = await self._write_record(name, {})
+        objects = (orjson.loads(raw).get("data") or {}).get("objects", "")
+        return from_text(objects, self._custom), reference(CONFIG_MAP, _decode(raw).metadata)
+
+    async def _write_record(self, name: str, applied: Mapping[Identity, str]) -> bytes:
+        record = {
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {"name": record_name(name)},
+            "data": {"source": name, "objects": to_text(applied)},
+        }
+        body = orjson.dumps(record)
+        return await self._api.apply(CONFIG_MAP, record_name(name), body, NAMESPACE, manager=NAME)
+
+    def _warn(self, name: str, reason: str, why: str) -> None:
+        """Tell what is wrong with a file; once for each version, however often it is tried."""
+        file = self._files[name]
+        if why in file.told or file.record is None:
+            return
+        file.told.add(why)
+        message = f"{self._directory / name}: {why}"
+        log.error("%s", message)
+        self._events.event(file.record, "Warning", reason, message)
+
+
+def record_name(name: str) -> str:
+    """Return the name of a file's ConfigMap: `manifest-web.yaml`, if that is a valid name."""
+    if len(name) <= _LONGEST and _SUBDOMAIN.fullmatch(name):
+        return f"manifest-{name}"
+    safe = re.sub("[^a-z0-9]+", "-", name.lower())[:_LONGEST].strip("-")
+    return f"manifest-{safe}-{hashlib.sha256(name.encode()).hexdigest()[:8]}"
+
+
+def _source(raw: bytes) -> str:
+    """Return the file that a ConfigMap is the record of; "" if it is no record."""
+    data = orjson.loads(raw).get("data") or {}
+    name: str = data.get("source", "")
+    is_record = data.keys() == {"source", "objects"}
+    return name if is_record and _decode(raw).metadata.name == record_name(name) else ""
+
+
+def _list(directory: Path) -> _Listing:
+    """List all but hidden files; of links to directories only those in `directory` are followed."""
+    listing = _Listing()
+    folders = [Path()] if os.path.lexists(directory) else []
+    for folder in folders:
+        try:
+            names = {path.name for path in (directory / folder).iterdir()}
+        except OSError as error:
+            listing.unreadable[folder.as_posix()] = str(error.strerror)
+            continue
+        for name in names:
+            path = folder / name
+            try:
+                status = (directory / path).stat()
+            except OSError as error:  # a broken link may stand for a file or for a directory
+                if not name.startswith(".") and f"{name}.skip" not in names:
+                    listing.unreadable[path.as_posix()] = str(error.strerror)
+                continue
+            if stat.S_ISDIR(status.st_mode):
+                if folder == Path() or not (directory / path).is_symlink():
+                    folders.append(path)
+            elif f"{name}.skip" in names:
+                listing.skipped.add(path.as_posix())
+            elif stat.S_ISREG(status.st_mode) and name.endswith(_SUFFIXES) and name[0] != ".":
+                listing.files[path.as_posix()] = (status.st_mtime_ns, status.st_size)
+    return listing

@@ -1,0 +1,1 @@
+"""Nodes that stop answering, and the eviction of their pods."""

@@ -1,0 +1,1 @@
+"""The status of disruption budgets, quotas and admission policies."""

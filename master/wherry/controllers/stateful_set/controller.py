@@ -1,0 +1,471 @@
+"""StatefulSet controller: pods with names of their own, one after another. Pure.
+
+With `podManagementPolicy: OrderedReady` a pass walks the list below and ends at the first pod that is
+missing, going, or not available yet; so a pod is made only when all before it serve, and one
+goes only when all after it are gone. With `Parallel` nothing waits but the update.
+
+    each wanted pod, from the lowest ordinal     create it, or replace it when it has ended
+    each pod beyond `replicas`, from the highest delete it
+    each pod of an old revision, from the highest and down to the partition
+                                                 delete it, while at most maxUnavailable pods are away
+
+A pod is never deleted by force: while a node is silent its pod may still run, and a second one
+of the same name could write to the same disk.
+Source: kubernetes `pkg/controller/statefulset`.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.api.kinds import CONTROLLER_REVISION, PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
+from wherry.api.objects import Meta, ObjectMeta, Pod
+from wherry.controllers.deployment.rollout import ROLLING_UPDATE, resolve
+from wherry.controllers.framework import (
+    NOTHING,
+    Action,
+    Caches,
+    Create,
+    Delete,
+    Emit,
+    Environment,
+    Json,
+    Patch,
+    Result,
+    Source,
+    Telling,
+    own_key,
+    reference,
+)
+from wherry.controllers.live import BEHIND, deletes, same_spec
+from wherry.controllers.replication import count_available
+from wherry.controllers.stateful_set.pod import (
+    DELETE,
+    POD_NAME,
+    claim_names,
+    goes_with_pod,
+    identity_labels,
+    new_claims,
+    ordinal_of,
+    pod_name,
+    stateful_pod,
+    with_owner,
+)
+from wherry.controllers.views import (
+    ControllerRevision,
+    SetRollingUpdate,
+    StatefulSet,
+    StatefulSetStatus,
+)
+from wherry.controllers.workload.dependents import INDICES, dependents_of
+from wherry.controllers.workload.history import (
+    POD_REVISION,
+    History,
+    read,
+    record,
+    revision_name,
+    surplus,
+)
+from wherry.controllers.workload.ownership import claimant_keys
+
+PARALLEL: Final = "Parallel"
+HASH_LABEL: Final = "controller.kubernetes.io/hash"
+_COALESCE_S: Final = 0.01
+
+
+@dataclass(slots=True)
+class _Pass:
+    """One pass: what is there, and what is to be done, in the order in which it happens."""
+
+    sts: StatefulSet
+    pods: Mapping[int, Pod]
+    claims: Mapping[str, ObjectMeta]
+    available: frozenset[int]
+    current: ControllerRevision
+    update: ControllerRevision
+    told: list[Action] = field(default_factory=list)
+    patches: list[Action] = field(default_factory=list)
+    new_claims: list[Action] = field(default_factory=list)
+    new_pods: list[Action] = field(default_factory=list)
+    deletions: list[Action] = field(default_factory=list)
+
+    @property
+    def ordered(self) -> bool:
+        return self.sts.spec.pod_management_policy != PARALLEL
+
+    @property
+    def wanted(self) -> range:
+        start = self.sts.spec.ordinals.start
+        return range(start, start + self.sts.replicas)
+
+    @property
+    def rolling(self) -> SetRollingUpdate | None:
+        """Return the bounds of a rolling update, None where pods are replaced by hand."""
+        strategy = self.sts.spec.update_strategy
+        if strategy.type != ROLLING_UPDATE:
+            return None
+        return strategy.rolling_update or SetRollingUpdate()
+
+    def serves(self, ordinal: int) -> bool:
+        """Tell whether the pod is available and will stay."""
+        return ordinal in self.available and self.pods[ordinal].active
+
+    def delete(self, ordinal: int) -> None:
+        meta = self.pods[ordinal].metadata
+        telling = self.telling("delete", f"Pod {meta.name}")
+        self.deletions.append(
+            Delete(POD, meta.namespace, meta.name, meta.uid, telling=telling, ordered=self.ordered)
+        )
+
+    def telling(self, verb: str, what: str) -> Telling:
+        text = f"{verb} {what} in StatefulSet {self.sts.metadata.name}"
+        return Telling(
+            reference(STATEFUL_SET, self.sts.metadata),
+            success=(f"Successful{verb.title()}", f"{text} successful"),
+            failure=(f"Failed{verb.title()}", f"{text} failed error: {{error}}"),
+        )
+
+    @property
+    def actions(self) -> list[Action]:
+        return [*self.told, *self.patches, *self.new_claims, *self.new_pods, *self.deletions]
+
+
+def reconcile(
+    sts: StatefulSet,
+    pods: Sequence[Pod],
+    claims: Mapping[str, ObjectMeta],
+    revisions: Sequence[ControllerRevision],
+    *,
+    now: float,
+    current: bool = True,
+    name_taken: bool = False,
+) -> Result:
+    """Decide the next actions for one StatefulSet.
+
+    Args:
+        sts: The desired state.
+        pods: The pods that it controls.
+        claims: The PersistentVolumeClaims of its namespace that have names of its pods' claims.
+        revisions: The ControllerRevisions that it controls.
+        now: The date.
+        current: False while the cache lacks writes of an earlier pass; then only the
+            status is decided.
+        name_taken: An object that is not its own has the name that the template's revision
+            would get; then another hash is tried.
+
+    Returns:
+        One write to the history; or the status, counted from what is, and then claims, creations
+        and deletions.
+    """
+    history = read(sts.spec.template, revisions)
+    if current and not sts.metadata.deleting:
+        if name_taken and history.current is None:
+            count = (sts.status.collision_count or 0) + 1
+            return Result([_set_status(sts, replace(sts.status, collision_count=count))])
+        step = record(
+            STATEFUL_SET,
+            sts.metadata,
+            sts.spec.template,
+            history,
+            hash_label=HASH_LABEL,
+            collision_count=sts.status.collision_count or 0,
+        )
+        if step is not None:
+            return Result([step])
+    if history.current is None:
+        return NOTHING
+    this, again_s = _look(sts, pods, claims, revisions, history.current, now)
+    status = _status(this, current=current)
+    actions: list[Action] = [_set_status(sts, status)] if status != sts.status else []
+    if not current or sts.metadata.deleting:
+        return Result(actions, again_s)
+    _keep_claims(this)
+    if _fill(this) and _shrink(this):
+        _roll(this)
+    actions += this.actions
+    actions += _clean_up(this, history, status)
+    return Result(actions, again_s)
+
+
+def _look(
+    sts: StatefulSet,
+    pods: Sequence[Pod],
+    claims: Mapping[str, ObjectMeta],
+    revisions: Sequence[ControllerRevision],
+    update: ControllerRevision,
+    now: float,
+) -> tuple[_Pass, float | None]:
+    """Return what is there, and when the next pod will have been ready for long enough."""
+    by_ordinal = {n: pod for pod in pods if (n := ordinal_of(sts, pod)) is not None}
+    running = {n: pod for n, pod in by_ordinal.items() if pod.status.phase == "Running"}
+    counted = {
+        n: count_available((pod,), sts.spec.min_ready_seconds, now) for n, pod in running.items()
+    }
+    last = [r for r in revisions if r.metadata.name == sts.status.current_revision]
+    this = _Pass(
+        sts,
+        by_ordinal,
+        claims,
+        frozenset(n for n, (available, _) in counted.items() if available),
+        last[0] if last else update,
+        update,
+    )
+    return this, min((s for _, s in counted.values() if s is not None), default=None)
+
+
+def _keep_claims(this: _Pass) -> None:
+    """Give claims the owners that the retention policy asks for, before a pod can go."""
+    for ordinal, pod in sorted(this.pods.items()):
+        for _, name in claim_names(this.sts, ordinal):
+            claim = this.claims.get(name)
+            if claim is not None and not claim.deleting:
+                patch = with_owner(this.sts, pod, claim, wanted=ordinal in this.wanted)
+                this.patches += [patch] if patch is not None else []
+
+
+def _fill(this: _Pass) -> bool:
+    """Bring the wanted pods about; tell whether the pass may go on."""
+    for ordinal in this.wanted:
+        pod = this.pods.get(ordinal)
+        if pod is None:
+            _create(this, ordinal)
+        elif pod.finished:
+            if not pod.metadata.deleting:
+                this.delete(ordinal)  # the next one is made when this one is gone
+        else:
+            _repair(this, ordinal, pod)
+        if this.ordered and not (pod is not None and this.serves(ordinal)):
+            return False
+    return True
+
+
+def _create(this: _Pass, ordinal: int) -> None:
+    name, namespace = pod_name(this.sts, ordinal), this.sts.metadata.namespace
+    there = [this.claims[n] for _, n in claim_names(this.sts, ordinal) if n in this.claims]
+    scaled = this.sts.spec.persistent_volume_claim_retention_policy.when_scaled
+    if scaled == DELETE and any(goes_with_pod(claim, name) for claim in there):
+        return
+    telling = this.telling("create", f"Pod {name}")
+    for claim in there:
+        if claim.deleting and telling.failure is not None:
+            reason, text = telling.failure
+            message = text.replace("{error}", f"pvc {claim.name} is being deleted")
+            this.told.append(Emit(telling.ref, "Warning", reason, message))
+            return
+    _create_claims(this, ordinal)
+    rolling = this.rolling
+    held_back = rolling is not None and ordinal - this.wanted.start < rolling.partition
+    body = stateful_pod(this.sts, ordinal, this.current if held_back else this.update)
+    this.new_pods.append(Create(POD, namespace, body, telling=telling))
+
+
+def _create_claims(this: _Pass, ordinal: int) -> None:
+    ref, name = reference(STATEFUL_SET, this.sts.metadata), pod_name(this.sts, ordinal)
+    for body in new_claims(this.sts, ordinal):
+        claim = body["metadata"]["name"]
+        if claim in this.claims:
+            continue
+        of = f"in StatefulSet {this.sts.metadata.name}"
+        telling = Telling(
+            ref,
+            success=("SuccessfulCreate", f"create Claim {claim} Pod {name} {of} success"),
+            failure=(
+                "FailedCreate",
+                f"create Claim {claim} for Pod {name} {of} failed error: {{error}}",
+            ),
+        )
+        namespace = this.sts.metadata.namespace
+        this.new_claims.append(
+            Create(PERSISTENT_VOLUME_CLAIM, namespace, body, exists_ok=True, telling=telling)
+        )
+
+
+def _repair(this: _Pass, ordinal: int, pod: Pod) -> None:
+    """Give a waiting pod its claims, and an adopted one the labels of its name."""
+    if pod.metadata.deleting:
+        return
+    if pod.status.phase == "Pending":
+        _create_claims(this, ordinal)
+    meta = pod.metadata
+    if meta.labels.get(POD_NAME) != meta.name:
+        telling = this.telling("update", f"Pod {meta.name}")
+        body = {"metadata": {"labels": identity_labels(this.sts, ordinal)}}
+        this.patches.append(
+            Patch(POD, meta.namespace, meta.name, body, uid=meta.uid, telling=telling)
+        )
+
+
+def _shrink(this: _Pass) -> bool:
+    """Delete the pods beyond `replicas`; tell whether the pass may go on.
+
+    In order, a pod that does not serve holds the others up, and only the lowest such may go.
+    """
+    condemned = sorted((n for n in this.pods if n not in this.wanted), reverse=True)
+    broken = [ordinal for ordinal in condemned if not this.serves(ordinal)]
+    for ordinal in condemned:
+        going = this.pods[ordinal].metadata.deleting
+        if not going and (not this.ordered or this.serves(ordinal) or ordinal == broken[-1]):
+            this.delete(ordinal)
+        if this.ordered:
+            return False
+    return True
+
+
+def _roll(this: _Pass) -> None:
+    """Take one step of a rolling update: first pods that serve nobody, then working ones.
+
+    A pod that is not ready still has its state: a database without a quorum has no ready member. So
+    these too are replaced only `maxUnavailable` at a time, and the next waits for the successor.
+    """
+    rolling, wanted = this.rolling, this.wanted
+    if rolling is None:
+        return
+    most = max(1, resolve(rolling.max_unavailable, len(wanted), up=False))
+    away = sum(not this.serves(n) for n in wanted)
+    name = this.update.metadata.name
+    old = [
+        n
+        for n in reversed(wanted[rolling.partition :])
+        if n in this.pods
+        and this.pods[n].active
+        and this.pods[n].metadata.labels.get(POD_REVISION) != name
+    ]
+    waiting = set(old)
+    broken = [n for n in old if not this.pods[n].ready]  # within minReadySeconds it has traffic
+    working = [n for n in old if this.serves(n)]
+    replacing = sum(n not in waiting and not this.serves(n) for n in wanted[rolling.partition :])
+    for ordinal in (*broken[: max(0, most - replacing)], *working[: max(0, most - away)]):
+        this.delete(ordinal)
+
+
+def _clean_up(this: _Pass, history: History, status: StatefulSetStatus) -> list[Action]:
+    """Delete old revisions; those of pods, and the one that a partition holds on to, stay."""
+    used = {pod.metadata.labels.get(POD_REVISION, "") for pod in this.pods.values()}
+    return surplus(history, {*used, status.current_revision}, this.sts.spec.revision_history_limit)
+
+
+def _status(this: _Pass, *, current: bool) -> StatefulSetStatus:
+    """Count the pods. A count from a stale cache does not set `observedGeneration`."""
+    sts, pods = this.sts, this.pods.values()
+    of = [pod.metadata.labels.get(POD_REVISION) for pod in pods if not pod.metadata.deleting]
+    old, new = this.current.metadata.name, this.update.metadata.name
+    status = StatefulSetStatus(
+        observed_generation=sts.metadata.generation if current else sts.status.observed_generation,
+        replicas=len(pods),
+        ready_replicas=sum(pod.ready and pod.status.phase == "Running" for pod in pods),
+        available_replicas=len(this.available),
+        current_replicas=of.count(old),
+        updated_replicas=of.count(new),
+        current_revision=old,
+        update_revision=new,
+        collision_count=sts.status.collision_count or 0,
+    )
+    everywhere = {status.updated_replicas, status.ready_replicas, status.replicas}
+    if this.rolling is not None and everywhere == {sts.replicas}:
+        return replace(status, current_revision=new, current_replicas=status.updated_replicas)
+    return status
+
+
+def _set_status(sts: StatefulSet, status: StatefulSetStatus) -> Patch:
+    """Write the status; counters that upstream leaves out of the object at zero are left out."""
+    body: Json = {
+        "observedGeneration": status.observed_generation or None,
+        "replicas": status.replicas,
+        "readyReplicas": status.ready_replicas or None,
+        "availableReplicas": status.available_replicas,
+        "currentReplicas": status.current_replicas or None,
+        "updatedReplicas": status.updated_replicas or None,
+        "currentRevision": status.current_revision or None,
+        "updateRevision": status.update_revision or None,
+        "collisionCount": status.collision_count,
+    }
+    meta = sts.metadata
+    return Patch(
+        STATEFUL_SET,
+        meta.namespace,
+        meta.name,
+        {"status": body},
+        subresource="status",
+        uid=meta.uid,
+    )
+
+
+class StatefulSetController:
+    """Runs `reconcile` for StatefulSets."""
+
+    name = "statefulset-controller"
+
+    def __init__(self) -> None:
+        self.indices = INDICES
+        self.sources = (
+            Source(STATEFUL_SET, own_key),
+            Source(POD, claimant_keys(STATEFUL_SET), _COALESCE_S),
+            Source(CONTROLLER_REVISION, claimant_keys(STATEFUL_SET)),
+            Source(PERSISTENT_VOLUME_CLAIM, _claim_keys),
+        )
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """See `reconcile` of this module."""
+        sts: StatefulSet | None = env.caches[STATEFUL_SET].get(key)
+        if sts is None:
+            return NOTHING
+        found = await dependents_of(
+            STATEFUL_SET, sts, env, adoptable=lambda pod: ordinal_of(sts, pod) is not None
+        )
+        if isinstance(found, Result):
+            return found
+        pods, revisions = found
+        namespace, count = sts.metadata.namespace, sts.status.collision_count or 0
+        name = revision_name(sts.metadata, sts.spec.template, count)
+        result = reconcile(
+            sts,
+            pods,
+            _claims(sts, pods, env.caches),
+            revisions,
+            now=env.now,
+            current=env.current,
+            name_taken=env.caches[CONTROLLER_REVISION].get(f"{namespace}/{name}") is not None,
+        )
+        # An owner that is gone, or a pod that is scaled away, takes a claim with it.
+        owns = any(
+            isinstance(a, Patch) and a.kind == PERSISTENT_VOLUME_CLAIM for a in result.actions
+        )
+        if (owns or deletes(result)) and not await same_spec(env, STATEFUL_SET, sts.metadata):
+            return BEHIND
+        return result
+
+
+def _claims(sts: StatefulSet, pods: Iterable[Pod], caches: Caches) -> dict[str, ObjectMeta]:
+    """Return the metadata of the claims that there are, of pods that there are or should be."""
+    if not sts.spec.volume_claim_templates:
+        return {}
+    start = sts.spec.ordinals.start
+    ordinals = {*range(start, start + sts.replicas)}
+    ordinals |= {n for pod in pods if (n := ordinal_of(sts, pod)) is not None}
+    found = {}
+    for ordinal in ordinals:
+        for _, name in claim_names(sts, ordinal):
+            claim = caches[PERSISTENT_VOLUME_CLAIM].get(f"{sts.metadata.namespace}/{name}")
+            if claim is not None:
+                found[name] = claim.metadata
+    return found
+
+
+def _claim_keys(caches: Caches, old: Meta | None, new: Meta | None) -> Iterable[str]:
+    """Wake the set whose pod may wait for a claim to be gone."""
+    if old is None or new is not None:
+        return ()
+    gone = old.metadata
+    return [
+        sts.metadata.key
+        for sts in caches[STATEFUL_SET].values()
+        if sts.metadata.namespace == gone.namespace
+        and any(
+            gone.name.startswith(
+                f"{(template.get('metadata') or {}).get('name')}-{sts.metadata.name}-"
+            )
+            for template in sts.spec.volume_claim_templates
+        )
+    ]

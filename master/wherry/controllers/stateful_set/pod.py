@@ -1,0 +1,146 @@
+"""The identity of a StatefulSet's pods: names, labels, and the claims that follow a name. Pure.
+
+Pod `web-2` of the set `web` mounts the PersistentVolumeClaim `data-web-2` for the claim template
+`data`. A pod that is made again under its name finds its claim again, unless the retention
+policy gave the claim an owner, with which it goes:
+
+    whenDeleted  whenScaled   owner of the claims of a wanted pod   ... of a pod that is scaled away
+    Retain       Retain       none                                  none
+    Delete       Retain       the set                               the set
+    Retain       Delete       none                                  the pod
+    Delete       Delete       the set                               the pod
+
+Source: kubernetes `pkg/controller/statefulset/stateful_set_utils.go`.
+"""
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
+from wherry.api.objects import ObjectMeta, OwnerReference, Pod
+from wherry.controllers.framework import Action, Json, controller_reference
+from wherry.controllers.replication import new_pod
+from wherry.controllers.views import ControllerRevision, StatefulSet, to_dict
+from wherry.controllers.workload.history import POD_REVISION, template_of
+from wherry.controllers.workload.ownership import set_owners
+
+POD_NAME: Final = "statefulset.kubernetes.io/pod-name"
+POD_INDEX: Final = "apps.kubernetes.io/pod-index"
+DELETE: Final = "Delete"
+
+
+def pod_name(sts: StatefulSet, ordinal: int) -> str:
+    """Return the name of the pod with that ordinal."""
+    return f"{sts.metadata.name}-{ordinal}"
+
+
+def ordinal_of(sts: StatefulSet, pod: Pod) -> int | None:
+    """Return the ordinal in a pod's name, None if the name is not one of the set's."""
+    text = pod.metadata.name.removeprefix(f"{sts.metadata.name}-")
+    if not text.isdecimal() or pod.metadata.name != pod_name(sts, int(text)):
+        return None
+    return int(text)
+
+
+def identity_labels(sts: StatefulSet, ordinal: int) -> dict[str, str]:
+    """Return the labels by which one pod of the set can be selected."""
+    return {POD_NAME: pod_name(sts, ordinal), POD_INDEX: str(ordinal)}
+
+
+def stateful_pod(sts: StatefulSet, ordinal: int, revision: ControllerRevision) -> Json:
+    """Build the pod with that ordinal from the template of a revision."""
+    template = template_of(revision)
+    claimed = {
+        name: {"name": name, "persistentVolumeClaim": {"claimName": claim}}
+        for name, claim in claim_names(sts, ordinal)
+    }
+    own: list[Json] = (template.get("spec") or {}).get("volumes") or []
+    volumes = [*claimed.values(), *(v for v in own if v.get("name") not in claimed)]
+    name = pod_name(sts, ordinal)
+    spec = {
+        "hostname": name,
+        "subdomain": sts.spec.service_name or None,
+        "volumes": volumes or None,
+    }
+    return new_pod(
+        STATEFUL_SET,
+        sts.metadata,
+        template,
+        name=name,
+        labels={**identity_labels(sts, ordinal), POD_REVISION: revision.metadata.name},
+        spec={key: value for key, value in spec.items() if value},
+    )
+
+
+def claim_names(sts: StatefulSet, ordinal: int) -> Iterator[tuple[str, str]]:
+    """Yield the name of each claim template, and that of its claim for one pod."""
+    for template in sts.spec.volume_claim_templates:
+        name = (template.get("metadata") or {}).get("name", "")
+        yield name, f"{name}-{pod_name(sts, ordinal)}"
+
+
+def new_claims(sts: StatefulSet, ordinal: int) -> Iterator[Json]:
+    """Build the claims of one pod."""
+    names = claim_names(sts, ordinal)
+    retention = sts.spec.persistent_volume_claim_retention_policy
+    owned = retention.when_deleted == DELETE
+    for template, (_, name) in zip(sts.spec.volume_claim_templates, names, strict=True):
+        meta = template.get("metadata") or {}
+        made: Json = {
+            "name": name,
+            "namespace": sts.metadata.namespace,
+            "labels": {**(meta.get("labels") or {}), **sts.spec.selector.match_labels},
+        }
+        made |= {key: meta[key] for key in ("annotations", "finalizers") if meta.get(key)}
+        if owned:
+            made["ownerReferences"] = [controller_reference(STATEFUL_SET, sts.metadata)]
+        yield {
+            "apiVersion": PERSISTENT_VOLUME_CLAIM.api_version,
+            "kind": PERSISTENT_VOLUME_CLAIM.kind,
+            "metadata": made,
+            "spec": template.get("spec") or {},
+        }
+
+
+def goes_with_pod(claim: ObjectMeta, name: str) -> bool:
+    """Tell whether a claim is about to go with the last pod of that name."""
+    return any((ref.kind, ref.name) == (POD.kind, name) for ref in claim.owner_references)
+
+
+def with_owner(sts: StatefulSet, pod: Pod, claim: ObjectMeta, *, wanted: bool) -> Action | None:
+    """Return the patch that gives a pod's claim the owner that the retention policy asks for.
+
+    A claim that has another controller, or an owner of the same name that is gone, is left
+    as it is: the garbage collector or somebody else decides about it.
+
+    Args:
+        sts: The set.
+        pod: The pod that mounts the claim.
+        claim: The claim's metadata.
+        wanted: Whether the set still wants the pod.
+    """
+    uids = (sts.metadata.uid, pod.metadata.uid)
+    ours = [ref for ref in claim.owner_references if _names(ref, sts, pod)]
+    others = [ref for ref in claim.owner_references if ref not in ours]
+    if any(ref.uid not in uids for ref in ours) or any(ref.controller for ref in others):
+        return None
+    owners = _owner(sts, pod, wanted=wanted)
+    if [to_dict(ref) for ref in ours] == owners:
+        return None
+    return set_owners(PERSISTENT_VOLUME_CLAIM, claim, [*map(to_dict, others), *owners])
+
+
+def _names(ref: OwnerReference, sts: StatefulSet, pod: Pod) -> bool:
+    return (ref.kind, ref.name) in (
+        (STATEFUL_SET.kind, sts.metadata.name),
+        (POD.kind, pod.metadata.name),
+    )
+
+
+def _owner(sts: StatefulSet, pod: Pod, *, wanted: bool) -> list[dict[str, Any]]:
+    retention = sts.spec.persistent_volume_claim_retention_policy
+    if not wanted and retention.when_scaled == DELETE:
+        return [controller_reference(POD, pod.metadata)]
+    if retention.when_deleted == DELETE:
+        return [controller_reference(STATEFUL_SET, sts.metadata)]
+    return []

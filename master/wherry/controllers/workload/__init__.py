@@ -1,0 +1,1 @@
+"""What the controllers of pods share: adoption, history and disruption."""

@@ -1,0 +1,141 @@
+"""The pod templates that a DaemonSet or StatefulSet has had, as ControllerRevisions. Pure.
+
+    spec.template --same as in--> a ControllerRevision: its number becomes the highest
+                  --new---------> a new one, named after the template's hash
+
+As with a Deployment's ReplicaSets, a revision is found by comparing templates and never by name, so
+a template that comes back (`kubectl rollout undo`) finds its old revision again. kubectl reads and
+applies `data`, which is a strategic merge patch of the owner.
+Source: kubernetes `pkg/controller/history` and `pkg/controller/daemon/update.go`.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import orjson
+
+from wherry.api.kinds import CONTROLLER_REVISION, Kind
+from wherry.api.objects import ObjectMeta
+from wherry.controllers.deployment.revision import normalized, template_hash
+from wherry.controllers.framework import Action, Create, Json, Patch, controller_reference
+from wherry.controllers.guarded import delete
+from wherry.controllers.views import ControllerRevision
+
+POD_REVISION: Final = "controller-revision-hash"
+"""The label of a pod that says which revision it was made from."""
+_LONGEST_PREFIX: Final = 223
+_NOT_COPIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    """The revisions of one owner.
+
+    Attributes:
+        current: The newest revision of the owner's template; None if none was made yet.
+        same: All revisions of that template: somebody may have made a second one by hand.
+        old: The revisions of other templates, the oldest first.
+    """
+
+    current: ControllerRevision | None
+    same: Sequence[ControllerRevision]
+    old: Sequence[ControllerRevision]
+
+    @property
+    def next_number(self) -> int:
+        """Return the number that the current revision must at least have."""
+        return max((r.revision for r in self.old), default=0) + 1
+
+
+def read(template: Mapping[str, Any], revisions: Sequence[ControllerRevision]) -> History:
+    """Sort the revisions that an owner controls by whether they are of its template."""
+    wanted = normalized(template)
+    ordered = sorted(revisions, key=_by_number)
+    same = [r for r in ordered if normalized(template_of(r)) == wanted]
+    return History(same[-1] if same else None, same, [r for r in ordered if r not in same])
+
+
+def _by_number(revision: ControllerRevision) -> tuple[int, str, str]:
+    meta = revision.metadata
+    return revision.revision, meta.creation_timestamp or "", meta.name
+
+
+def template_of(revision: ControllerRevision) -> Json:
+    """Return the pod template that a revision holds."""
+    template: Json = (revision.data.get("spec") or {}).get("template") or {}
+    return {key: value for key, value in template.items() if key != "$patch"}
+
+
+def revision_name(owner: ObjectMeta, template: Mapping[str, Any], collision_count: int) -> str:
+    """Return the name that a new revision of the template gets."""
+    return f"{owner.name[:_LONGEST_PREFIX]}-{template_hash(template, collision_count)}"
+
+
+def record(
+    kind: Kind,
+    owner: ObjectMeta,
+    template: Mapping[str, Any],
+    history: History,
+    *,
+    hash_label: str,
+    collision_count: int,
+) -> Action | None:
+    """Return the write that makes the template's revision the newest, None if it is.
+
+    Args:
+        kind: Kind of the owner.
+        owner: Its metadata.
+        template: Its pod template.
+        history: `read` of the same template.
+        hash_label: The label under which revisions of this kind carry their hash.
+        collision_count: From the owner's status.
+    """
+    current = history.current
+    if current is not None:
+        if current.revision >= history.next_number:
+            return None
+        meta = current.metadata
+        return Patch(
+            CONTROLLER_REVISION,
+            meta.namespace,
+            meta.name,
+            {"revision": history.next_number},
+            uid=meta.uid,
+            revision=meta.resource_version,
+        )
+    labels = (template.get("metadata") or {}).get("labels") or {}
+    # Go clients compare the bytes of `data` with their own encoding, whose keys are sorted.
+    patch = {"spec": {"template": {**template, "$patch": "replace"}}}
+    body = {
+        "apiVersion": CONTROLLER_REVISION.api_version,
+        "kind": CONTROLLER_REVISION.kind,
+        "metadata": {
+            "name": revision_name(owner, template, collision_count),
+            "namespace": owner.namespace,
+            "labels": {**labels, hash_label: template_hash(template, collision_count)},
+            "annotations": {k: v for k, v in owner.annotations.items() if k != _NOT_COPIED},
+            "ownerReferences": [controller_reference(kind, owner)],
+        },
+        "data": orjson.loads(orjson.dumps(patch, option=orjson.OPT_SORT_KEYS)),
+        "revision": history.next_number,
+    }
+    return Create(CONTROLLER_REVISION, owner.namespace, body)
+
+
+def surplus(history: History, in_use: Collection[str], limit: int) -> list[Action]:
+    """Delete the oldest revisions beyond `revisionHistoryLimit`, a negative one keeps all.
+
+    Args:
+        history: The owner's.
+        in_use: Names of revisions that pods were made from, which stay and do not count.
+        limit: How many others may stay.
+    """
+    if limit < 0:
+        return []
+    unused = [r.metadata for r in history.old if r.metadata.name not in in_use]
+    return [
+        delete(CONTROLLER_REVISION, meta)
+        for meta in unused[: max(0, len(unused) - limit)]
+        if not meta.deleting
+    ]
