@@ -11,7 +11,7 @@ from lablib import network, state
 from lablib.layout import APISERVER_PORT, Layout
 from lablib.names import Host, Role
 from lablib.processes import Processes, State
-from wherry.cli.kubeconfig import CLUSTER, Kubeconfig
+from wherry.machine.kubeconfig import CLUSTER, Kubeconfig
 
 
 def choose(layout: Layout, server: str, reachable: Sequence[Host]) -> Host | None:

@@ -23,7 +23,7 @@ from lablib.processes import Processes
 from lablib.shell import in_netns
 from lablib.steps import Steps, consoles, explain
 from wherry.api.errors import ConfigError
-from wherry.cli.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
+from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
 
 Function = Callable[..., None]
 

@@ -1,6 +1,6 @@
 """The command line of every process of a lab. Pure, but for a few files of the lab.
 
-The flags of Wherry's own processes are those of `wherry up`: both ask `wherry.cli.plan`, so
+The flags of Wherry's own processes are those of `wherry up`: both ask `wherry.machine.plan`, so
 a lab runs what a user runs. Only what several hosts on one machine would share is set here.
 """
 
@@ -12,8 +12,8 @@ from typing import Final
 from lablib import containerd, mounts
 from lablib.layout import REGISTRY_PORT, Layout
 from lablib.names import Host, Role, Runtime
-from wherry.cli.layout import Host as ClusterHost
-from wherry.cli.plan import PORTS, Machine, Planned, plan
+from wherry.machine.layout import Host as ClusterHost
+from wherry.machine.plan import PORTS, Machine, Planned, plan
 
 PYTHON: Final = sys.executable
 

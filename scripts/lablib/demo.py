@@ -17,7 +17,7 @@ from lablib.kubectl import Kubectl, has_condition
 from lablib.layout import Layout
 from lablib.steps import Steps
 from lablib.waiting import until
-from wherry.cli.ranges import CLUSTER_CIDR
+from wherry.machine.ranges import CLUSTER_CIDR
 
 MANIFEST: Final = Path(__file__).parents[2] / "examples" / "demo" / "echo.yaml"
 NAMESPACE: Final = "demo"

@@ -8,7 +8,7 @@ from typing import Final
 from lablib import ranges
 from lablib.errors import LabError
 from lablib.names import Host, Role, Runtime, hosts
-from wherry.cli.ranges import Ranges
+from wherry.machine.ranges import Ranges
 
 RUN: Final = Path("/run/wherry")
 DATA: Final = Path("/var/lib/wherry")

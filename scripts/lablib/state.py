@@ -19,7 +19,7 @@ import msgspec
 from lablib.errors import LabError
 from lablib.layout import DEFAULT_RANGES, RUN, Layout
 from lablib.names import Runtime
-from wherry.cli.ranges import Ranges
+from wherry.machine.ranges import Ranges
 
 BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 

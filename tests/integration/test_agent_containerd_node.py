@@ -16,7 +16,7 @@ from virtual_loop import until
 
 from wherry.agent.registries.node import RegistryFlags
 from wherry.api.kinds import POD, SECRET
-from wherry.cli.why.server import Access, Server
+from wherry.explain.server import Access, Server
 from wherry.http import HttpServer, Request, Response
 from wherry.pki.tls import server_context
 

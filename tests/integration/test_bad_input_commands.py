@@ -10,9 +10,9 @@ import pytest
 from apiserver_pki import TestPki
 from hollow_cluster import HollowCluster, first_port, until
 
-from wherry.cli.init import Cluster, initialise
-from wherry.cli.layout import Host
 from wherry.cli.main import SUBCOMMANDS
+from wherry.machine.init import Cluster, initialise
+from wherry.machine.layout import Host
 from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration

@@ -20,10 +20,10 @@ from kubectl_transcript import Version
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import NODE, SECRET, SERVICE
 from wherry.api.times import format_time
-from wherry.cli.machine_file import parse_machine
-from wherry.cli.pairs import Pairs
-from wherry.cli.renewal import Renewal
 from wherry.client.grpc_api import GrpcApi
+from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.certificates.renewal import Renewal
+from wherry.machine.machine_file import parse_machine
 from wherry.pki.certificates import create_key, hosts, identity
 from wherry.pki.node import API_CLIENT, node_pairs
 from wherry.pki.request import belongs, create_request, signed_by, validity

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from ports import claim_row
 
-from wherry.cli.plan import PORTS
+from wherry.machine.plan import PORTS
 
 pytestmark = pytest.mark.integration
 EXAMPLE = Path(__file__).parents[2] / "examples" / "operator"

@@ -14,10 +14,10 @@ from encryption_files import IDENTITY, key, write_config
 
 from wherry.apiserver.encryption.config import Encryption
 from wherry.apiserver.encryption.store import TransformingStore
-from wherry.cli.cluster_file import FILE_NAME, ClusterFile, format_cluster
-from wherry.cli.layout import Host
 from wherry.cli.main import wherry
-from wherry.cli.plan import ports_from
+from wherry.machine.layout import Host
+from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, format_cluster
+from wherry.machine.plan import ports_from
 from wherry.store.kv import Put
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets

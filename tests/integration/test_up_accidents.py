@@ -16,13 +16,13 @@ import uvloop
 from hollow_cluster import DOWN_S, READY, HollowCluster, first_port, until
 from ports import claim_row
 
-from wherry.cli.certificate_watch import Peers
-from wherry.cli.layout import Host
-from wherry.cli.lists import write_lists
-from wherry.cli.lock import holder, locked
-from wherry.cli.plan import Machine, plan, ports_from
-from wherry.cli.problems import Problems
 from wherry.cli.up import _child
+from wherry.machine.certificates.watch import Peers
+from wherry.machine.layout import Host
+from wherry.machine.lock import holder, locked
+from wherry.machine.masters.lists import write_lists
+from wherry.machine.plan import Machine, plan, ports_from
+from wherry.machine.problems import Problems
 from wherry.pki.tls import TlsFiles
 from wherry.process.clock import SystemClock
 from wherry.process.health import Health

@@ -19,7 +19,7 @@ from wherry.api.errors import ConfigError, NotFoundError, UnavailableError
 from wherry.api.kinds import NAMESPACE, NODE, POD
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.verbs import User
-from wherry.cli.why.command import command
+from wherry.cli.why import command
 from wherry.pki.tls import TlsFiles
 
 pytestmark = pytest.mark.integration

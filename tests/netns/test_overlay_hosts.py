@@ -18,7 +18,7 @@ from wherry.host.iptables import IptablesCommand
 from wherry.host.netlink import NetlinkEvents
 from wherry.overlay.devices import vtep_mac
 from wherry.overlay.kernel import NetlinkKernel
-from wherry.overlay.known import OverlayConfig
+from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.overlay import Overlay, OverlayFiles
 from wherry.overlay.packets import SocketPackets
 from wherry.overlay.plan import HostOptions

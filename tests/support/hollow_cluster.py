@@ -22,7 +22,7 @@ from typing import Any, Final, TypeVar
 
 from ports import claim_row
 
-from wherry.cli.plan import PORTS, ports_from
+from wherry.machine.plan import PORTS, ports_from
 
 NODES: Final = 3
 UP_S: Final = 180.0
@@ -54,7 +54,7 @@ class HollowCluster:
 
     @property
     def ports(self) -> dict[str, int]:
-        """Ports by name, as in `wherry.cli.plan.PORTS`."""
+        """Ports by name, as in `wherry.machine.plan.PORTS`."""
         return ports_from(self.first_port)
 
     @property

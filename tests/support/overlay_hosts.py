@@ -10,8 +10,8 @@ from netns_lab import Lab
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
 from wherry.overlay.kernel import NetlinkKernel
-from wherry.overlay.known import OverlayConfig, underlays_of
 from wherry.overlay.lease import SubnetLease, lease_attributes, lease_name, lease_object, parse_name
+from wherry.overlay.lease_cache import OverlayConfig, underlays_of
 from wherry.overlay.network import Backend, Network, NetworkConfig, parse_network
 from wherry.overlay.overlay import program
 from wherry.overlay.plan import HostOptions, Plan, plan

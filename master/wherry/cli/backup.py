@@ -13,14 +13,14 @@ from typing import Annotated, Final
 import click
 
 from wherry.api.errors import ConfigError, UnavailableError
-from wherry.cli.backup_archive import LOG, SNAPSHOT, write_archive
-from wherry.cli.backup_contents import UNFINISHED, Contents
-from wherry.cli.backup_files import Collection
-from wherry.cli.directory import default_directory
-from wherry.cli.last_backup import LastBackup, write_last_backup
-from wherry.cli.last_start import known_start, read_last_start
-from wherry.cli.lists import read_masters
-from wherry.cli.status_report import format_bytes
+from wherry.machine.backup.archive import LOG, SNAPSHOT, write_archive
+from wherry.machine.backup.contents import UNFINISHED, Contents
+from wherry.machine.backup.files import Collection
+from wherry.machine.backup.last_backup import LastBackup, write_last_backup
+from wherry.machine.directory import default_directory
+from wherry.machine.last_start import known_start, read_last_start
+from wherry.machine.masters.lists import read_masters
+from wherry.machine.status_report import format_bytes
 from wherry.pki.request import belongs
 from wherry.process.clock import SystemClock
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags

@@ -7,7 +7,7 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Annotated, Final
 
-from wherry.cli.lists import write_changed
+from wherry.machine.masters.lists import write_changed
 
 REPOSITORY: Final = "wherry/ingress"
 FILE_NAME: Final = "wherry-ingress.yaml"

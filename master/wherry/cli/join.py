@@ -1,4 +1,4 @@
-"""`wherry join TOKEN`: make this machine a node of a running cluster (a master: `join_master.py`).
+"""`wherry join TOKEN`: make this machine a node of a running cluster (a master: `join/master.py`).
 
     1  cluster-info, read without trust; its authority must have the hash in the token
     2  keys, made here; certificates for the agent, overlay, proxy and DNS by certificate
@@ -30,11 +30,14 @@ from wherry.api.errors import (
     UnauthorizedError,
 )
 from wherry.api.kinds import ENDPOINTS, NETWORK_CONFIG, SERVICE_CIDR
-from wherry.cli import lock
-from wherry.cli.cluster_info import Server, cluster_info
-from wherry.cli.join_token import JoinToken, parse_token, pinned
-from wherry.cli.layout import Host
-from wherry.cli.machine_file import (
+from wherry.machine import lock
+from wherry.machine.certificates.obtain import TIMEOUT_S, obtain
+from wherry.machine.certificates.pairs import Pairs, Write
+from wherry.machine.join.cluster_info import Server, cluster_info
+from wherry.machine.join.join_token import JoinToken, parse_token, pinned
+from wherry.machine.join.name_check import refuse_taken_name
+from wherry.machine.layout import Host
+from wherry.machine.machine_file import (
     FILE_NAME,
     JoinedMachine,
     addresses_of,
@@ -43,11 +46,8 @@ from wherry.cli.machine_file import (
     parse_machine,
     with_flag,
 )
-from wherry.cli.obtain import TIMEOUT_S, obtain
-from wherry.cli.pairs import Pairs, Write
-from wherry.cli.ranges import Ranges
-from wherry.cli.rest import Objects, RestServer, parse_address
-from wherry.cli.taken import refuse_taken_name
+from wherry.machine.ranges import Ranges
+from wherry.machine.rest import Objects, RestServer, parse_address
 from wherry.pki.node import node_pairs, why_no_node_name
 from wherry.process.clock import SystemClock
 from wherry.process.files import atomic_write
@@ -327,8 +327,8 @@ def _join_master(
     address: str,
 ) -> None:
     # Here: a node need not pay for the store's client.
-    from wherry.cli.join_master import JoinMaster
-    from wherry.cli.master_stores import RemoteStores
+    from wherry.machine.join.master import JoinMaster
+    from wherry.machine.masters.stores import RemoteStores
 
     rng = SystemRandom()
     join = JoinMaster(

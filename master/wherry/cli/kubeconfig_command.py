@@ -15,8 +15,8 @@ from typing import Final
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.cli.directory import default_directory
-from wherry.cli.kubeconfig import Kubeconfig, merge, owner, remove
+from wherry.machine.directory import default_directory
+from wherry.machine.kubeconfig import Kubeconfig, merge, owner, remove
 from wherry.process.files import atomic_write
 from wherry.process.text import read_text
 

@@ -37,7 +37,7 @@ SUBCOMMANDS: Final = {
     "status": ("wherry.cli.status", "Say what runs here, what is wrong, and what helps."),
     "backup": ("wherry.cli.backup", "Save the store and all keys of a master to one file."),
     "restore": ("wherry.cli.restore", "Make this machine a master again, from a backup."),
-    "why": ("wherry.cli.why.command", "Say why an object is as it is, and what would help."),
+    "why": ("wherry.cli.why", "Say why an object is as it is, and what would help."),
 }
 
 

@@ -25,14 +25,14 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
-from wherry.cli import lock
-from wherry.cli.backup_archive import LOG, SNAPSHOT, Archive, open_archive
-from wherry.cli.backup_contents import UNFINISHED
-from wherry.cli.directory import default_directory
-from wherry.cli.init import PRIVATE, parse_host
-from wherry.cli.layout import Host
-from wherry.cli.plan import at
-from wherry.cli.restore_plan import Restored, first_revision, is_outside, restored
+from wherry.machine import lock
+from wherry.machine.backup.archive import LOG, SNAPSHOT, Archive, open_archive
+from wherry.machine.backup.contents import UNFINISHED
+from wherry.machine.backup.restore_plan import Restored, first_revision, is_outside, restored
+from wherry.machine.directory import default_directory
+from wherry.machine.init import PRIVATE, parse_host
+from wherry.machine.layout import Host
+from wherry.machine.plan import at
 from wherry.process.clock import SystemClock
 from wherry.process.files import atomic_write, sync_directory
 from wherry.process.flags import DIRECTORY, FILE, with_flags

@@ -18,11 +18,11 @@ from wherry.api.kinds import SECRET
 from wherry.apiserver.encryption.config import REGISTRY, Encryption
 from wherry.apiserver.encryption.providers import describe, prefix_of
 from wherry.apiserver.encryption.rewrite import rewrite, stale_in_file, stale_values
-from wherry.cli.cluster_file import FILE_NAME, parse_cluster_file
-from wherry.cli.directory import default_directory
-from wherry.cli.plan import at
 from wherry.client.grpc_api import GrpcApi
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.machine.directory import default_directory
+from wherry.machine.masters.cluster_file import FILE_NAME, parse_cluster_file
+from wherry.machine.plan import at
 from wherry.process.flags import DIRECTORY, FILE, with_flags
 from wherry.process.text import read_text
 from wherry.store.kv import CompactedError, Range

@@ -15,13 +15,14 @@ from cryptography import x509
 
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError, UnavailableError
-from wherry.cli import lists, lock
-from wherry.cli.backup_contents import LAST_START, UNFINISHED, LastStart
-from wherry.cli.directory import default_directory
-from wherry.cli.last_backup import read_last_backup
-from wherry.cli.last_start import known_start
-from wherry.cli.master_stores import RemoteStores
-from wherry.cli.status_report import (
+from wherry.machine import lock
+from wherry.machine.backup.contents import LAST_START, UNFINISHED, LastStart
+from wherry.machine.backup.last_backup import read_last_backup
+from wherry.machine.directory import default_directory
+from wherry.machine.last_start import known_start
+from wherry.machine.masters import lists
+from wherry.machine.masters.stores import RemoteStores
+from wherry.machine.status_report import (
     Certificate,
     Facts,
     Level,

@@ -19,9 +19,8 @@ from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError, StatusError, UnavailableError
 from wherry.api.kinds import SECRET
 from wherry.api.times import format_time
-from wherry.cli.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
-from wherry.cli.join_token import JoinToken, ca_fingerprint
-from wherry.cli.master_files import (
+from wherry.machine.join.join_token import JoinToken, ca_fingerprint
+from wherry.machine.join.master_files import (
     FIELD,
     KEY_BYTES,
     NONCE_BYTES,
@@ -29,7 +28,8 @@ from wherry.cli.master_files import (
     REQUIRED,
     seal,
 )
-from wherry.cli.rest import Address, RestServer
+from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
+from wherry.machine.rest import Address, RestServer
 from wherry.process.clock import SystemClock
 
 TTL: Final = {"node": "24h", "master": "2h"}

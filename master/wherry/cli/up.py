@@ -25,31 +25,36 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import ENDPOINTS
-from wherry.cli import backup_contents, preflight
-from wherry.cli.certificate_watch import Peers, issue, keep_issued, why_not_valid
-from wherry.cli.cluster_file import ClusterFile
-from wherry.cli.directory import default_directory
-from wherry.cli.disk import LatestWrite, is_accident, when_writable, why_unwritable
-from wherry.cli.front_proxy import ensure_front_proxy
 from wherry.cli.ingress import IngressFlags
-from wherry.cli.init import SAN_HELP, Cluster, parse_host, parse_sans
 from wherry.cli.kubeconfig_command import add_context, file_to_change, remove_context, user_files
-from wherry.cli.last_start import write_last_start
-from wherry.cli.layout import Host
-from wherry.cli.lists import (
+from wherry.client.grpc_api import GrpcApi
+from wherry.client.informer import Informer
+from wherry.controllers.views import Endpoints
+from wherry.machine import preflight
+from wherry.machine.backup import contents
+from wherry.machine.certificates.front_proxy import ensure_front_proxy
+from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.certificates.renewal import Renewal
+from wherry.machine.certificates.watch import Peers, issue, keep_issued, why_not_valid
+from wherry.machine.directory import default_directory
+from wherry.machine.disk import LatestWrite, is_accident, when_writable, why_unwritable
+from wherry.machine.init import SAN_HELP, Cluster, parse_host, parse_sans
+from wherry.machine.last_start import write_last_start
+from wherry.machine.layout import Host
+from wherry.machine.lock import Holder, Lock, locked
+from wherry.machine.machine_file import FILE_NAME, doors
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.masters.lists import (
     UNFINISHED,
     read_api_servers,
     read_masters,
     write_lists,
     write_masters,
 )
-from wherry.cli.lock import Holder, Lock, locked
-from wherry.cli.machine_file import FILE_NAME, doors
-from wherry.cli.masters import known_masters
-from wherry.cli.member import Member
-from wherry.cli.own_name import own_name
-from wherry.cli.pairs import Pairs
-from wherry.cli.plan import (
+from wherry.machine.masters.member import Member
+from wherry.machine.masters.membership import known_masters
+from wherry.machine.own_name import own_name
+from wherry.machine.plan import (
     PORTS,
     Machine,
     Planned,
@@ -57,12 +62,8 @@ from wherry.cli.plan import (
     plan,
     ports_from,
 )
-from wherry.cli.problems import Problems
-from wherry.cli.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
-from wherry.cli.renewal import Renewal
-from wherry.client.grpc_api import GrpcApi
-from wherry.client.informer import Informer
-from wherry.controllers.views import Endpoints
+from wherry.machine.problems import Problems
+from wherry.machine.ranges import CLUSTER_CIDR, CLUSTER_HELP, SERVICE_CIDR, SERVICE_HELP, Ranges
 from wherry.pki.certificates import has_key, hosts
 from wherry.pki.node import LOCAL_NAMES, node_pairs
 from wherry.pki.tls import TlsFiles, client_context
@@ -324,7 +325,7 @@ def _prepare(machine: Machine, flags: Flags, runtime: Runtime) -> tuple[Machine,
             f"'wherry join' did not come to its end in {machine.directory}: run it again, or remove "
             "the directory"
         )
-    if (machine.directory / backup_contents.UNFINISHED).exists():
+    if (machine.directory / contents.UNFINISHED).exists():
         raise ConfigError(
             f"'wherry restore' did not come to its end in {machine.directory}: run it again"
         )

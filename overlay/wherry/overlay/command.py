@@ -14,7 +14,7 @@ from wherry.host.iptables import IptablesCommand
 from wherry.host.netlink import NetlinkEvents
 from wherry.host.thread import HostThread
 from wherry.overlay.kernel import NetlinkKernel
-from wherry.overlay.known import OverlayConfig
+from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.network import BACKENDS
 from wherry.overlay.overlay import Overlay, OverlayFiles
 from wherry.overlay.packets import SocketPackets

@@ -30,15 +30,6 @@ from wherry.client.backoff import Backoff
 from wherry.host.file import File
 from wherry.host.thread import HostError
 from wherry.overlay.kernel import Kernel
-from wherry.overlay.known import (
-    CONFIG_NAME,
-    Memory,
-    OverlayConfig,
-    Views,
-    network_of,
-    underlays_of,
-    wait,
-)
 from wherry.overlay.lease import (
     LIFETIME_S,
     RENEW_AFTER_S,
@@ -53,6 +44,15 @@ from wherry.overlay.lease import (
     lease_object,
     parse_name,
     renewal_due,
+)
+from wherry.overlay.lease_cache import (
+    CONFIG_NAME,
+    Memory,
+    OverlayConfig,
+    Views,
+    network_of,
+    underlays_of,
+    wait,
 )
 from wherry.overlay.network import WIREGUARD, Network
 from wherry.overlay.wireguard_key import key_pair

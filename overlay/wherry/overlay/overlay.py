@@ -3,7 +3,7 @@ r"""The overlay component: holds this node's lease, and keeps the host as the le
     leases, config, node --informers--> what is wanted --plan--> kernel, iptables, CNI file
                         \--allocate--> own lease, renewed each hour
 
-Two loops share one view of the world (`known.py`). `LeaseHolder` makes sure that the API server
+Two loops share one view of the world (`lease_cache.py`). `LeaseHolder` makes sure that the API server
 has our lease; `_program` makes sure that the host has what the leases say: after every change,
 when the kernel reports one, and every `resync_s`, reading the actual tables back each time. What
 was known last is kept in a file: a host that boots while every master is dead programs itself
@@ -29,8 +29,8 @@ from wherry.host.thread import HostError
 from wherry.overlay.diff import diff
 from wherry.overlay.holder import LeaseHolder
 from wherry.overlay.kernel import Kernel
-from wherry.overlay.known import Memory, OverlayConfig, Views, network_of, underlays_of, wait
 from wherry.overlay.lease import parse_name
+from wherry.overlay.lease_cache import Memory, OverlayConfig, Views, network_of, underlays_of, wait
 from wherry.overlay.network import WIREGUARD
 from wherry.overlay.plan import CNI_FILE, OWNED_CHAINS, Plan, plan, preferred_cni_file
 from wherry.overlay.probe import Finding, Packets, Prober

@@ -19,7 +19,7 @@ from typing import Final, Protocol
 
 from wherry.api.families import IpAddress
 from wherry.host.thread import HostError
-from wherry.overlay.known import wait
+from wherry.overlay.lease_cache import wait
 from wherry.overlay.peers import Peer
 from wherry.overlay.plan import Plan
 

@@ -18,15 +18,15 @@ from click.testing import CliRunner
 from store_files import write_member
 
 from wherry.api.errors import ConfigError
-from wherry.cli import lock
-from wherry.cli.backup_contents import LAST_START, UNFINISHED, Flags, LastStart
-from wherry.cli.backup_files import names_input
-from wherry.cli.cluster_file import ClusterFile
-from wherry.cli.init import Cluster, initialise
-from wherry.cli.layout import Host
-from wherry.cli.lists import read_masters, write_masters
 from wherry.cli.main import wherry
-from wherry.cli.restore_plan import first_revision
+from wherry.machine import lock
+from wherry.machine.backup.contents import LAST_START, UNFINISHED, Flags, LastStart
+from wherry.machine.backup.files import names_input
+from wherry.machine.backup.restore_plan import first_revision
+from wherry.machine.init import Cluster, initialise
+from wherry.machine.layout import Host
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.masters.lists import read_masters, write_masters
 from wherry.store.mvcc.entry import NOBODY, NOSPACE, Alarm, Txn, encode_command
 from wherry.store.mvcc.operation import PutOp
 from wherry.store.mvcc.state_machine import MvccState

@@ -13,9 +13,9 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from virtual_loop import VirtualClock, run
 
 from wherry.api.errors import ConfigError
-from wherry.cli.certificate_watch import keep_issued
-from wherry.cli.init import Cluster, initialise, parse_host, parse_sans
-from wherry.cli.layout import Host
+from wherry.machine.certificates.watch import keep_issued
+from wherry.machine.init import Cluster, initialise, parse_host, parse_sans
+from wherry.machine.layout import Host
 from wherry.pki.certificates import LEAF_DAYS, RENEW_DAYS, hosts, identity
 from wherry.pki.request import validity
 from wherry.pki.tls import TlsFiles, client_context, server_context

@@ -8,11 +8,12 @@ from click.testing import CliRunner
 
 from wherry.api.errors import ConfigError
 from wherry.apiserver.access.authn import read_token_file
-from wherry.cli.cluster_file import ClusterFile
-from wherry.cli.init import Cluster, command, initialise
-from wherry.cli.join_token import parse_token, pinned
-from wherry.cli.layout import Host
-from wherry.cli.lists import write_masters
+from wherry.cli.init import command
+from wherry.machine.init import Cluster, initialise
+from wherry.machine.join.join_token import parse_token, pinned
+from wherry.machine.layout import Host
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.masters.lists import write_masters
 from wherry.pki.request import belongs
 from wherry.pki.trust import Authorities, read
 

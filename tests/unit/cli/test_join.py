@@ -11,18 +11,18 @@ from virtual_loop import VirtualClock
 
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.api.kinds import NETWORK_CONFIG, SERVICE_CIDR
-from wherry.cli.cluster_info import read_cluster_info
 from wherry.cli.join import Join
-from wherry.cli.join_token import JoinToken, ca_fingerprint, parse_token, pinned
-from wherry.cli.layout import Host
-from wherry.cli.machine_file import (
+from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.join.cluster_info import read_cluster_info
+from wherry.machine.join.join_token import JoinToken, ca_fingerprint, parse_token, pinned
+from wherry.machine.layout import Host
+from wherry.machine.machine_file import (
     JoinedMachine,
     doors,
     format_machine,
     parse_machine,
 )
-from wherry.cli.pairs import Pairs
-from wherry.cli.rest import Address, parse_address
+from wherry.machine.rest import Address, parse_address
 from wherry.pki.certificates import create_ca, identity
 from wherry.pki.node import node_pairs
 from wherry.pki.request import belongs, signed_by

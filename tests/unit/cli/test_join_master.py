@@ -10,14 +10,14 @@ from join_world import Disk, JoinCluster, JoinServer, SwitchedOff
 from virtual_loop import VirtualClock
 
 from wherry.api.errors import ConfigError
-from wherry.cli.cluster_file import ClusterFile, format_cluster, parse_cluster_file
-from wherry.cli.join_master import JoinMaster
-from wherry.cli.join_token import JoinToken
-from wherry.cli.layout import Host
-from wherry.cli.lists import UNFINISHED
-from wherry.cli.machine_file import JoinedMachine, parse_machine
-from wherry.cli.master_files import PUBLIC, seal
 from wherry.cli.token_command import token_secret
+from wherry.machine.join.join_token import JoinToken
+from wherry.machine.join.master import JoinMaster
+from wherry.machine.join.master_files import PUBLIC, seal
+from wherry.machine.layout import Host
+from wherry.machine.machine_file import JoinedMachine, parse_machine
+from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
+from wherry.machine.masters.lists import UNFINISHED
 from wherry.pki.certificates import identity
 from wherry.pki.request import belongs, signed_by
 from wherry.store.members.membership import MemberInfo

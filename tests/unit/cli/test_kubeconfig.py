@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from wherry.cli.kubeconfig import Access, Kubeconfig, follow
+from wherry.machine.kubeconfig import Access, Kubeconfig, follow
 
 ACCESS = Access("https://10.0.0.1:6443", b"ca", b"certificate", b"key")
 OTHERS = """\

@@ -7,9 +7,9 @@ import pytest
 import yaml
 
 from wherry.api.errors import ConfigError
-from wherry.cli.init import Cluster, initialise
 from wherry.cli.kubeconfig_command import add_context, file_to_change, remove_context, user_files
-from wherry.cli.layout import Host
+from wherry.machine.init import Cluster, initialise
+from wherry.machine.layout import Host
 
 THEIRS = """\
 apiVersion: v1

@@ -1,8 +1,8 @@
 """The files from which a machine's processes read the masters' addresses."""
 
-from wherry.cli.layout import Host
-from wherry.cli.lists import write_lists
-from wherry.cli.plan import PORTS, Machine
+from wherry.machine.layout import Host
+from wherry.machine.masters.lists import write_lists
+from wherry.machine.plan import PORTS, Machine
 
 
 def test_a_single_master_has_an_empty_list_of_other_stores(tmp_path) -> None:

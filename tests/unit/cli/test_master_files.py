@@ -3,7 +3,7 @@
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.cli.master_files import CLUSTER, REQUIRED, seal, unseal
+from wherry.machine.join.master_files import CLUSTER, REQUIRED, seal, unseal
 
 FILES = {name: name.encode() for name in (*REQUIRED, CLUSTER)}
 KEY, NONCE = bytes(range(32)), bytes(12)

@@ -8,9 +8,10 @@ import pytest
 import virtual_loop
 
 from wherry.api.errors import ConfigError, UnavailableError
-from wherry.cli.cluster_file import ClusterFile, format_cluster, parse_cluster_file
-from wherry.cli.layout import Host
-from wherry.cli.masters import (
+from wherry.machine.layout import Host
+from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
+from wherry.machine.masters.member import Member
+from wherry.machine.masters.membership import (
     Known,
     Standing,
     known_masters,
@@ -19,8 +20,7 @@ from wherry.cli.masters import (
     why_not_join,
     why_unhealthy,
 )
-from wherry.cli.member import Member
-from wherry.cli.plan import PORTS, ports_from
+from wherry.machine.plan import PORTS, ports_from
 from wherry.store.members.membership import (
     NOT_IN_SYNC,
     UNHEALTHY,

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from wherry.cli.layout import Host
-from wherry.cli.plan import PORTS, Machine, listeners, plan, ports_from
+from wherry.machine.layout import Host
+from wherry.machine.plan import PORTS, Machine, listeners, plan, ports_from
 
 ONE, TWO = Host("m1", "10.0.0.1"), Host("m2", "10.0.0.2")
 MASTER = Machine(

@@ -5,12 +5,12 @@ from pathlib import Path
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.cli.cluster_file import ClusterFile
-from wherry.cli.layout import Host
-from wherry.cli.lists import write_masters
-from wherry.cli.plan import PORTS, Machine, plan
-from wherry.cli.preflight import check_ranges
-from wherry.cli.ranges import CLUSTER_CIDR, SERVICE_CIDR, Ranges
+from wherry.machine.layout import Host
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.masters.lists import write_masters
+from wherry.machine.plan import PORTS, Machine, plan
+from wherry.machine.preflight import check_ranges
+from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, Ranges
 
 DUAL = Ranges(f"{CLUSTER_CIDR},fd00:1::/56", f"{SERVICE_CIDR},fd00:2::/112")
 HOST = Host("m1", "192.0.2.1")

@@ -9,8 +9,8 @@ import virtual_loop
 from join_world import Client, Disk, JoinCluster, SwitchedOff
 from virtual_loop import VirtualClock
 
-from wherry.cli.pairs import Pairs
-from wherry.cli.renewal import Renewal, due_s
+from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.certificates.renewal import Renewal, due_s
 from wherry.pki.certificates import issue
 from wherry.pki.node import NODES, node_pairs
 from wherry.pki.request import belongs, validity

@@ -15,18 +15,18 @@ from virtual_loop import VirtualClock, run
 
 from wherry.api.errors import ConfigError
 from wherry.cli import join
-from wherry.cli.certificate_watch import keep_issued, why_not_valid
-from wherry.cli.cluster_file import ClusterFile
-from wherry.cli.disk import LatestWrite, when_writable
-from wherry.cli.init import Cluster, initialise
-from wherry.cli.layout import Host
-from wherry.cli.lists import write_masters
-from wherry.cli.lock import Holder, holder, locked
-from wherry.cli.machine_file import JoinedMachine, format_machine
-from wherry.cli.own_name import own_name
-from wherry.cli.plan import PORTS, Machine, plan
-from wherry.cli.preflight import check_master_files, why_no_address
-from wherry.cli.problems import news
+from wherry.machine.certificates.watch import keep_issued, why_not_valid
+from wherry.machine.disk import LatestWrite, when_writable
+from wherry.machine.init import Cluster, initialise
+from wherry.machine.layout import Host
+from wherry.machine.lock import Holder, holder, locked
+from wherry.machine.machine_file import JoinedMachine, format_machine
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.masters.lists import write_masters
+from wherry.machine.own_name import own_name
+from wherry.machine.plan import PORTS, Machine, plan
+from wherry.machine.preflight import check_master_files, why_no_address
+from wherry.machine.problems import news
 from wherry.pki.request import validity
 
 NOW_S = 1_790_000_000.0

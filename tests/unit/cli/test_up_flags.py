@@ -10,11 +10,11 @@ import pytest
 from ports import claim_row
 
 from wherry.api.errors import ConfigError
-from wherry.cli.layout import Host
-from wherry.cli.machine_file import JoinedMachine, format_machine
-from wherry.cli.plan import PORTS, Machine, ports_from
-from wherry.cli.preflight import check, check_ports, parse_endpoint, why_no_runtime
 from wherry.cli.up import _settled, command
+from wherry.machine.layout import Host
+from wherry.machine.machine_file import JoinedMachine, format_machine
+from wherry.machine.plan import PORTS, Machine, ports_from
+from wherry.machine.preflight import check, check_ports, parse_endpoint, why_no_runtime
 
 JOINED = JoinedMachine(Host("n1", "10.0.0.11"), ("10.0.0.1:6444", "10.0.0.2:6444"))
 

@@ -28,11 +28,11 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.times import format_time
-from wherry.cli.kubeconfig import Kubeconfig
-from wherry.cli.why.answer import Answer, Table, format_json, format_text
-from wherry.cli.why.ask import Served, ask, find_kind, parse_object
-from wherry.cli.why.server import find_access
-from wherry.cli.why.sight import Sight
+from wherry.explain.answer import Answer, Table, format_json, format_text
+from wherry.explain.ask import Served, ask, find_kind, parse_object
+from wherry.explain.reader import Sight
+from wherry.explain.server import find_access
+from wherry.machine.kubeconfig import Kubeconfig
 from wherry.scheduler.config.configuration import PUBLISHED, published
 
 Json = dict[str, Any]

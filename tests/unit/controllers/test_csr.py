@@ -26,13 +26,13 @@ from wherry.api.kinds import ENDPOINTS, NAMESPACE, NODE, SERVICE
 from wherry.api.times import format_time
 from wherry.apiserver.serving.names import keep_names
 from wherry.apiserver.verbs import Action, Context, User
-from wherry.cli.layout import Host, identities
 from wherry.controllers.certificates import cleaner
 from wherry.controllers.certificates.policy import Order, judge, lifetime_s, order
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.views import SigningRequest
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.machine.layout import Host, identities
 from wherry.pki.certificates import create_ca, create_key, identity, issue
 from wherry.pki.certificates import hosts as hosts_of
 from wherry.pki.node import API_CLIENT, HELPERS, SIGNER, node_subject, usages

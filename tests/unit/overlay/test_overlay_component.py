@@ -25,7 +25,7 @@ from wherry.host.thread import HostError
 from wherry.overlay.devices import Underlay
 from wherry.overlay.diff import Tables
 from wherry.overlay.kernel_fake import FakeKernel
-from wherry.overlay.known import OverlayConfig
+from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.overlay import Overlay, OverlayFiles
 from wherry.overlay.plan import HostOptions
 from wherry.overlay.rtnetlink import RefusedEntryError

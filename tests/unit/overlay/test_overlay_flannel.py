@@ -18,7 +18,7 @@ from wherry.host.iptables import FakeIptables
 from wherry.host.netlink import NoHostEvents
 from wherry.overlay.devices import Underlay
 from wherry.overlay.kernel_fake import FakeKernel
-from wherry.overlay.known import OverlayConfig
+from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.overlay import Overlay, OverlayFiles
 from wherry.store.kv import Put, Range, prefix_end
 

@@ -42,7 +42,7 @@ class Channel:
 
     def ask(
         self, question: Callable[[int], messages.Request], deadline: float
-    ) -> "asyncio.Future[rpc.Answer]":
+    ) -> "asyncio.Future[messages.Answer]":
         """Send a request; the future gets its answer, or `LostError`.
 
         It gets `TimeoutError` soon after `deadline` (loop time). One timer sees to that for

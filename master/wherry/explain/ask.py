@@ -1,0 +1,153 @@
+"""From `pod/web` to an answer: finds the kind, reads the object, asks who knows about it. Pure."""
+
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Final
+
+from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError
+from wherry.api.kinds import (
+    CRON_JOB,
+    DAEMON_SET,
+    DEPLOYMENT,
+    JOB,
+    NAMESPACE,
+    NODE,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+    POD_DISRUPTION_BUDGET,
+    REPLICA_SET,
+    REPLICATION_CONTROLLER,
+    RESOURCE_QUOTA,
+    SERVICE,
+    STATEFUL_SET,
+    Kind,
+)
+from wherry.api.objects import Meta, Node, ObjectMeta, Service, View
+from wherry.api.objects.storage import PersistentVolumeClaim
+from wherry.controllers.job.views import CronJob, Job
+from wherry.controllers.views import (
+    DaemonSet,
+    Deployment,
+    DisruptionBudget,
+    Namespace,
+    ReplicaSet,
+    ReplicationController,
+    ResourceQuota,
+    StatefulSet,
+)
+from wherry.explain.answer import Answer
+from wherry.explain.deletion import dependents, held_by
+from wherry.explain.other import (
+    explain_any,
+    explain_budget,
+    explain_claim,
+    explain_namespace,
+    explain_node,
+    explain_quota,
+)
+from wherry.explain.pod import explain_pod
+from wherry.explain.reader import Sight
+from wherry.explain.service import explain_service
+from wherry.explain.views import AnyObject, Pod
+from wherry.explain.workload import (
+    explain_cron_job,
+    explain_daemon_set,
+    explain_deployment,
+    explain_job,
+    explain_replicas,
+    explain_stateful_set,
+)
+
+_KNOWN: Final[Mapping[Kind, tuple[type[View], Callable[[Any, Sight], Answer]]]] = {
+    POD: (Pod, explain_pod),
+    DEPLOYMENT: (Deployment, explain_deployment),
+    REPLICA_SET: (ReplicaSet, partial(explain_replicas, REPLICA_SET)),
+    REPLICATION_CONTROLLER: (
+        ReplicationController,
+        partial(explain_replicas, REPLICATION_CONTROLLER),
+    ),
+    STATEFUL_SET: (StatefulSet, explain_stateful_set),
+    DAEMON_SET: (DaemonSet, explain_daemon_set),
+    JOB: (Job, explain_job),
+    CRON_JOB: (CronJob, explain_cron_job),
+    SERVICE: (Service, explain_service),
+    PERSISTENT_VOLUME_CLAIM: (PersistentVolumeClaim, explain_claim),
+    POD_DISRUPTION_BUDGET: (DisruptionBudget, explain_budget),
+    NODE: (Node, explain_node),
+    RESOURCE_QUOTA: (ResourceQuota, explain_quota),
+    NAMESPACE: (Namespace, explain_namespace),
+}
+_HAS_OWN_DELETION: Final = (POD, NAMESPACE)
+MOST_OWNERS: Final = 3
+"""From a CronJob down to a pod; objects may also own each other in a circle."""
+
+
+@dataclass(frozen=True, slots=True)
+class Served:
+    """A kind that the cluster serves, and how it may be called."""
+
+    kind: Kind
+    names: frozenset[str]
+
+
+def parse_object(words: tuple[str, ...]) -> tuple[str, str]:
+    """Return (type, name) of `pod/web` or `pod web`.
+
+    Raises:
+        ConfigError: it is neither.
+    """
+    parts = words[0].split("/") if len(words) == 1 else list(words)
+    if len(parts) != 2 or not all(parts) or "/" in "".join(parts):
+        raise ConfigError(f"cannot read {' '.join(words)!r}: expected TYPE/NAME, such as pod/web")
+    return parts[0], parts[1]
+
+
+def find_kind(word: str, served: Iterable[Served]) -> Kind:
+    """Return the kind that a user means by `pod`, `pods`, `po` or `deployments.apps`.
+
+    Raises:
+        ConfigError: the cluster has none.
+    """
+    wanted = word.lower()
+    for each in served:
+        if wanted in each.names:
+            return each.kind
+    raise ConfigError(f"the server doesn't have a resource type {word!r}")
+
+
+def ask(kind: Kind, name: str, namespace: str, sight: Sight, *, depth: int = MOST_OWNERS) -> Answer:
+    """Explain one object, and what holds it up, `depth` owned objects deep.
+
+    Raises:
+        NotFoundError: there is none of that name.
+    """
+    view, explain = _KNOWN.get(kind, (AnyObject, partial(explain_any, kind)))
+    obj: Any = sight.one(kind, view, name, namespace)
+    if obj is None:
+        raise NotFoundError(f'{kind.qualified} "{name}" not found{_elsewhere(kind, name, sight)}')
+    if obj.metadata.deleting and kind not in _HAS_OWN_DELETION:
+        return _held(kind, obj.metadata, sight, depth)
+    return explain(obj, sight)
+
+
+def _held(kind: Kind, meta: ObjectMeta, sight: Sight, depth: int) -> Answer:
+    """Say what holds an object, down to what its dependents wait for."""
+    answer = held_by(kind, meta, sight)
+    for other, below in dependents(kind, meta, sight)[:1] if depth else ():
+        with suppress(NotFoundError):
+            because = (ask(other, below.name, below.namespace, sight, depth=depth - 1),)
+            return replace(answer, because=because)
+    return answer
+
+
+def _elsewhere(kind: Kind, name: str, sight: Sight) -> str:
+    """Name a namespace that has such an object: `-n` is easily forgotten."""
+    if not kind.namespaced:
+        return ""
+    try:
+        found = sight.all(kind, Meta, fields=f"metadata.name={name}")
+    except ForbiddenError:
+        return ""
+    return f"; there is one in namespace {found[0].metadata.namespace}" if found else ""

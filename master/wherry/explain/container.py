@@ -1,0 +1,179 @@
+"""Why a container does not run, in a sentence, and what helps. Pure.
+
+The agent's reasons are the kubelet's; what is behind them stands in messages, exit codes and
+events.
+"""
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+from wherry.explain.views import ContainerStatus, Event, Pod, Terminated
+
+_BACKOFF: Final = re.compile(r"back-off (\S+) restarting")
+_PULL_HELPS: Final = (
+    (
+        r"unauthorized|denied|forbidden|401|403|authentication",
+        "correct the image's name, or name a Secret with the registry's login in imagePullSecrets",
+    ),
+    (r"not found|manifest unknown|404", "correct the image's name or tag"),
+    (
+        r"no such host|timeout|timed out|refused|unreachable|dial tcp|i/o|EOF",
+        "let node {node} reach the registry: look at its DNS, route and proxy",
+    ),
+)
+_EXIT_HELPS: Final = {
+    126: "the command exists and cannot be executed; look at its permissions and last output",
+    127: "the command does not exist in the image; correct it, and look at the last output",
+    139: "the program crashed with a segmentation fault; look at its last output",
+}
+_KILLED: Final = 137
+
+
+@dataclass(frozen=True, slots=True)
+class Trouble:
+    """What is wrong with a container, and what helps."""
+
+    cause: str
+    helps: str = ""
+    next: str = ""
+
+
+def trouble(
+    pod: Pod, status: ContainerStatus, events: tuple[Event, ...], *, init: bool = False
+) -> Trouble | None:
+    """Return what is wrong with a container, None if nothing is."""
+    name = f"{'init ' if init else ''}container {status.name}"
+    state, node = status.state, pod.spec.node_name
+    if state.waiting is not None:
+        return _waiting(pod, status, name, events)
+    if state.terminated is not None:
+        if state.terminated.exit_code == 0:
+            return None
+        limit = _limit(pod, status.name)
+        return Trouble(f"{name} {_ended(state.terminated, limit)}", _after_end(pod, status, events))
+    if state.running is None or status.ready or init:
+        return None
+    probe = _last(events, "Unhealthy", "Readiness probe failed") or _last(
+        events, "Unhealthy", "Startup probe failed"
+    )
+    if probe:
+        helps = "let the program answer the probe, or correct the probe's port, path or times"
+        return Trouble(f"{name} runs and is not ready: {probe}", helps, _PROBED.format(node))
+    return Trouble(f"{name} runs and is not ready yet", "", _PROBED.format(node))
+
+
+_PROBED: Final = "the agent on node {} goes on probing it; the pod gets traffic once it is ready"
+
+
+def _waiting(pod: Pod, status: ContainerStatus, name: str, events: tuple[Event, ...]) -> Trouble:
+    waiting, node = status.state.waiting, pod.spec.node_name
+    reason, message = (waiting.reason, waiting.message) if waiting is not None else ("", "")
+    match reason:
+        case "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull":
+            return _image(status, name, node, message, events)
+        case "CrashLoopBackOff":
+            last = status.last_state.terminated or Terminated()
+            times = f"{status.restart_count} restart{'' if status.restart_count == 1 else 's'}"
+            pause = _BACKOFF.search(message)
+            again = f"the agent on node {node} starts it again"
+            return Trouble(
+                f"{name} {_ended(last, _limit(pod, status.name))}, each time it starts ({times})",
+                _after_end(pod, status, events),
+                f"{again} {pause[1]} after its last end" if pause else again,
+            )
+        case "CreateContainerConfigError":
+            helps = "create what is missing, or correct the reference to it"
+            again = f"the agent on node {node} goes on by itself as soon as it exists"
+            return Trouble(f"{name} cannot be created: {message}", helps, again)
+        case "ContainerCreating" | "PodInitializing" | "":
+            return _starting(pod, name, events)
+        case _:
+            return Trouble(f"{name} cannot start: {reason}: {message}")
+
+
+def _image(
+    status: ContainerStatus, name: str, node: str, message: str, events: tuple[Event, ...]
+) -> Trouble:
+    reason = status.state.waiting.reason if status.state.waiting is not None else ""
+    if reason == "InvalidImageName":
+        return Trouble(
+            f"{name} has no valid image name: {status.image}", "correct the image's name"
+        )
+    if reason == "ErrImageNeverPull":
+        return Trouble(
+            f"{name} needs image {status.image}, which node {node} has not",
+            "load it there, or let imagePullPolicy be IfNotPresent",
+        )
+    why = _last(events, "Failed", "Failed to pull image") or message
+    helps = next((text for pattern, text in _PULL_HELPS if re.search(pattern, why, re.I)), "")
+    again = f"the agent on node {node} tries again, less and less often, every 5 minutes at last"
+    unsure = "look whether name and tag are right, and whether the registry asks for a login"
+    return Trouble(f"{name} has no image: {why}", (helps or unsure).format(node=node), again)
+
+
+def _starting(pod: Pod, name: str, events: tuple[Event, ...]) -> Trouble:
+    node = pod.spec.node_name
+    for reason, what, helps in (
+        ("FailedMount", "a volume is missing", "create what the volume names, or correct it"),
+        ("FailedPrepareDynamicResources", "a device is not prepared", "look at its DRA driver"),
+        ("FailedAttachVolume", "a volume is missing", ""),
+        (
+            "FailedCreatePodSandBox",
+            "the pod's network or sandbox fails",
+            f"look at containerd and the CNI plugins on node {node}",
+        ),
+    ):
+        said = _last(events, reason)
+        if said:
+            return Trouble(f"{name} is not created, because {what}: {said}", helps, _again(node))
+    pulling = events and events[-1].reason == "Pulling"
+    doing = "its image is being pulled" if pulling else "it is being created"
+    return Trouble(f"{name} does not run yet: {doing}", "", f"the agent on node {node} starts it")
+
+
+def _again(node: str) -> str:
+    return f"the agent on node {node} tries again by itself"
+
+
+def _limit(pod: Pod, name: str) -> str:
+    """Return a container's memory limit, "" for none."""
+    containers = [*pod.spec.init_containers, *pod.spec.containers]
+    return next(
+        (str(c.resources.limits.get("memory", "")) for c in containers if c.name == name), ""
+    )
+
+
+def _ended(end: Terminated, limit: str) -> str:
+    if end.reason == "OOMKilled":
+        than = f"its memory limit of {limit}" if limit else "the node had left"
+        return f"is killed because it uses more than {than}"
+    reason = f" ({end.reason})" if end.reason not in ("", "Error", "Completed") else ""
+    said = f": {end.message}" if end.message else ""
+    return f"ends with exit code {end.exit_code}{reason}{said}"
+
+
+def _after_end(pod: Pod, status: ContainerStatus, events: tuple[Event, ...]) -> str:
+    """Return what helps a container that has ended, by how it did."""
+    looping = status.last_state.terminated is not None and status.state.terminated is None
+    end = status.state.terminated or status.last_state.terminated or Terminated()
+    probe = _last(events, "Unhealthy", "Liveness probe failed")
+    if end.reason == "OOMKilled":
+        return "raise resources.limits.memory of the container, or let the program use less"
+    if probe and end.exit_code in (_KILLED, 143, 0):
+        return f"let the program answer its liveness probe, or correct the probe ({probe})"
+    if end.exit_code == 0:
+        return (
+            "let the program run for ever in the foreground; what shall end belongs into a Job, or "
+            "into a pod with restartPolicy: OnFailure"
+        )
+    meta = pod.metadata
+    logs = f"kubectl logs -n {meta.namespace} {meta.name} -c {status.name}"
+    known = _EXIT_HELPS.get(end.exit_code, "look at its last output")
+    return f"{known}: {logs}{' --previous' if looping else ''}"
+
+
+def _last(events: tuple[Event, ...], reason: str, begins: str = "") -> str:
+    """Return the message of the newest event of that reason, "" if there is none."""
+    found = [e.message for e in events if e.reason == reason and e.message.startswith(begins)]
+    return found[-1] if found else ""

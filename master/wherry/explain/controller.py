@@ -1,0 +1,188 @@
+"""What a controller does next about an object: its own `reconcile`, asked without acting. Pure.
+
+A controller decides with caches, a date and few other inputs (`wherry.controllers.framework`).
+Here the caches hold what was read for the answer. `reconcile` then never waits, so that its
+coroutine ends at the first step.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from wherry.api.errors import NotFoundError
+from wherry.api.kinds import (
+    CRON_JOB,
+    DAEMON_SET,
+    DEPLOYMENT,
+    JOB,
+    REPLICA_SET,
+    REPLICATION_CONTROLLER,
+    STATEFUL_SET,
+    Kind,
+)
+from wherry.api.objects import Meta, ObjectMeta
+from wherry.api.selectors import parse_labels
+from wherry.controllers.daemon_set.controller import DaemonSetController
+from wherry.controllers.deployment.controller import DeploymentController
+from wherry.controllers.framework import (
+    Action,
+    Controller,
+    Create,
+    Delete,
+    Json,
+    Patch,
+    Result,
+)
+from wherry.controllers.job.controller import JobController
+from wherry.controllers.job.cron_job import CronJobController
+from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
+from wherry.controllers.stateful_set.controller import StatefulSetController
+from wherry.controllers.views import view_of
+from wherry.explain import leader
+from wherry.explain.reader import Sight
+
+CONTROLLERS: Final[Mapping[Kind, type[Controller]]] = {
+    DEPLOYMENT: DeploymentController,
+    REPLICA_SET: ReplicaSetController,
+    REPLICATION_CONTROLLER: ReplicationControllerController,
+    STATEFUL_SET: StatefulSetController,
+    DAEMON_SET: DaemonSetController,
+    JOB: JobController,
+    CRON_JOB: CronJobController,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class _Cache:
+    """`framework.Cache` of one kind: the objects of one namespace."""
+
+    objects: Mapping[str, Any]
+    indices: Mapping[str, Any]
+    revision: int = 0
+
+    def get(self, key: str) -> Any:
+        return self.objects.get(key)
+
+    def values(self) -> Sequence[Any]:
+        return list(self.objects.values())
+
+    def by_index(self, name: str, value: str) -> Sequence[Any]:
+        keys_of = self.indices[name]
+        return [each for each in self.objects.values() if value in keys_of(each)]
+
+
+class _Caches:
+    """`framework.Caches` over what was read."""
+
+    def __init__(self, controller: Controller, namespace: str, sight: Sight) -> None:
+        self._controller = controller
+        self._namespace = namespace
+        self._sight = sight
+        self._known: dict[Kind, _Cache] = {}
+
+    def __getitem__(self, kind: Kind) -> _Cache:
+        if kind not in self._known:
+            found = self._sight.all(kind, view_of(kind), self._namespace)
+            objects = {each.metadata.key: each for each in found}  # type: ignore[attr-defined]  # all have
+            indices = {i.name: i.keys_of for i in self._controller.indices if i.kind == kind}
+            self._known[kind] = _Cache(objects, indices)
+        return self._known[kind]
+
+    def __contains__(self, kind: object) -> bool:
+        return kind in {source.kind for source in self._controller.sources}
+
+
+@dataclass(frozen=True, slots=True)
+class _Pass:
+    """`framework.Environment` that reads only what was read."""
+
+    caches: _Caches
+    now: float
+    sight: Sight
+    current: bool = True
+    failure: str = ""
+
+    async def fetch(self, kind: Kind, name: str, namespace: str = "") -> Meta | None:
+        return self.sight.one(kind, Meta, name, namespace)
+
+    async def fetch_all(self, kind: Kind, namespace: str) -> Sequence[Meta]:
+        return self.sight.all(kind, Meta, namespace)
+
+    async def fetch_object(
+        self, kind: Kind, name: str, namespace: str, *, subresource: str = ""
+    ) -> Json:
+        raise NotFoundError(f"{subresource or kind.plural} of {namespace}/{name} has not been read")
+
+    async def fetch_objects(
+        self,
+        kind: Kind,
+        namespace: str,
+        *,
+        labels: str = "",
+        fields: str = "",  # noqa: ARG002  # only for metrics, which `why` does not read
+    ) -> Sequence[Json]:
+        selector = parse_labels(labels)
+        found = [msgspec.json.decode(each) for each in self.sight.raw(kind, namespace)]
+        return [obj for obj in found if selector.matches(obj["metadata"].get("labels", {}))]
+
+
+def decide(kind: Kind, meta: ObjectMeta, sight: Sight) -> Result:
+    """Return what the kind's controller would do now."""
+    controller = CONTROLLERS[kind]()
+    env = _Pass(_Caches(controller, meta.namespace, sight), sight.now, sight)
+    run = controller.reconcile(meta.key, env)
+    try:
+        run.send(None)
+    except StopIteration as end:
+        result: Result = end.value
+        return result
+    raise AssertionError(f"{controller.name} waits for something")
+
+
+def next_step(kind: Kind, meta: ObjectMeta, sight: Sight, waits_for: str, later: str) -> str:
+    """Return who acts next about an object, and on what it waits if there is nothing to do now.
+
+    Args:
+        kind: The kind.
+        meta: The object.
+        sight: The cluster.
+        waits_for: What it waits for while there is nothing to do.
+        later: What it does when its time has come; `{}` stands for how long that is.
+    """
+    absent = leader.absent(leader.CONTROLLERS, sight)
+    if absent:
+        return absent
+    result = decide(kind, meta, sight)
+    who = f"the {kind.kind} controller"
+    steps = list(_steps(result.actions))
+    if steps:
+        return f"{who} {' and '.join(steps)}"
+    at_last = later.format(f"in {duration(result.again_s)}") if result.again_s else ""
+    waits = f"waits for {waits_for}" if waits_for else ""
+    return f"{who} {', and '.join(filter(None, (waits, at_last))) or 'waits'}"
+
+
+def _steps(actions: Sequence[Action]) -> Iterator[str]:
+    """Tell the actions that are more than bookkeeping."""
+    for action in actions:
+        match action:
+            case Create():
+                many = f"{action.count} {action.kind.plural}"
+                yield f"creates {many if action.count > 1 else f'a {action.kind.kind}'}"
+            case Delete():
+                yield f"deletes {action.kind.kind.lower()}/{action.name}"
+            case Patch(telling=telling) if telling is not None and telling.success is not None:
+                done = telling.success[1].replace("{name}", action.name)
+                yield f"goes on: {done}"
+            case _:
+                pass
+
+
+def duration(seconds: float) -> str:
+    """Return a duration as people say it: `40 s`, `9 min`, `3 h`."""
+    for size, unit in ((86_400, "days"), (3600, "h"), (60, "min")):
+        if seconds >= 2 * size:
+            return f"{seconds / size:.0f} {unit}"
+    return f"{seconds:.0f} s"

@@ -1,0 +1,103 @@
+"""Why an object that was deleted is still there: its finalizers, and who removes them. Pure."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from wherry.api.errors import ForbiddenError
+from wherry.api.kinds import (
+    CRON_JOB,
+    DAEMON_SET,
+    DEPLOYMENT,
+    JOB,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+    REPLICA_SET,
+    STATEFUL_SET,
+    Kind,
+)
+from wherry.api.objects import Meta, ObjectMeta
+from wherry.explain.answer import Answer
+from wherry.explain.reader import Sight
+from wherry.explain.views import Managed
+
+_FOREGROUND: Final = "foregroundDeletion"
+_BUILT_IN: Final = {
+    _FOREGROUND: "the garbage collector deletes the objects that it owns first",
+    "orphan": "the garbage collector releases the objects that it owns first",
+    "batch.kubernetes.io/job-tracking": "the Job controller counts the pod first",
+    "kubernetes.io/pvc-protection": "it goes when no pod uses it",
+    "kubernetes.io/pv-protection": "it goes when no claim is bound to it",
+    "kubernetes.io/vac-protection": "it goes when no volume or claim names it",
+    "resource.kubernetes.io/delete-protection": "it goes when no pod uses its devices",
+}
+"""Finalizers of Kubernetes' own controllers, and what they wait for."""
+_OWNED: Final = (
+    POD,
+    REPLICA_SET,
+    JOB,
+    DEPLOYMENT,
+    STATEFUL_SET,
+    DAEMON_SET,
+    CRON_JOB,
+    PERSISTENT_VOLUME_CLAIM,
+)
+"""Kinds that are looked through for what an object owns."""
+MOST_NAMED: Final = 3
+
+
+def held_by(kind: Kind, meta: ObjectMeta, sight: Sight) -> Answer:
+    """Say which finalizers hold an object that is being deleted."""
+    subject = f"{kind.kind.lower()}/{meta.name}"
+    if not meta.finalizers:
+        return Answer(subject, "is being deleted")
+    known = [name for name in meta.finalizers if name in _BUILT_IN]
+    foreign = [name for name in meta.finalizers if name not in _BUILT_IN]
+    since = f"is being deleted since {meta.deletion_timestamp}, and held by"
+    if not foreign:
+        left = [f"{k.kind.lower()}/{m.name}" for k, m in dependents(kind, meta, sight)]
+        more = ", ..." if len(left) > MOST_NAMED else ""
+        there = f"; still there: {', '.join(left[:MOST_NAMED])}{more}" if left else ""
+        cause = f"{since} its finalizer {known[0]}{there}"
+        return Answer(subject, cause, next=_BUILT_IN[known[0]])
+    name = foreign[0]
+    manager = _set_by(kind, meta, name, sight)
+    by = f" (set by {manager})" if manager else ""
+    where = f" -n {meta.namespace}" if meta.namespace else ""
+    patch = '{"metadata":{"finalizers":null}}'
+    return Answer(
+        subject,
+        f"{since} the finalizer {name}{by}",
+        "start the controller that set the finalizer, and look at its log. If it is gone for good, "
+        f"and you clean up yourself: kubectl patch {kind.qualified} {meta.name}{where} "
+        f"--type=merge -p '{patch}'",
+        f"the object goes as soon as its controller has removed {name}",
+    )
+
+
+def _set_by(kind: Kind, meta: ObjectMeta, finalizer: str, sight: Sight) -> str:
+    """Return the field manager that set a finalizer, "" if nobody noted it."""
+    found = sight.one(kind, Managed, meta.name, meta.namespace)
+    for entry in found.metadata.managed_fields if found is not None else ():
+        held = entry.fields.get("f:metadata", {}).get("f:finalizers", {})
+        if f'v:"{finalizer}"' in held:
+            return entry.manager
+    return ""
+
+
+def dependents(kind: Kind, owner: ObjectMeta, sight: Sight) -> list[tuple[Kind, ObjectMeta]]:
+    """Return what an owner that is deleted in the foreground still waits for."""
+    if _FOREGROUND not in owner.finalizers or not kind.namespaced:
+        return []
+    return [
+        (other, each.metadata)
+        for other in _OWNED
+        for each in _all(other, owner.namespace, sight)
+        if any(ref.uid == owner.uid for ref in each.metadata.owner_references)
+    ]
+
+
+def _all(kind: Kind, namespace: str, sight: Sight) -> Sequence[Meta]:
+    try:
+        return sight.all(kind, Meta, namespace)
+    except ForbiddenError:
+        return ()

@@ -1,0 +1,29 @@
+"""Whether a component that elects a leader has one. Pure."""
+
+from typing import Final
+
+from wherry.api.errors import ForbiddenError
+from wherry.api.kinds import LEASE
+from wherry.api.objects import Lease
+from wherry.api.times import parse_time
+from wherry.explain.reader import Sight
+
+SCHEDULER: Final = "kube-scheduler"
+CONTROLLERS: Final = "kube-controller-manager"
+
+
+def absent(name: str, sight: Sight) -> str:
+    """Return a sentence if no process leads, and "" if one does or nobody may know."""
+    try:
+        lease = sight.one(LEASE, Lease, name, "kube-system")
+    except ForbiddenError:
+        return ""
+    if lease is None or not lease.spec.renew_time:
+        return ""  # it may run without an election
+    renewed, lasts_s = lease.spec.renew_time, lease.spec.lease_duration_seconds or 15
+    if lease.spec.holder_identity and parse_time(renewed) + 2 * lasts_s > sight.now:
+        return ""
+    return (
+        f"nothing, because no {'controller manager' if name == CONTROLLERS else 'scheduler'} runs: the Lease kube-system/{name} was renewed last "
+        f"at {renewed}. Look at its log on the masters"
+    )

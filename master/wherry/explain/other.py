@@ -1,0 +1,205 @@
+"""Why a node, namespace, claim or object of any other kind is as it is. Pure."""
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from wherry.api.errors import ForbiddenError
+from wherry.api.kinds import (
+    KINDS,
+    PERSISTENT_VOLUME_CLAIM,
+    STORAGE_CLASS,
+    Kind,
+)
+from wherry.api.objects import Condition, Meta, Node
+from wherry.api.objects.storage import PersistentVolumeClaim, StorageClass
+from wherry.api.quantity import parse_quantity
+from wherry.controllers.views import DisruptionBudget, Namespace, ResourceQuota
+from wherry.explain.answer import Answer, Table
+from wherry.explain.deletion import held_by
+from wherry.explain.pod import event_table
+from wherry.explain.reader import Sight
+from wherry.explain.views import AnyObject
+
+_GOOD_WHEN_FALSE: Final = (
+    "Degraded",
+    "Failed",
+    "Failure",
+    "Limited",
+    "Pressure",
+    "Remaining",
+    "Suspended",
+    "Terminating",
+    "Unavailable",
+)
+"""Endings of conditions that are good when they are False, by Kubernetes' custom."""
+
+
+def explain_any(kind: Kind, obj: AnyObject, sight: Sight) -> Answer:
+    """Say what conditions, events and finalizers tell of an object."""
+    meta = obj.metadata
+    subject = f"{kind.kind.lower()}/{meta.name}"
+    if meta.deleting:
+        return held_by(kind, meta, sight)
+    conditions = obj.conditions
+    events = tuple(sight.events(meta))
+    bad = [c for c in conditions if _is_bad(c)]
+    warnings = [event for event in events if event.type == "Warning"]
+    phase = f"is {obj.phase}" if obj.phase else ""
+    told = [f"{c.type} is {c.status}: {c.message or c.reason}" for c in bad]
+    if not told and warnings:
+        told = [f"{warnings[-1].reason}: {warnings[-1].message}"]
+    cause = "; ".join([*([phase] if phase else []), *told]) if told or phase else ""
+    if told and not phase:
+        cause = f"is not as it should be: {cause}"
+    well = "exists, and no component reports anything about it"
+    if conditions:
+        well = "is as it should be, by all its conditions"
+    return Answer(
+        subject, cause or well, details=(*condition_table(conditions), *event_table(events))
+    )
+
+
+def _is_bad(condition: Condition) -> bool:
+    good = "False" if condition.type.endswith(_GOOD_WHEN_FALSE) else "True"
+    return condition.status != good
+
+
+def condition_table(conditions: list[Condition]) -> tuple[Table, ...]:
+    """Show all conditions."""
+    rows = [
+        (c.type, c.status, c.last_transition_time or "", f"{c.reason} {c.message}".strip())
+        for c in conditions
+    ]
+    return (Table("CONDITIONS", ("TYPE", "STATUS", "SINCE", "REASON"), rows),) if rows else ()
+
+
+def explain_node(node: Node, sight: Sight) -> Answer:
+    """Say why a node gets no pods."""
+    meta, spec = node.metadata, node.spec
+    subject, conditions = f"node/{meta.name}", node.status.conditions
+    details = (*condition_table(conditions), *event_table(tuple(sight.events(meta))))
+    ready = next((c for c in conditions if c.type == "Ready"), None)
+    if ready is None:
+        helps = f"start 'wherry up' on {meta.name}, and look at logs/agent.log"
+        return Answer(subject, "has never reported", helps, details=details)
+    if ready.status == "Unknown":
+        return Answer(
+            subject,
+            f"has not answered since {ready.last_transition_time}",
+            f"look on {meta.name} whether it has power and network, whether 'wherry up' runs, and "
+            "what logs/agent.log says",
+            "the node lifecycle controller evicts its pods when their tolerations have ended, 5 "
+            "minutes after the silence began by default; it is Ready again as soon as it reports",
+            details=details,
+        )
+    if ready.status != "True":
+        helps = f"look at containerd and logs/agent.log on {meta.name}"
+        cause = f"is not ready: {ready.message or ready.reason}"
+        return Answer(subject, cause, helps, details=details)
+    pressure = [c for c in conditions if c.type != "Ready" and _is_bad(c)]
+    if spec.unschedulable:
+        helps = f"kubectl uncordon {meta.name}"
+        return Answer(
+            subject, "is ready, and takes no new pods: it is cordoned", helps, details=details
+        )
+    if pressure:
+        told = "; ".join(f"{c.type}: {c.message or c.reason}" for c in pressure)
+        return Answer(subject, f"is ready, and takes no new pods: {told}", details=details)
+    return Answer(subject, "is ready and takes new pods", details=details)
+
+
+def explain_namespace(namespace: Namespace, sight: Sight) -> Answer:
+    """Say what holds a namespace that is being deleted."""
+    meta = namespace.metadata
+    subject, conditions = f"namespace/{meta.name}", namespace.status.conditions
+    details = condition_table(conditions)
+    if not meta.deleting:
+        return Answer(subject, "is active", details=details)
+    told = [c.message.strip(" .") for c in conditions if c.status == "True" and c.message]
+    cause = f"is being deleted since {meta.deletion_timestamp}"
+    if told:
+        cause = f"{cause}, and not empty yet: {'; '.join(told)}"
+    then = "the namespace controller deletes pods first, then all else, and the namespace at last"
+    return Answer(subject, cause, "", then, _left(told, meta.name, sight), details)
+
+
+def _left(told: Sequence[str], namespace: str, sight: Sight) -> tuple[Answer, ...]:
+    """Explain an object of the first kind that the namespace controller still sees."""
+    named = {name for message in told for name in re.findall(r"(\S+) has \d+ resource", message)}
+    for kind in KINDS:
+        if {kind.qualified, f"{kind.plural}."} & named:
+            for obj in sight.all(kind, Meta, namespace):
+                if obj.metadata.deleting:
+                    return (held_by(kind, obj.metadata, sight),)
+    return ()
+
+
+def explain_budget(budget: DisruptionBudget, sight: Sight) -> Answer:
+    """Say whether a PodDisruptionBudget lets pods be evicted, as `kubectl drain` does."""
+    meta, status = budget.metadata, budget.status
+    subject = f"poddisruptionbudget/{meta.name}"
+    details = event_table(tuple(sight.events(meta)))
+    healthy = f"{status.current_healthy} of {status.expected_pods} pods are ready"
+    needed = f"{status.desired_healthy} have to be"
+    if status.disruptions_allowed:
+        cause = f"lets {status.disruptions_allowed} more be evicted: {healthy}, {needed}"
+        return Answer(subject, cause, details=details)
+    if not status.expected_pods:
+        return Answer(subject, "selects no pods", "correct spec.selector", details=details)
+    return Answer(
+        subject,
+        f"lets no pod be evicted, so that kubectl drain waits: {healthy}, {needed}",
+        "run more pods, let those that are there become ready, or ask for fewer in the budget",
+        "the disruption controller counts again when a pod changes",
+        details=details,
+    )
+
+
+def explain_quota(quota: ResourceQuota, _sight: Sight) -> Answer:
+    """Say what a ResourceQuota has left."""
+    hard: Mapping[str, str] = quota.status.get("hard") or quota.spec.get("hard") or {}
+    used: Mapping[str, str] = quota.status.get("used") or {}
+    rows = [(name, used.get(name, "0"), most) for name, most in sorted(hard.items())]
+    full = [name for name, has, most in rows if parse_quantity(has) >= parse_quantity(most)]
+    cause = f"is used up for {', '.join(full)}" if full else "has room for more"
+    helps = "delete what is not needed, or raise spec.hard" if full else ""
+    details = (Table("USED", ("RESOURCE", "USED", "HARD"), rows),)
+    return Answer(f"resourcequota/{quota.metadata.name}", cause, helps, details=details)
+
+
+def explain_claim(claim: PersistentVolumeClaim, sight: Sight) -> Answer:
+    """Say why a PersistentVolumeClaim is not bound."""
+    meta, spec = claim.metadata, claim.spec
+    subject = f"persistentvolumeclaim/{meta.name}"
+    events = tuple(sight.events(meta))
+    details = event_table(events)
+    if meta.deleting:
+        return held_by(PERSISTENT_VOLUME_CLAIM, meta, sight)
+    if claim.status.phase == "Bound":
+        return Answer(subject, f"is bound to volume {spec.volume_name}", details=details)
+    if claim.status.phase == "Lost":
+        return Answer(subject, f"has lost its volume {spec.volume_name}", details=details)
+    name = spec.storage_class_name
+    found = None
+    if name:
+        try:
+            found = sight.one(STORAGE_CLASS, StorageClass, name)
+        except ForbiddenError:
+            name = None
+    if name and found is None:
+        return Answer(
+            subject,
+            f"waits for a volume: there is no StorageClass {name}",
+            "name one that exists (kubectl get storageclass), or create it",
+            details=details,
+        )
+    if events:
+        return Answer(subject, f"waits for a volume: {events[-1].message}", details=details)
+    by = f"provisioner {found.provisioner}" if found is not None else "a PersistentVolume that fits"
+    return Answer(
+        subject,
+        f"waits for {by}, and no controller has said anything about it",
+        "see whether the controller manager runs (kubectl get componentstatuses)",
+        details=details,
+    )

@@ -1,0 +1,296 @@
+"""Why a pod has no node, or why it has this one: the scheduler's plugins, asked again. Pure."""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.api.errors import ForbiddenError
+from wherry.api.kinds import (
+    DEPLOYMENT,
+    NAMESPACE,
+    NODE,
+    POD,
+    REPLICA_SET,
+    SERVICE,
+)
+from wherry.api.objects import Meta, Service
+from wherry.api.objects.storage import SELECTED_NODE
+from wherry.explain import leader
+from wherry.explain.answer import Answer, Table
+from wherry.explain.profile import Responsible, responsible
+from wherry.explain.reader import Sight
+from wherry.explain.views import Pod
+from wherry.scheduler import views
+from wherry.scheduler.cache.cache import Cache
+from wherry.scheduler.cache.node_info import PodInfo
+from wherry.scheduler.devices.allocator import NO_DEVICES
+from wherry.scheduler.explain.obstacle import ELSEWHERE, Obstacle, obstacles
+from wherry.scheduler.explain.proposal import Proposal, propose
+from wherry.scheduler.explain.verdicts import Verdict, explain
+from wherry.scheduler.plugins import volume_binding, volume_restrictions
+from wherry.scheduler.plugins.default import DEFAULT_PROFILE
+from wherry.scheduler.queue import LONGEST_PARKED_S, MOST_BACKOFF_S
+
+MOST_REASONS: Final = 3
+"""So many reasons are told at once; `-v` shows all."""
+
+
+def explain_waiting(pod: Pod, sight: Sight) -> Answer:
+    """Say why a pod has no node."""
+    subject, spec = f"pod/{pod.metadata.name}", pod.spec
+    if spec.scheduling_gates:
+        gates = ", ".join(gate.name for gate in spec.scheduling_gates)
+        return Answer(
+            subject,
+            f"is not scheduled before its scheduling gates are removed: {gates}",
+            "find out which controller set them in spec.schedulingGates; it removes them too",
+        )
+    who = responsible(spec.scheduler_name, sight)
+    if who is None and _said(pod):
+        return Answer(
+            subject, f"waits for a node. Its scheduler, {spec.scheduler_name}, says: {_said(pod)}"
+        )
+    if who is None:
+        return Answer(
+            subject,
+            f"waits for a scheduler of the name {spec.scheduler_name}, and has no node yet",
+            f"start that scheduler, or leave spec.schedulerName out to use {DEFAULT_PROFILE.name}",
+        )
+    try:
+        info, cache = _read(pod, sight)
+    except ForbiddenError as error:
+        return _as_told(pod, error)
+    return _among_nodes(pod, info, cache, who, sight)
+
+
+def _read(pod: Pod, sight: Sight) -> tuple[PodInfo, Cache]:
+    """Return the pod, and the cluster without it as the scheduler knows it."""
+    spec = replace(pod.spec, node_name="")
+    status = views.PodStatus(resource_claim_statuses=pod.status.resource_claim_statuses)
+    info = PodInfo.of(views.Pod(metadata=pod.metadata, spec=spec, status=status))
+    cache = Cache()
+    namespace = pod.metadata.namespace
+    for node in sight.all(NODE, views.Node):
+        cache.set_node(node)
+    for each in sight.all(NAMESPACE, views.Object):
+        cache.set_namespace(each.metadata.name, each.metadata.labels)
+    if info.claims or spec.resource_claims:
+        for kind, objects in cache.claimable.caches.items():
+            for obj in sight.all(kind, objects.view):
+                objects.set(obj.metadata.key, obj)
+    for service in sight.all(SERVICE, Service, namespace):
+        cache.set_service(service)
+    priority = pod.spec.priority or 0
+    for other in sight.all(POD, views.Pod):
+        if other.metadata.uid != pod.metadata.uid and not other.finished:
+            # Pods that wait for the end of their victims count for those that matter no more.
+            kept = other.status.nominated_node_name
+            kept = kept if (other.spec.priority or 0) >= priority else ""
+            if other.spec.node_name or kept:
+                cache.set_pod(PodInfo.of(other), other.spec.node_name or kept)
+    return info, cache
+
+
+def _as_told(pod: Pod, error: ForbiddenError) -> Answer:
+    """Repeat what the scheduler said, for who may not see nodes and pods."""
+    return Answer(
+        f"pod/{pod.metadata.name}",
+        f"has no node yet. {_said(pod) or 'The scheduler has not said why'}",
+        f"ask somebody who may list nodes and pods for more ({error.message})",
+    )
+
+
+def _said(pod: Pod) -> str:
+    """Return what the scheduler wrote into the pod when it found no node."""
+    found = (c for c in pod.status.conditions if c.type == "PodScheduled" and c.status == "False")
+    return next((condition.message for condition in found), "")
+
+
+def _among_nodes(pod: Pod, info: PodInfo, cache: Cache, who: Responsible, sight: Sight) -> Answer:
+    subject, total = f"pod/{pod.metadata.name}", len(cache.nodes)
+    if not total:
+        helps = "start a node: 'wherry up --role node', or 'wherry join' on another machine"
+        return Answer(subject, "waits for a node, and the cluster has none", helps)
+    verdicts = explain(info, cache, who.profile)
+    found = _obstacles(verdicts, info, cache)
+    absent = leader.absent(who.lease, sight)
+    details = (*_tables(verdicts, found),)
+    kept = pod.status.nominated_node_name
+    if verdicts[0].fits:
+        soon = f"the scheduler tries it again within {MOST_BACKOFF_S:g} s"
+        said = _said(pod)
+        cause = f"has no node yet, and would fit on {verdicts[0].node} now"
+        if asked := _provisioning(info, cache):
+            helps = f"ask why its provisioner makes no volume: wherry why pvc/{asked}"
+            cause = f"waits until its claim {asked} has a volume for node {verdicts[0].node}"
+            return Answer(subject, cause, helps, absent, details=details)
+        if said:
+            cause += f". What the scheduler said last: {said}"
+        return Answer(subject, cause, "", absent or soon, details=details)
+    if kept:
+        cause = f"waits until node {kept} has room: the scheduler evicts less important pods there"
+        soon = "the pod runs there when they have ended"
+        return Answer(subject, cause, "", absent or soon, details=details)
+    proposals = propose(info, cache, who.profile, found)
+    cause = f"waits for a node, and {summary(found)}"
+    helps = _help(proposals, found, pod, sight)
+    again = (
+        "the scheduler tries again when a node, pod or claim changes so that it may fit, and every "
+        f"{LONGEST_PARKED_S / 60:g} minutes"
+    )
+    changes = [
+        (proposal.text, proposal.node, ", ".join(c.command for c in proposal.changes if c.command))
+        for proposal in proposals
+    ]
+    if changes:
+        details = (*details, Table("CHANGES", ("CHANGE", "NODE", "COMMAND"), changes))
+    return Answer(subject, cause, helps, absent or again, details=details)
+
+
+def _provisioning(info: PodInfo, cache: Cache) -> str:
+    """Return the name of a claim for which the scheduler has chosen a node, and now waits."""
+    unbound = (
+        c.metadata for c in map(cache.claimable.claims.get, info.claims) if c and not c.bound
+    )
+    return next((meta.name for meta in unbound if SELECTED_NODE in meta.annotations), "")
+
+
+def _obstacles(
+    verdicts: Sequence[Verdict], info: PodInfo, cache: Cache
+) -> Mapping[str, Sequence[Obstacle]]:
+    """Return what is in the way on each node that does not fit."""
+    found = {}
+    for verdict in verdicts:
+        node = cache.node(verdict.node)
+        if node is not None and not verdict.fits:
+            each = [o for no in verdict.rejections for o in obstacles(info, node, cache, no)]
+            found[verdict.node] = list({o.what: o for o in each}.values())
+    return found
+
+
+def summary(found: Mapping[str, Sequence[Obstacle]]) -> str:
+    """Count the reasons, the most frequent first, each with the numbers of the nearest node."""
+    meant = {n: each for n, each in found.items() if all(o.what != ELSEWHERE for o in each)}
+    if 0 < len(meant) < len(found):  # a DaemonSet's pod
+        return f"the node that it is for does not take it: {_reasons(meant)}"
+    none = "the only one does not take it" if len(found) == 1 else f"none of {len(found)} takes it"
+    return f"{none}: {_reasons(found)}"
+
+
+def _reasons(found: Mapping[str, Sequence[Obstacle]]) -> str:
+    by_reason: dict[str, dict[str, Obstacle]] = {}
+    for node, each in sorted(found.items(), key=lambda item: _distance(item[1])):
+        for obstacle in each:
+            by_reason.setdefault(obstacle.what, {})[node] = obstacle
+    ranked = sorted(by_reason.items(), key=lambda item: (-len(item[1]), item[0]))
+    parts = [_counted(what, on, len(found)) for what, on in ranked[:MOST_REASONS]]
+    if len(ranked) > MOST_REASONS:
+        parts.append(f"{len(ranked) - MOST_REASONS} more reasons (-v)")
+    return "; ".join(parts)
+
+
+def _distance(each: Sequence[Obstacle]) -> tuple[int, float]:
+    """Sort nodes by how little is missing there."""
+    return len(each), sum(o.change.cost for o in each if o.change is not None)
+
+
+def _counted(what: str, on: Mapping[str, Obstacle], total: int) -> str:
+    """Tell one reason: `insufficient cpu on all (n3: requests 64, 31.8 of 32 free)`."""
+    node, nearest = next(iter(on.items()))
+    where = f" on {len(on)}"
+    if len(on) == total:
+        where = " on all" if total > 1 and nearest.change is not None else ""
+    elif len(on) == 1:
+        where = f" on {node}"
+    if not nearest.number:
+        return f"{what}{where}"
+    numbers = {obstacle.number for obstacle in on.values()}
+    return f"{what}{where} ({f'{node}: ' if len(numbers) > 1 else ''}{nearest.number})"
+
+
+def _help(
+    proposals: Sequence[Proposal],
+    found: Mapping[str, Sequence[Obstacle]],
+    pod: Pod,
+    sight: Sight,
+) -> str:
+    """Tell the smallest change, and where or how to make it."""
+    if not proposals:
+        reasons = [obstacle.what for each in found.values() for obstacle in each]
+        return next((text for word, text in _CLAIMS if any(word in r for r in reasons)), "")
+    best = proposals[0]
+    where = ""
+    if any(change.of_pod for change in best.changes):
+        made_by = maker(pod, sight)
+        where = f" in the pod template of {made_by}" if made_by else " in a new pod"
+    then = f", then it fits on {best.node}" if best.node else ""
+    commands = [change.command for change in best.changes if change.command]
+    how = f" ({' && '.join(commands)})" if commands else ""
+    return f"{best.text}{where}{how}{then}"
+
+
+_CLAIMS: Final = (
+    (
+        'persistentvolumeclaim "',
+        "create the PersistentVolumeClaim, or correct claimName in the pod's volumes",
+    ),
+    (volume_binding.UNBOUND, "ask why the claim is not bound: wherry why pvc/NAME"),
+    (
+        volume_binding.NO_VOLUME,
+        "create a PersistentVolume of the claim's class, size and access modes",
+    ),
+    (volume_binding.ELSEWHERE, "bring back the node that has the volume (kubectl describe pv)"),
+    (NO_DEVICES, "compare its claims with the free devices (kubectl get resourceslices -o yaml)"),
+    (volume_restrictions.IN_USE, "delete the pod that has the claim (kubectl describe pvc)"),
+)
+"""What helps against a reason that holds these words."""
+
+
+def maker(pod: Pod, sight: Sight) -> str:
+    """Return the object whose template the pod is made from, "" for none."""
+    owner = pod.metadata.controller
+    if owner is not None and owner.kind == REPLICA_SET.kind:
+        try:
+            rs = sight.one(REPLICA_SET, Meta, owner.name, pod.metadata.namespace)
+        except ForbiddenError:
+            rs = None
+        above = rs.metadata.controller if rs is not None else None
+        if above is not None and above.kind == DEPLOYMENT.kind:
+            owner = above
+    return f"{owner.kind.lower()}/{owner.name}" if owner is not None else ""
+
+
+def _tables(
+    verdicts: Sequence[Verdict], found: Mapping[str, Sequence[Obstacle]]
+) -> Sequence[Table]:
+    """Show every node: why it does not fit, or its scores."""
+    refused = [
+        (node, obstacle.plugin, obstacle.what, obstacle.number)
+        for node, each in found.items()
+        for obstacle in each
+    ]
+    fitting = [verdict for verdict in verdicts if verdict.fits]
+    plugins = list({name: None for verdict in fitting for name in verdict.scores})
+    scores: list[tuple[str | int, ...]] = [
+        (v.node, v.total, *(v.scores.get(name, 0) for name in plugins)) for v in fitting
+    ]
+    tables = []
+    if refused:
+        tables.append(Table("REFUSED", ("NODE", "PLUGIN", "REASON", "NUMBERS"), refused))
+    if scores:
+        tables.append(Table("SCORES", ("NODE", "TOTAL", *plugins), scores))
+    return tables
+
+
+def placed_now(pod: Pod, sight: Sight) -> Sequence[Table]:
+    """Show how the nodes would compare if a placed pod were scheduled now."""
+    try:
+        info, cache = _read(pod, sight)
+    except ForbiddenError:
+        return ()
+    who = responsible(pod.spec.scheduler_name, sight)
+    if who is None:
+        return ()
+    verdicts = explain(info, cache, who.profile)
+    return _tables(verdicts, _obstacles(verdicts, info, cache))

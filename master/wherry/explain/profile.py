@@ -1,0 +1,49 @@
+"""Which scheduler a pod waits for, and how that one decides. Pure.
+
+The leader of each scheduler tells its configuration in its Lease.
+"""
+
+from dataclasses import dataclass
+
+from wherry.api.errors import ForbiddenError
+from wherry.api.kinds import LEASE
+from wherry.api.objects import Lease
+from wherry.explain import leader
+from wherry.explain.reader import Sight
+from wherry.scheduler.config.configuration import PUBLISHED, decode, read_document
+from wherry.scheduler.config.profiles import profiles_of
+from wherry.scheduler.framework import Profile
+from wherry.scheduler.plugins.default import DEFAULT_PROFILE
+
+
+@dataclass(frozen=True, slots=True)
+class Responsible:
+    """The profile that a pod is scheduled by, and the Lease of its scheduler."""
+
+    profile: Profile
+    lease: str
+
+
+def responsible(name: str, sight: Sight) -> Responsible | None:
+    """Return who schedules pods with this `spec.schedulerName`, None if nobody says so."""
+    for lease in _leases(sight):
+        for profile in _told(lease):
+            if profile.name == name:
+                return Responsible(profile, lease.metadata.name)
+    return Responsible(DEFAULT_PROFILE, leader.SCHEDULER) if name == DEFAULT_PROFILE.name else None
+
+
+def _leases(sight: Sight) -> list[Lease]:
+    try:
+        found = sight.all(LEASE, Lease, "kube-system")
+    except ForbiddenError:
+        return []
+    return [lease for lease in found if lease.metadata.annotations.get(PUBLISHED)]
+
+
+def _told(lease: Lease) -> list[Profile]:
+    """Return a scheduler's profiles; none if it is of a version with other plugins."""
+    try:
+        return profiles_of(decode(read_document(lease.metadata.annotations[PUBLISHED])))
+    except (ValueError, TypeError):
+        return []

@@ -1,0 +1,78 @@
+"""What `wherry why` has read of a cluster, each thing once. Pure but for its reader."""
+
+from collections.abc import Sequence
+from typing import Protocol, TypeVar
+
+import msgspec
+
+from wherry.api.errors import ForbiddenError, NotFoundError
+from wherry.api.kinds import EVENT, Kind
+from wherry.api.objects import ObjectMeta, View
+from wherry.explain.views import Event
+
+V = TypeVar("V", bound=View)
+
+
+class Reader(Protocol):
+    """Reads a cluster with the rights of whoever asks; raises `StatusError` and `UnavailableError`."""
+
+    def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
+        """Return an object."""
+        ...
+
+    def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
+        """Return all objects of a kind, in one namespace or in all."""
+        ...
+
+    @property
+    def now(self) -> float:
+        """The date as the cluster knows it."""
+        ...
+
+
+class Sight:
+    """See the module. `thorough` asks for all details, also of what is as it should be."""
+
+    def __init__(self, reader: Reader, *, thorough: bool = False) -> None:
+        self._reader = reader
+        self.thorough = thorough
+        self._lists: dict[tuple[Kind, str, str], Sequence[bytes]] = {}
+        self._views: dict[tuple[Kind, str, str, type], Sequence[View]] = {}
+
+    @property
+    def now(self) -> float:
+        """Return the date."""
+        return self._reader.now
+
+    def all(self, kind: Kind, view: type[V], namespace: str = "", fields: str = "") -> Sequence[V]:
+        """Return the objects of a kind."""
+        place = (kind, namespace if kind.namespaced else "", fields)
+        if (*place, view) not in self._views:
+            decoder = msgspec.json.Decoder(view)
+            self._views[*place, view] = [decoder.decode(raw) for raw in self.raw(*place)]
+        return self._views[*place, view]  # type: ignore[return-value]  # the key says so
+
+    def raw(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
+        """Return the objects of a kind as JSON."""
+        place = (kind, namespace, fields)
+        if place not in self._lists:
+            self._lists[place] = self._reader.list(*place)
+        return self._lists[place]
+
+    def one(self, kind: Kind, view: type[V], name: str, namespace: str = "") -> V | None:
+        """Return an object, None if there is none."""
+        try:
+            raw = self._reader.get(kind, name, namespace if kind.namespaced else "")
+        except NotFoundError:
+            return None
+        return msgspec.json.decode(raw, type=view)
+
+    def events(self, meta: ObjectMeta) -> Sequence[Event]:
+        """Return the events about an object, the newest last; none where they may not be read."""
+        fields = f"involvedObject.name={meta.name}"
+        try:
+            found = self.all(EVENT, Event, meta.namespace or "default", fields)
+        except ForbiddenError:
+            return ()
+        own = (event for event in found if event.involved_object.uid in ("", meta.uid, meta.name))
+        return sorted(own, key=lambda event: event.date)

@@ -1,0 +1,142 @@
+"""Why a Service leads nowhere. Pure."""
+
+from collections.abc import Mapping, Sequence
+from difflib import get_close_matches
+from typing import Final
+
+from wherry.api.kinds import ENDPOINT_SLICE, POD
+from wherry.api.load_balancer import condition_of
+from wherry.api.objects import EndpointSlice, Service
+from wherry.explain.answer import Answer, Table
+from wherry.explain.reader import Sight
+from wherry.explain.views import Pod
+from wherry.explain.workload import causes
+
+_DNS: Final = "kube-system/kube-dns"
+_SERVICE_NAME: Final = "kubernetes.io/service-name"
+
+
+def explain_service(service: Service, sight: Sight) -> Answer:
+    """Say where a Service leads, or why it has no endpoints."""
+    meta, spec = service.metadata, service.spec
+    subject = f"service/{meta.name}"
+    if spec.type == "ExternalName":
+        return Answer(subject, f"is an alias: DNS answers with {spec.external_name}")
+    slices = [
+        each
+        for each in sight.all(ENDPOINT_SLICE, EndpointSlice, meta.namespace)
+        if each.metadata.labels.get(_SERVICE_NAME) == meta.name
+    ]
+    rows = [
+        (
+            address,
+            "no" if endpoint.conditions.ready is False else "yes",
+            _target(endpoint.target_ref),
+        )
+        for each in slices
+        for endpoint in each.endpoints
+        for address in endpoint.addresses
+    ]
+    details = (Table("ENDPOINTS", ("ADDRESS", "READY", "POD"), rows),) if rows else ()
+    ready = sum(row[1] == "yes" for row in rows)
+    if ready:
+        ports = {f"{port.port}" for each in slices for port in each.ports if port.port}
+        to = f", port {', '.join(sorted(ports))}" if ports else ""
+        waits = _waits_for_address(service)
+        if waits:
+            return Answer(subject, waits, _NODE_PORT, details=details)
+        return Answer(
+            subject, f"leads to {ready} ready endpoint{'s' * (ready > 1)}{to}", details=details
+        )
+    if meta.key == _DNS:
+        cause = "is answered by the DNS server of each node, and needs no endpoints"
+        return Answer(subject, cause, details=details)
+    if not spec.selector:
+        return Answer(
+            subject,
+            "has no selector and no endpoints",
+            "give it a selector, or write Endpoints or an EndpointSlice for it by hand",
+        )
+    return _without_endpoints(service, spec.selector, sight, details)
+
+
+_NODE_PORT: Final = (
+    "see docs/load-balancer.md for pools and classes, or reach the Service by its node port on "
+    "any node's address: kubectl get service shows PORT:NODEPORT"
+)
+
+
+def _waits_for_address(service: Service) -> str:
+    """Return what a Service of type LoadBalancer waits for, "" if it has all."""
+    if service.spec.type != "LoadBalancer" or service.status.load_balancer.ingress:
+        return ""
+    if refusal := condition_of(service):
+        return f"works inside the cluster, and has no external address: {refusal.message}"
+    return "works inside the cluster, and no controller has given it an external address"
+
+
+def _target(ref: object) -> str:
+    return str(getattr(ref, "name", "") or "-")
+
+
+def _without_endpoints(
+    service: Service, selector: Mapping[str, str], sight: Sight, details: tuple[Table, ...]
+) -> Answer:
+    meta = service.metadata
+    subject = f"service/{meta.name}"
+    wanted = ",".join(f"{key}={value}" for key, value in selector.items())
+    there = [pod for pod in sight.all(POD, Pod, meta.namespace) if not pod.finished]
+    pods = [pod for pod in there if selector.items() <= pod.metadata.labels.items()]
+    if not pods:
+        near = _nearest(selector, there)
+        hint = f", but {near}" if near else ""
+        return Answer(
+            subject,
+            f"has no endpoints, because no pod in namespace {meta.namespace} has the labels of its "
+            f"selector ({wanted}){hint}",
+            "let spec.selector name the labels that the pods have (kubectl get pods --show-labels), "
+            "or create the pods",
+            "the EndpointSlice controller adds pods as soon as they match and are ready",
+            details=details,
+        )
+    ready = [pod for pod in pods if pod.ready]
+    if ready:
+        named = {str(p.target_port) for p in service.spec.ports if isinstance(p.target_port, str)}
+        have = {port.name for pod in ready for c in pod.spec.containers for port in c.ports}
+        missing = sorted(named - have)
+        if missing:
+            return Answer(
+                subject,
+                f"has no endpoints, because no container has a port of the name {missing[0]} "
+                "(targetPort)",
+                "correct targetPort, or name the port in the pod template",
+                details=details,
+            )
+        return Answer(
+            subject,
+            f"has no endpoints yet, and {len(ready)} pods are ready",
+            next="the EndpointSlice controller adds them",
+            details=details,
+        )
+    return Answer(
+        subject,
+        f"has no ready endpoints, because {'none of its pods' if len(pods) > 1 else 'its only pod'} "
+        f"{'is' if len(pods) > 1 else 'is not'} ready",
+        next="the EndpointSlice controller adds pods as soon as they are ready",
+        because=causes(pods, sight),
+        details=details,
+    )
+
+
+def _nearest(selector: Mapping[str, str], pods: Sequence[Pod]) -> str:
+    """Name a pod whose labels are nearly those of the selector: a misspelling, mostly."""
+    for key, value in selector.items():
+        others = selector.items() - {(key, value)}
+        alike = {
+            pod.metadata.labels[key]: pod.metadata.name
+            for pod in pods
+            if others <= pod.metadata.labels.items() and key in pod.metadata.labels
+        }
+        for close in get_close_matches(value, alike, 1):
+            return f"pod/{alike[close]} has {key}={close}"
+    return ""

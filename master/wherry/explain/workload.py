@@ -1,0 +1,337 @@
+"""Why a Deployment, ReplicaSet, StatefulSet, DaemonSet or Job does not go on. Pure.
+
+Mostly it waits for a pod, so the answer is that pod's. Of a thousand pods that fail alike, one
+is explained.
+"""
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from wherry.api.kinds import (
+    CRON_JOB,
+    DAEMON_SET,
+    DEPLOYMENT,
+    JOB,
+    POD,
+    REPLICA_SET,
+    STATEFUL_SET,
+    Kind,
+)
+from wherry.api.objects import Condition, ObjectMeta
+from wherry.controllers.conditions import find
+from wherry.controllers.deployment.revision import find_new
+from wherry.controllers.job.views import CronJob, Job
+from wherry.controllers.views import (
+    DaemonSet,
+    Deployment,
+    ReplicaSet,
+    ReplicationController,
+    StatefulSet,
+)
+from wherry.explain import leader
+from wherry.explain.answer import Answer, Table
+from wherry.explain.controller import next_step
+from wherry.explain.pod import event_table, explain_pod
+from wherry.explain.reader import Sight
+from wherry.explain.views import Pod
+
+MOST_CAUSES: Final = 2
+"""So many pods are explained, each with another cause."""
+_REVISION: Final = "controller-revision-hash"
+_DEADLINE: Final = "reports a failed rollout {} if nothing changes"
+
+
+def pods_of(owner: ObjectMeta, sight: Sight) -> list[Pod]:
+    """Return the pods that an object controls, by name."""
+    found = sight.all(POD, Pod, owner.namespace)
+    mine = [p for p in found if (c := p.metadata.controller) is not None and c.uid == owner.uid]
+    return sorted(mine, key=lambda pod: (len(pod.metadata.name), pod.metadata.name))
+
+
+def causes(pods: Sequence[Pod], sight: Sight) -> tuple[Answer, ...]:
+    """Explain the pods that are not ready, one for each sort of trouble."""
+    alike: dict[object, Pod] = {}
+    for pod in pods:
+        if not pod.ready or pod.metadata.deleting:
+            alike.setdefault(_sort(pod), pod)
+    return tuple(explain_pod(pod, sight) for pod in list(alike.values())[:MOST_CAUSES])
+
+
+def _sort(pod: Pod) -> object:
+    statuses = [*pod.status.init_container_statuses, *pod.status.container_statuses]
+    waiting = tuple(s.state.waiting.reason if s.state.waiting else "" for s in statuses)
+    return pod.metadata.deleting, bool(pod.spec.node_name), pod.status.phase, waiting
+
+
+def _counted(pods: Sequence[Pod]) -> tuple[Table, ...]:
+    rows = [
+        (
+            pod.metadata.name,
+            "deleting" if pod.metadata.deleting else pod.status.phase,
+            "yes" if pod.ready else "no",
+            pod.spec.node_name or "-",
+        )
+        for pod in pods
+    ]
+    return (Table("PODS", ("POD", "PHASE", "READY", "NODE"), rows),) if rows else ()
+
+
+def _answer(
+    kind: Kind,
+    meta: ObjectMeta,
+    sight: Sight,
+    pods: Sequence[Pod],
+    cause: str,
+    helps: str = "",
+    *,
+    because: tuple[Answer, ...] = (),
+    waits_for: str = "",
+    later: str = "",
+) -> Answer:
+    """Put an answer together; without `waits_for` and `later` nothing is to be done."""
+    events = tuple(sight.events(meta)) if sight.thorough else ()
+    return Answer(
+        f"{kind.kind.lower()}/{meta.name}",
+        cause,
+        helps,
+        next_step(kind, meta, sight, waits_for, later or "looks again {}")
+        if waits_for or later
+        else "",
+        because,
+        (*_counted(pods), *event_table(events)),
+    )
+
+
+def _refused(conditions: Sequence[Condition]) -> str:
+    """Return why the API server refuses to create pods, "" if it does not."""
+    failure = find(conditions, "ReplicaFailure")
+    return failure.message if failure is not None and failure.status == "True" else ""
+
+
+def _refusal(
+    kind: Kind, meta: ObjectMeta, sight: Sight, pods: Sequence[Pod], cause: str, refusal: str
+) -> Answer:
+    """Answer for a controller that the API server refuses pods."""
+    answer = _answer(kind, meta, sight, pods, cause, _allow(refusal, meta.namespace))
+    tries = f"the {kind.kind} controller tries again by itself, less and less often"
+    return replace(answer, next=leader.absent(leader.CONTROLLERS, sight) or tries)
+
+
+def _allow(refusal: str, namespace: str) -> str:
+    """Return what helps against a refusal of the API server."""
+    quota = re.search(r"exceeded quota: ([^,]+)", refusal)
+    if quota:
+        return (
+            f"delete what is not needed, request less, or raise the quota: kubectl edit "
+            f"resourcequota -n {namespace} {quota[1]}"
+        )
+    return "change the pod template so that it keeps to the rule that the message names"
+
+
+def explain_deployment(d: Deployment, sight: Sight) -> Answer:
+    """Say how far a rollout is, and what holds it up."""
+    meta, status, wanted = d.metadata, d.status, d.replicas
+    namespace = meta.namespace
+    sets = [
+        rs
+        for rs in sight.all(REPLICA_SET, ReplicaSet, namespace)
+        if (c := rs.metadata.controller) is not None and c.uid == meta.uid
+    ]
+    new = find_new(d, sets)
+    fresh = pods_of(new.metadata, sight) if new is not None else []
+    stale = [pod for rs in sets if rs is not new for pod in pods_of(rs.metadata, sight)]
+    pods = [*fresh, *stale]
+    available = f"{status.available_replicas} of {wanted} pods are available"
+    refused = _refused(status.conditions)
+    if d.spec.paused:
+        helps = f"kubectl rollout resume -n {namespace} deployment/{meta.name}"
+        return _answer(DEPLOYMENT, meta, sight, pods, f"is paused; {available}", helps)
+    if refused:
+        cause = f"cannot create pods: {refused}"
+        tries = "the ReplicaSet controller, which tries again by itself"
+        helps = _allow(refused, namespace)
+        return _answer(
+            DEPLOYMENT, meta, sight, pods, cause, helps, waits_for=tries, later=_DEADLINE
+        )
+    if not wanted and not pods:
+        helps = f"kubectl scale -n {namespace} deployment/{meta.name} --replicas=1"
+        return _answer(DEPLOYMENT, meta, sight, pods, "is scaled to 0, so it has no pods", helps)
+    ready = sum(pod.ready for pod in fresh)
+    if not stale and ready == wanted == status.available_replicas:
+        return _answer(DEPLOYMENT, meta, sight, pods, f"is as it should be: {available}")
+    late = find(status.conditions, "Progressing")
+    stuck = late is not None and late.reason == "ProgressDeadlineExceeded"
+    since = f" for more than {d.spec.progress_deadline_seconds} s" if stuck else ""
+    because = causes(fresh, sight) or causes(stale, sight)
+    helps = ""
+    if stale and any(not pod.ready for pod in fresh):
+        helps = (
+            f"kubectl rollout undo -n {namespace} deployment/{meta.name} returns to the old version"
+        )
+    if stale:
+        cause = (
+            f"is in the middle of a rollout{since}: {ready} of {wanted} pods of the new version are "
+            f"ready, {len(stale)} of the old one are left"
+        )
+    else:
+        cause = f"has no progress{since}: {available}" if stuck else f"is not complete: {available}"
+        if ready == wanted and d.spec.min_ready_seconds:
+            cause += f"; pods have to be ready for {d.spec.min_ready_seconds} s (minReadySeconds)"
+    return _answer(
+        DEPLOYMENT,
+        meta,
+        sight,
+        pods,
+        cause,
+        helps,
+        because=because,
+        waits_for="its new pods",
+        later=_DEADLINE,
+    )
+
+
+def explain_replicas(kind: Kind, rs: ReplicaSet | ReplicationController, sight: Sight) -> Answer:
+    """Say why a ReplicaSet or ReplicationController has not all its pods."""
+    wanted = 1 if rs.spec.replicas is None else rs.spec.replicas
+    pods = pods_of(rs.metadata, sight)
+    refused = _refused(rs.status.conditions)
+    if refused:
+        cause = f"has {len(pods)} of {wanted} pods, because the API server refuses more: {refused}"
+        return _refusal(kind, rs.metadata, sight, pods, cause, refused)
+    return _by_pods(kind, rs.metadata, sight, pods, wanted)
+
+
+def _by_pods(
+    kind: Kind, meta: ObjectMeta, sight: Sight, pods: Sequence[Pod], wanted: int, more: str = ""
+) -> Answer:
+    ready = sum(pod.ready and not pod.metadata.deleting for pod in pods)
+    count = f"{ready} of {wanted} pods are ready"
+    if ready == wanted == len(pods) and not more:
+        return _answer(kind, meta, sight, pods, f"is as it should be: {count}")
+    because = causes(pods, sight)
+    refusal = _last_refusal(meta, sight) if len(pods) < wanted and not because else ""
+    if refusal:
+        cause = f"waits: {count}{more}, because the API server refuses more: {refusal}"
+        return _refusal(kind, meta, sight, pods, cause, refusal)
+    return _answer(
+        kind, meta, sight, pods, f"waits: {count}{more}", because=because, waits_for="its pods"
+    )
+
+
+def _last_refusal(meta: ObjectMeta, sight: Sight) -> str:
+    """Return why a pod could not be created last, by the controller's event, "" if none failed."""
+    events = sight.events(meta)
+    failed = events and events[-1].reason == "FailedCreate"
+    return events[-1].message if failed else ""
+
+
+def explain_stateful_set(ss: StatefulSet, sight: Sight) -> Answer:
+    """Say which pod a StatefulSet waits for."""
+    pods = pods_of(ss.metadata, sight)
+    status, strategy = ss.status, ss.spec.update_strategy
+    outdated = status.current_revision != status.update_revision
+    more = ""
+    if outdated and status.updated_replicas < ss.replicas:
+        partition = strategy.rolling_update.partition if strategy.rolling_update else 0
+        more = f", {status.updated_replicas} have the new version"
+        if strategy.type == "OnDelete":
+            more += "; it replaces a pod when you delete it (updateStrategy OnDelete)"
+        elif partition:
+            more += f"; pods below number {partition} keep the old one (partition)"
+    answer = _by_pods(STATEFUL_SET, ss.metadata, sight, pods, ss.replicas, more)
+    ordered = ss.spec.pod_management_policy == "OrderedReady"
+    first = next((pod for pod in pods if not pod.ready), None)
+    old = first is not None and first.metadata.labels.get(_REVISION) != status.update_revision
+    if ordered and outdated and old and first is not None and not first.metadata.deleting:
+        name, namespace = first.metadata.name, ss.metadata.namespace
+        helps = (
+            "it changes pods one by one and waits for each, so a broken one also stops the update "
+            f"that would repair it. Then: kubectl delete pod -n {namespace} {name}"
+        )
+        return replace(answer, helps=helps)
+    return answer
+
+
+def explain_daemon_set(ds: DaemonSet, sight: Sight) -> Answer:
+    """Say on which nodes a DaemonSet has no ready pod."""
+    pods = pods_of(ds.metadata, sight)
+    wanted = ds.status.desired_number_scheduled
+    if not wanted and not pods:
+        cause = "has no pods, because its template fits no node by labels and taints"
+        helps = "compare nodeSelector, affinity and tolerations of its template: kubectl get nodes --show-labels"
+        return _answer(DAEMON_SET, ds.metadata, sight, pods, cause, helps, waits_for="a node")
+    return _by_pods(DAEMON_SET, ds.metadata, sight, pods, wanted)
+
+
+def explain_job(job: Job, sight: Sight) -> Answer:
+    """Say why a Job has not completed, or how it ended."""
+    meta, status, spec = job.metadata, job.status, job.spec
+    pods = pods_of(meta, sight)
+    counts = f"{status.succeeded} succeeded, {status.failed} failed, {status.active} active"
+    ended = job.ended
+    failed = [pod for pod in pods if pod.status.phase == "Failed"]
+    if ended is not None and ended.type == "Complete":
+        return _answer(JOB, meta, sight, pods, f"is complete: {counts}")
+    if ended is not None:
+        because = tuple(explain_pod(pod, sight) for pod in failed[-1:])
+        cause = f"has failed: {ended.message or ended.reason} ({counts})"
+        helps = "correct the cause and create the Job again: a Job that has failed stays so"
+        return _answer(JOB, meta, sight, pods, cause, helps, because=because)
+    if spec.suspend:
+        helps = (
+            f"kubectl patch job -n {meta.namespace} {meta.name} "
+            '--type=merge -p \'{"spec":{"suspend":false}}\''
+        )
+        return _answer(JOB, meta, sight, pods, f"is suspended: {counts}", helps)
+    if not job.ours:
+        return _answer(JOB, meta, sight, pods, f"is run by {spec.managed_by} (spec.managedBy)")
+    if not spec.parallelism:
+        return _answer(JOB, meta, sight, pods, "runs no pods, because spec.parallelism is 0")
+    active = [pod for pod in pods if not pod.finished]
+    because = causes(active, sight) or tuple(explain_pod(pod, sight) for pod in failed[-1:])
+    return _answer(
+        JOB,
+        meta,
+        sight,
+        pods,
+        f"goes on: {counts}",
+        because=because,
+        waits_for="its pods" if active else "",
+        later="" if active else "starts the next pod {}",
+    )
+
+
+def explain_cron_job(cron: CronJob, sight: Sight) -> Answer:
+    """Say when a CronJob makes its next Job, and why not now."""
+    meta, spec = cron.metadata, cron.spec
+    last = cron.status.last_schedule_time
+    past = f"the last one was due at {last}" if last else "there was none yet"
+    subject = f"cronjob/{meta.name}"
+    if spec.suspend:
+        helps = (
+            f"kubectl patch cronjob -n {meta.namespace} {meta.name} "
+            '--type=merge -p \'{"spec":{"suspend":false}}\''
+        )
+        return Answer(subject, f"is suspended, and makes no Jobs; {past}", helps)
+    running = [ref.name for ref in cron.status.active]
+    jobs = [
+        job
+        for job in sight.all(JOB, Job, meta.namespace)
+        if job.metadata.name in running and running
+    ]
+    held = spec.concurrency_policy == "Forbid" and bool(jobs)
+    because = tuple(explain_job(job, sight) for job in jobs[:1]) if held else ()
+    cause = f"makes a Job at each time of its schedule, {spec.schedule}; {past}"
+    if held:
+        cause = f"makes no Job while the last one runs (concurrencyPolicy Forbid); {past}"
+    return _answer(
+        CRON_JOB,
+        meta,
+        sight,
+        (),
+        cause,
+        because=because,
+        later="makes the next Job {}",
+    )

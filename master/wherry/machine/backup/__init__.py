@@ -1,0 +1,1 @@
+"""The archive of a master: what it holds, and how it is restored."""

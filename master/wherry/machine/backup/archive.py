@@ -1,0 +1,223 @@
+"""The file that `wherry backup` writes and `wherry restore` reads: an uncompressed tar archive.
+
+    backup.json     `Contents`: whose backup it is, and the flags of its `wherry up`
+    data/NAME       a file as it belongs into the data directory
+    store.snap      a snapshot of the store, as `wherry store snapshot save` writes one
+    store.log       only of a stopped master: the commands of its log after that snapshot
+    sha256          the checksum of all bytes before this member's header
+
+The store is written as it arrives and read where it lies, so neither side needs room for a second
+copy. A reader never extracts: it takes regular files with plain
+relative names, and refuses an archive that holds anything else.
+"""
+
+import fcntl
+import glob
+import hashlib
+import os
+import tarfile
+import tempfile
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Final
+
+import msgspec
+
+from wherry.api.errors import ConfigError
+from wherry.machine.backup.contents import FORMAT, Contents
+from wherry.process.files import sync_directory
+from wherry.store.raft import snapshot
+
+SNAPSHOT: Final = "store.snap"
+LOG: Final = "store.log"
+_CONTENTS: Final = "backup.json"
+_DATA: Final = "data/"
+_BLOCK: Final = tarfile.BLOCKSIZE
+_PIECE_BYTES: Final = 1 << 20
+_SYNC_BYTES: Final = 16 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class Members:
+    """`Reader` on members of an open archive; `places` has the offset and the size of each."""
+
+    file: IO[bytes]
+    places: Mapping[str, tuple[int, int]]
+
+    def names(self) -> list[str]:
+        """See `Reader`."""
+        return sorted(self.places)
+
+    def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
+        """See `Reader`."""
+        start, length = self.places[name]
+        left = max(0, length - offset)
+        return os.pread(self.file.fileno(), left if size < 0 else min(size, left), start + offset)
+
+    def size(self, name: str) -> int:
+        """See `Reader`."""
+        return self.places[name][1]
+
+
+@dataclass(frozen=True, slots=True)
+class Archive:
+    """An open backup whose checksum fits; `files` are by their name in the data directory."""
+
+    contents: Contents
+    files: Mapping[str, bytes]
+    store: Members
+
+
+async def write_archive(
+    path: Path,
+    contents: Contents,
+    files: Mapping[str, bytes],
+    store: Mapping[str, AsyncIterator[bytes]],
+) -> None:
+    """Write a backup with mode 0600; it gets its name when it is complete and on the disk.
+
+    Raises:
+        ConfigError: it cannot be written, or the snapshot is damaged; `path` is as it was.
+    """
+    small = {_CONTENTS: msgspec.json.encode(contents), **{_DATA + n: d for n, d in files.items()}}
+    try:
+        with _replacing(path) as file:
+            for name, data in small.items():
+                file.write(_member(name, data, contents.saved_at))
+            for name, pieces in store.items():
+                place = await _add_stream(file, name, pieces, contents.saved_at)
+                snapshot.verify(Members(file, {name: place}), name)
+            file.write(_trailer(file, file.tell()))
+    except OSError as error:
+        raise ConfigError(
+            f"cannot write {path}: {error.strerror}; no backup was saved, and no older one changed"
+        ) from error
+
+
+async def _add_stream(
+    file: IO[bytes], name: str, pieces: AsyncIterator[bytes], at_s: int
+) -> tuple[int, int]:
+    file.write(bytes(_BLOCK))  # for the header, which holds the size
+    start = synced = file.tell()
+    async for piece in pieces:
+        file.write(piece)
+        if file.tell() - synced > _SYNC_BYTES:  # a log on the same disk would wait for all of it
+            os.fdatasync(file.fileno())
+            synced = file.tell()
+    length = file.tell() - start
+    file.write(bytes(-length % _BLOCK))
+    file.flush()
+    os.pwrite(file.fileno(), _header(name, length, at_s), start - _BLOCK)
+    return start, length
+
+
+@contextmanager
+def _replacing(path: Path) -> Iterator[IO[bytes]]:
+    """Yield a new file beside `path`, and rename it in the end; it is locked while it is written."""
+    prefix, suffix = f".{path.name}.", ".wherry-part"
+    for other in path.parent.glob(f"{glob.escape(prefix)}*{suffix}"):
+        with suppress(OSError), other.open("r+b") as left:
+            fcntl.flock(left, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            other.unlink()  # its writer was killed
+    descriptor, name = tempfile.mkstemp(suffix, prefix, path.parent)
+    try:
+        with os.fdopen(descriptor, "w+b") as file:
+            with suppress(OSError):  # some shares have no locks
+                fcntl.flock(file, fcntl.LOCK_EX)
+            yield file
+            file.flush()
+            os.fsync(descriptor)
+            Path(name).replace(path)
+        sync_directory(path.parent)
+    finally:
+        Path(name).unlink(missing_ok=True)
+
+
+def _header(name: str, size: int, at_s: int) -> bytes:
+    info = tarfile.TarInfo(name)
+    info.size, info.mtime, info.mode = size, at_s, 0o600
+    return info.tobuf(tarfile.GNU_FORMAT)  # one block, whatever the size
+
+
+def _member(name: str, data: bytes, at_s: int) -> bytes:
+    return _header(name, len(data), at_s) + data + bytes(-len(data) % _BLOCK)
+
+
+def _trailer(file: IO[bytes], end: int) -> bytes:
+    """Return the four blocks that follow the first `end` bytes: checksum and end of archive."""
+    sha = hashlib.sha256()
+    for offset in range(0, end, _PIECE_BYTES):
+        sha.update(os.pread(file.fileno(), min(_PIECE_BYTES, end - offset), offset))
+    return _member("sha256", f"{sha.hexdigest()}\n".encode(), 0) + bytes(2 * _BLOCK)
+
+
+@contextmanager
+def open_archive(path: Path) -> Iterator[Archive]:
+    """Check a whole backup, and keep it open.
+
+    Raises:
+        ConfigError: it cannot be read, is damaged or cut, or is no backup of this format.
+    """
+    try:
+        file = path.open("rb")
+    except OSError as error:
+        raise ConfigError(f"cannot read {path}: {error.strerror}") from error
+    with file:
+        try:
+            _check_whole(path, file)
+            found = _read(path, file)
+        except OSError as error:
+            raise ConfigError(f"cannot read {path}: {error.strerror or error}") from error
+        except (tarfile.TarError, msgspec.MsgspecError) as error:
+            raise _foreign(path, str(error)) from error
+        yield found
+
+
+def _check_whole(path: Path, file: IO[bytes]) -> None:
+    first = os.pread(file.fileno(), _BLOCK, 0)
+    if first.startswith(snapshot.MAGIC):
+        raise ConfigError(
+            f"{path} is a snapshot of the store without the cluster's keys: restore it with "
+            "'wherry store snapshot restore', as docs/backup.md says"
+        )
+    if not first.startswith(f"{_CONTENTS}\0".encode()):
+        raise _foreign(path, f"it is no uncompressed tar archive that begins with {_CONTENTS}")
+    end = max(0, os.fstat(file.fileno()).st_size - 4 * _BLOCK)
+    if os.pread(file.fileno(), 4 * _BLOCK, end) != _trailer(file, end):
+        raise ConfigError(
+            f"{path} is damaged or cut short: its checksum does not fit; copy it again, or take "
+            "another backup"
+        )
+
+
+def _read(path: Path, file: IO[bytes]) -> Archive:
+    with tarfile.open(fileobj=file, mode="r:") as tar:
+        first, *others = tar.getmembers()
+
+    def data(member: tarfile.TarInfo) -> bytes:
+        return os.pread(file.fileno(), member.size, member.offset_data)
+
+    values = msgspec.json.decode(data(first), type=dict)
+    if values.get("format") != FORMAT:
+        raise ConfigError(
+            f"{path} has format {values.get('format')}, this release reads {FORMAT}: restore it "
+            f"with the release that wrote it ({values.get('release')})"
+        )
+    contents = msgspec.convert(values, Contents)
+    for member in others:
+        if member.type != tarfile.REGTYPE:
+            raise _foreign(path, f"{member.name!r} is no regular file")
+    for name in (*(member.name for member in others), *contents.named.values()):
+        if {"", ".", ".."} & set(name.split("/")):
+            raise _foreign(path, f"{name!r} is no path below the data directory")
+    store = {m.name: (m.offset_data, m.size) for m in others if m.name in (SNAPSHOT, LOG)}
+    if SNAPSHOT not in store:
+        raise _foreign(path, f"{SNAPSHOT} is missing")
+    files = {m.name.removeprefix(_DATA): data(m) for m in others if m.name.startswith(_DATA)}
+    return Archive(contents, files, Members(file, store))
+
+
+def _foreign(path: Path, why: str) -> ConfigError:
+    return ConfigError(f"{path} was not written by 'wherry backup': {why}")

@@ -1,0 +1,142 @@
+"""Collects what a master needs beside its store: keys, tokens, settings, and files that flags name.
+
+A file outside the data directory, as /etc/wherry/encryption.yaml, gets the name
+files/etc/wherry/encryption.yaml. Links are followed: a backup holds the content.
+"""
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from wherry.api.errors import ConfigError
+from wherry.machine.backup.contents import OUTSIDE, Flags, LastStart
+from wherry.process.config_file import parse_config
+
+_OWN: Final = (
+    "pki",
+    "tokens.csv",
+    "join.token",
+    "admin.kubeconfig",
+    "cluster.yaml",
+    "machine.yaml",
+    "encryption.yaml",
+    "manifests",
+    "agent/pod-manifests",
+    "agent/registries.yaml",
+)
+_INPUT: Final = re.compile(
+    r".*(file|config|certificate|key)|path|privateregistry|manifests|podmanifestpath|staticpodpath"
+)
+_REFERRING: Final = frozenset({"config", "admission-control-config-file", "private-registry"})
+"""Flags whose files name further files."""
+_OPTIONAL: Final = frozenset({"manifests", "pod-manifest-path", "private-registry"})
+"""Flags whose process runs without what they name."""
+
+
+def names_input(key: str) -> bool:
+    """Tell whether a flag, or a key of a configuration file, names what a process only reads."""
+    return _INPUT.fullmatch(re.sub(r"[-_]", "", key).lower()) is not None
+
+
+class Collection:
+    """The files of one master.
+
+    Attributes:
+        files: Their content, by name in the data directory.
+        started_in: Where the data directory was at the start; it may have been moved since.
+        flags, named, referring: As in `Contents`.
+
+    Raises:
+        ConfigError: one cannot be read.
+    """
+
+    def __init__(self, directory: Path, start: LastStart) -> None:
+        self._directory = directory
+        self._working_directory = Path(start.working_directory)
+        self.started_in = start.directory
+        self.files: dict[str, bytes] = {}
+        self.named: dict[str, str] = {}
+        self.referring: list[str] = []
+        for name in _OWN:
+            if (directory / name).exists():
+                self._take(directory / name, name, "")
+        self.flags: Flags = {
+            flag: [self._argument(flag, each) for each in value]
+            if flag.endswith("-arg") and isinstance(value, list)
+            else value
+            for flag, value in start.flags.items()
+        }
+
+    def _argument(self, flag: str, text: str) -> str:
+        """Add what a FLAG=VALUE of a process names; return it with an absolute path."""
+        key, _, value = text.lstrip("-").partition("=")
+        if not value or not names_input(key):
+            return text
+        path = _absolute(self._working_directory, value)
+        if key in _OPTIONAL and not self._now_at(path)[0].exists():
+            return text
+        why = f", which --{flag} {key} names: put it back, or start 'wherry up' without that flag"
+        name = self.add(path, why)
+        if key in _REFERRING and name in self.files and name not in self.referring:
+            self.referring.append(name)
+            base = path.parent if key.startswith("admission") else self._working_directory
+            for inner, found in _references(self.files[name]):
+                further = _absolute(base, found)
+                if self._now_at(further)[0].exists():
+                    self._argument(flag, f"{inner}={further}")
+        return f"{key}={path}"
+
+    def add(self, path: Path, why: str) -> str:
+        """Add a file or a directory by its absolute path, and return its name.
+
+        Raises:
+            ConfigError: it cannot be read; `why` follows the path in the message.
+        """
+        source, name = self._now_at(path)
+        self._take(source, name, why)
+        self.named[str(path)] = name
+        return name
+
+    def _now_at(self, path: Path) -> tuple[Path, str]:
+        for base in (self.started_in, self._directory):
+            if path.is_relative_to(base):
+                return self._directory / path.relative_to(base), str(path.relative_to(base))
+        return path, f"{OUTSIDE}{path}"
+
+    def _take(self, path: Path, name: str, why: str) -> None:
+        try:
+            if path.is_dir():
+                for each in sorted(path.iterdir()):
+                    # Neither half-written files nor links that lead nowhere or in a circle.
+                    below = each.is_dir() and not each.is_symlink()
+                    if not each.name.startswith(".") and (below or each.is_file()):
+                        self._take(each, f"{name}/{each.name}", why)
+            else:
+                self.files[name] = path.read_bytes()
+        except OSError as error:
+            why = why or "; run this as the user of 'wherry up'"
+            raise ConfigError(f"{error.strerror}: cannot read {path}{why}") from error
+
+
+def _absolute(base: Path, text: str) -> Path:
+    path = Path(base, text)
+    return path.resolve() if ".." in path.parts else path
+
+
+def _references(data: bytes) -> Iterator[tuple[str, str]]:
+    """Yield the keys of a YAML file that may name files, with their values."""
+
+    def walk(value: Any) -> Iterator[tuple[str, str]]:
+        if isinstance(value, list):
+            for item in value:
+                yield from walk(item)
+        elif isinstance(value, dict):
+            for key, item in value.items():
+                if isinstance(item, str) and item and names_input(str(key)):
+                    yield str(key), item
+                yield from walk(item)
+
+    with suppress(ValueError):  # the process that reads it says what is wrong
+        yield from walk(parse_config(data, dict[str, Any], lambda _repeated: None))

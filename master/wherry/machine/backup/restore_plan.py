@@ -1,0 +1,136 @@
+"""Decides which files a restore writes, and at which revision the store goes on. Pure."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import PurePath
+from typing import Final
+
+import msgspec
+import yaml
+
+from wherry.api.errors import ConfigError
+from wherry.machine import machine_file
+from wherry.machine.backup.contents import LAST_START, OUTSIDE, Contents, Flags, LastStart
+from wherry.machine.layout import Host
+from wherry.machine.masters import cluster_file
+from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
+
+_LEAST_BUMP: Final = 1_000_000_000
+_NOT_CARRIED: Final = frozenset({"data-dir", "master", "apiserver", "ephemeral"})
+_RESERVED: Final = re.compile(
+    r"(store|store\.restoring|lock|restore\.unfinished|agent/storage)(/.*)?", re.DOTALL
+)
+_HEAD: Final = (
+    "# Written by 'wherry restore': defaults of 'wherry up --data-dir' with this directory.\n"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Restored:
+    """The files by their name in the data directory, and what the administrator has to know."""
+
+    files: Mapping[str, bytes]
+    peer_port: int
+    notes: tuple[str, ...]
+
+
+def first_revision(saved: int, now_s: float) -> int:
+    """Return a revision above all that a client can have seen, however old the backup is.
+
+    A fixed step is not enough: ten writes a second pass a million in 28 hours, and a second restore
+    of one backup would use the revisions of the first again. No store makes a million writes a
+    second, so the time in microseconds is ahead of every earlier life of the cluster. etcd's advice
+    of a billion remains for a clock that is behind.
+    """
+    return max(saved + _LEAST_BUMP, int(now_s) * 1_000_000)
+
+
+def is_outside(saved: Contents, name: str) -> bool:
+    """Tell whether a file of the archive was outside the data directory."""
+    return any(
+        known == f"{OUTSIDE}{path}" and PurePath(name).is_relative_to(known)
+        for path, known in saved.named.items()
+    )
+
+
+def restored(
+    saved: Contents,
+    files: Mapping[str, bytes],
+    host: Host,
+    directory: PurePath,
+    *,
+    in_place: bool,
+) -> Restored:
+    """Return the files of a lone master.
+
+    Args:
+        saved: What the backup says about itself.
+        files: Its files.
+        host: Name and address of the restored master.
+        directory: Its data directory.
+        in_place: The files from outside the data directory are where they were, unchanged; flags
+            then go on naming them. Otherwise they name copies in the data directory.
+
+    Raises:
+        ConfigError: a file would lie in the store or among the volumes.
+    """
+    for name in files:
+        if _RESERVED.fullmatch(name) or any(str(up) in files for up in PurePath(name).parents):
+            raise ConfigError(f"the archive holds {name!r}, which 'wherry backup' never saves")
+    outside = {path: name for path, name in saved.named.items() if is_outside(saved, name)}
+    copies = {} if in_place else {path: str(directory / name) for path, name in outside.items()}
+    moves = {saved.directory: str(directory), **copies}
+    found = {n: data for n, data in files.items() if not (in_place and is_outside(saved, n))}
+    for name in found.keys() & saved.referring:
+        text = _moved(found[name].decode(errors="surrogateescape"), moves)
+        found[name] = text.encode(errors="surrogateescape")
+    flags = _flags(saved, host, moves)
+    before = parse_cluster_file(files.get(cluster_file.FILE_NAME, b"")) or ClusterFile(())
+    cluster = ClusterFile((host,), before.flags)
+    found[cluster_file.FILE_NAME] = format_cluster(cluster)
+    found[machine_file.FILE_NAME] = (_HEAD + yaml.safe_dump(flags, sort_keys=False)).encode()
+    if saved.all_flags:  # for a backup before the next start
+        found[LAST_START] = msgspec.json.encode(LastStart(flags, str(directory), "/"))
+    notes = [f"{path} is restored as {copy}." for path, copy in copies.items()]
+    notes += _notes(saved, files, host, before)
+    return Restored(found, cluster.ports["peer"], tuple(notes))
+
+
+def _flags(saved: Contents, host: Host, moves: Mapping[str, str]) -> Flags:
+    flags: Flags = {}
+    for flag, value in saved.flags.items():
+        if flag in _NOT_CARRIED or (flag == "ipv6-address" and host.address != saved.address):
+            continue
+        if isinstance(value, list):
+            flags[flag] = [_moved(each, moves) for each in value]
+        else:
+            flags[flag] = _moved(value, moves) if isinstance(value, str) else value
+    return {**flags, "name": host.name, "address": host.address}
+
+
+def _moved(text: str, moves: Mapping[str, str]) -> str:
+    """Replace whole paths, and the beginnings of paths below them."""
+    paths = "|".join(map(re.escape, sorted(moves, key=len, reverse=True)))
+    return re.sub(rf"(?<![\w./-])({paths})(?![\w.-])", lambda found: moves[found[1]], text)
+
+
+def _notes(
+    saved: Contents, files: Mapping[str, bytes], host: Host, before: ClusterFile
+) -> list[str]:
+    notes = []
+    if others := [master.name for master in before.masters if master.name != saved.name]:
+        notes.append(
+            f"It is the only master. Keep {', '.join(others)} stopped, or they are a second "
+            "cluster; docs/backup.md says how they join again."
+        )
+    if host.address != saved.address:
+        notes.append(
+            f"Nodes and copies of the kubeconfig still use {saved.address}: docs/backup.md says "
+            "how they follow."
+        )
+    if not saved.all_flags:
+        notes.append("The backup lacks the flags of 'wherry up': give it those that it had.")
+    if "pki/ca.key" not in files:
+        notes.append("The backup lacks pki/ca.key: put your copy there before the start.")
+    return notes

@@ -1,0 +1,1 @@
+"""A machine's certificates: requested, renewed, and checked against the clock."""

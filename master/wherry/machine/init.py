@@ -1,0 +1,264 @@
+"""Makes the authority, certificates, tokens and kubeconfig of a cluster.
+
+Run again it keeps what is there and adds what is missing, so that a node can be added and a
+run that was killed can be repeated. A certificate is issued anew when it no longer names what it
+should (a master was added), is about to expire, is not valid yet, or lacks its key; the keys of the
+authority and of ServiceAccount tokens are never overwritten, nor is a line of `tokens.csv`.
+The API server's certificate keeps the names that it has, as k3s' does, so
+that `--tls-san` is given once; without `pki/apiserver.crt` the next run starts from none.
+"""
+
+import ipaddress
+import re
+import secrets
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from wherry.api.errors import ConfigError
+from wherry.api.families import parse_ranges
+from wherry.machine.certificates.dates import mismatch
+from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.join import token_files
+from wherry.machine.kubeconfig import Access, Kubeconfig, follow
+from wherry.machine.layout import Host, identities
+from wherry.machine.ranges import SERVICE_CIDR
+from wherry.pki.certificates import (
+    create_ca,
+    create_signing_key,
+    has_key,
+    hosts,
+    issue,
+    names,
+    public_key_of,
+)
+from wherry.pki.request import belongs
+from wherry.pki.subject import KeyPair, Subject
+from wherry.pki.trust import Authorities, read
+from wherry.process.files import atomic_write
+from wherry.process.text import read_text
+
+PRIVATE = 0o600
+_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+SAN_HELP = (
+    "Further name or address in the API servers' certificate, as behind a load balancer; repeat "
+    "for each. Later runs keep it."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Cluster:
+    """The arguments of `wherry init`."""
+
+    directory: Path
+    masters: tuple[Host, ...]
+    nodes: tuple[Host, ...]
+    service_cidr: str = SERVICE_CIDR
+    port: int = 6443
+    hollow: bool = False
+    sans: tuple[str, ...] = ()
+    """Further names and addresses of the API servers, from `parse_san`."""
+
+    @property
+    def service_ip(self) -> str:
+        """Return the address of the `kubernetes` Service.
+
+        Raises:
+            ConfigError: the range of cluster IPs is none.
+        """
+        refusal = f"cannot use --service-cidr {self.service_cidr}"
+        try:
+            return str(parse_ranges(self.service_cidr, refusal)[0][1])
+        except IndexError as error:
+            raise ConfigError(f"{refusal}: {error}") from error
+
+
+def initialise(cluster: Cluster, *, now_s: float, renew: bool = False) -> list[str]:
+    """Write all files and return the names of those that are new.
+
+    Raises:
+        ConfigError: the directory cannot be written.
+    """
+    pki = cluster.directory / "pki"
+    try:
+        pki.mkdir(parents=True, exist_ok=True, mode=0o700)
+        writer = _Writer(cluster.directory, renew=renew)
+        ca = _authority(writer, now_s)
+        wanted = identities(
+            cluster.masters,
+            cluster.nodes,
+            service_ip=cluster.service_ip,
+            hollow=cluster.hollow,
+            sans=(*cluster.sans, *_hosts(pki / "apiserver.crt")),
+        )
+        _leaves(writer, ca, wanted, now_s)
+        _signing_key(writer)
+        _bootstrap_token(writer, ca)
+        _kubeconfig(writer, cluster, ca)
+    except OSError as error:
+        raise ConfigError(f"cannot write {cluster.directory}: {error.strerror}") from error
+    return writer.written
+
+
+class _Writer:
+    """Writes a file only where it is missing, or where `renew` asks for a new one."""
+
+    def __init__(self, directory: Path, *, renew: bool) -> None:
+        self.directory = directory
+        self.renew = renew
+        self.pairs = Pairs(directory / "pki")
+        self.written: list[str] = []
+
+    def missing(self, name: str) -> bool:
+        return not (self.directory / name).exists()
+
+    def write(self, name: str, data: bytes, mode: int = 0o644) -> None:
+        atomic_write(self.directory / name, data, mode=mode)
+        self.written.append(name)
+
+    def pair(self, name: str, pair: KeyPair) -> None:
+        # Both are on the disk before either replaces its predecessor: a full disk splits no pair.
+        self.pairs.replace(name, pair)
+        self.written += [f"pki/{name}.key", f"pki/{name}.crt"]
+
+
+def _authority(writer: _Writer, now_s: float) -> KeyPair:
+    pki = writer.directory / "pki"
+    damaged = (
+        f"{pki / 'ca.crt'} and ca.key are damaged or do not belong together: bring them back from "
+        "a backup or from another master"
+    )
+    if writer.missing("pki/ca.crt"):
+        if writer.missing("pki/ca.key"):
+            writer.write("pki/ca.key", create_signing_key(), PRIVATE)
+        key = (pki / "ca.key").read_bytes()
+        if public_key_of(key) is None:
+            raise ConfigError(damaged)
+        try:
+            writer.write("pki/ca.crt", create_ca("wherry-ca", now_s=now_s, key_pem=key).certificate)
+        except ValueError as error:
+            raise ConfigError(damaged) from error
+    if writer.missing("pki/ca.key"):
+        raise ConfigError(
+            f"{pki / 'ca.key'} is missing: without it no certificate can be issued; if 'wherry join' "
+            "did not come to its end here, run it again"
+        )
+    ca = KeyPair((pki / "ca.crt").read_bytes(), (pki / "ca.key").read_bytes())
+    if not belongs(ca.certificate, ca.key):
+        raise ConfigError(
+            f"{damaged}; without ca.crt the next run signs it anew, and without both it makes "
+            "another authority, which all nodes have to join again"
+        )
+    return ca
+
+
+def _leaves(writer: _Writer, ca: KeyPair, wanted: Mapping[str, Subject], now_s: float) -> None:
+    # With a clock outside the authority's validity, new certificates would be useless now and
+    # invalid when the clock is right: those that are whole stay.
+    dated = not mismatch([ca.certificate], now_s)
+    for name, subject in wanted.items():
+        writer.pairs.settle(name)
+        certificate = writer.pairs.read(name)
+        try:
+            good = has_key(certificate, writer.pairs.read(name, "key")) and (
+                not dated or _is_current(certificate, subject, ca, now_s)
+            )
+        except ValueError:  # missing, or damaged as after a power cut
+            good = False
+        if writer.renew or not good:
+            writer.pair(name, issue(ca, subject, now_s=now_s))
+
+
+def _is_current(certificate: bytes, subject: Subject, ca: KeyPair, now_s: float) -> bool:
+    trusted = Authorities(ca.certificate).until(read(certificate), now_s) is not None
+    return trusted and names(certificate, subject, now_s=now_s)
+
+
+def _signing_key(writer: _Writer) -> None:
+    path = writer.directory / "pki/sa.key"
+    if not path.exists():
+        writer.write("pki/sa.key", create_signing_key(), PRIVATE)
+    elif public_key_of(read_text(path).encode()) is None:
+        raise ConfigError(
+            f"{path} is empty or damaged: bring it back from a backup or from another master; or "
+            "remove it, and the next run makes another key, which voids all ServiceAccount tokens"
+        )
+
+
+def _bootstrap_token(writer: _Writer, ca: KeyPair) -> None:
+    """Make the token that `wherry join` shows, and the line by which API servers know it."""
+    tokens, join = (
+        None if writer.missing(name) else read_text(writer.directory / name)
+        for name in (token_files.TOKENS, token_files.JOIN)
+    )
+    fresh = f"{secrets.token_hex(3)}.{secrets.token_hex(8)}"
+    for name, text in token_files.complete(tokens, join or "", ca.certificate, fresh).items():
+        writer.write(name, text.encode(), PRIVATE)
+
+
+def _hosts(certificate: Path) -> tuple[str, ...]:
+    try:
+        return hosts(certificate.read_bytes())
+    except (FileNotFoundError, ValueError):
+        return ()
+
+
+def _kubeconfig(writer: _Writer, cluster: Cluster, ca: KeyPair) -> None:
+    """Make the administrator's kubeconfig, or let it follow address, port and certificate."""
+    path, pki = writer.directory / "admin.kubeconfig", writer.directory / "pki"
+    before = read_text(path) if path.exists() else ""
+    server = cluster.masters[0].address if cluster.masters else "127.0.0.1"
+    access = Access(
+        server=f"https://{server}:{cluster.port}",
+        ca=ca.certificate,
+        certificate=(pki / "admin.crt").read_bytes(),
+        key=(pki / "admin.key").read_bytes(),
+    )
+    try:
+        config = Kubeconfig(before)
+    except ValueError as error:
+        raise ConfigError(
+            f"cannot read {path}: {error}; remove it, and the next run writes a new one"
+        ) from error
+    if follow(config, access):
+        writer.write(path.name, config.format().encode(), PRIVATE)
+
+
+def parse_host(text: str) -> Host:
+    """Parse `NAME=ADDRESS`.
+
+    Raises:
+        ConfigError: it is not of that form, the address is not an IP address, or the name
+            not a DNS subdomain (RFC 1123), as that of a Node must be.
+    """
+    name, _, address = text.partition("=")
+    try:
+        ipaddress.ip_address(address)
+    except ValueError as error:
+        raise ConfigError(f"cannot read {text!r}: expected NAME=IP-ADDRESS") from error
+    if not _NAME.fullmatch(name) or len(name) > 253:
+        raise ConfigError(
+            f"{name!r} cannot be a node's name: it must consist of lower case letters, digits, '-' "
+            "and '.', and begin and end with a letter or digit"
+        )
+    return Host(name, address)
+
+
+def parse_san(text: str) -> str:
+    """Parse a value of `--tls-san`: an IP address or a DNS name, which may begin with `*.`.
+
+    Raises:
+        ConfigError: it is neither.
+    """
+    name = text.strip().lower()
+    try:
+        return str(ipaddress.ip_address(name))
+    except ValueError:
+        if _NAME.fullmatch(name.removeprefix("*.")) and len(name) <= 253:
+            return name
+    raise ConfigError(f"--tls-san: {text!r} is neither an IP address nor a DNS name")
+
+
+def parse_sans(given: Iterable[str]) -> tuple[str, ...]:
+    """Parse all values of `--tls-san`; one value may hold several, with commas between them."""
+    return tuple(parse_san(part) for value in given for part in value.split(","))

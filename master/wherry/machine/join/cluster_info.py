@@ -1,0 +1,90 @@
+"""The ConfigMap kube-public/cluster-info, ours or kubeadm's."""
+
+import base64
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import orjson
+import yaml
+
+from wherry.api.errors import (
+    ConfigError,
+    ForbiddenError,
+    NotFoundError,
+    StatusError,
+    UnauthorizedError,
+    UnavailableError,
+)
+from wherry.api.kinds import CONFIG_MAP
+from wherry.machine.rest import Address, Objects
+
+GRPC_PORT_KEY: Final = "wherry.io/grpc-port"
+_GRPC_PORT: Final = 6444
+
+
+class Server(Protocol):
+    """`wherry.machine.rest.RestServer`."""
+
+    address: Address
+    local_address: str
+
+    def unverified(self) -> Objects:
+        """See `RestServer`."""
+        ...
+
+    def by_token(self, ca: bytes, token: str) -> Objects:
+        """See `RestServer`."""
+        ...
+
+    def by_certificate(self, ca: bytes, certificate: Path, key: Path) -> Objects:
+        """See `RestServer`."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterInfo:
+    """What anonymous clients may read of a cluster: its authorities (PEM) and its gRPC port."""
+
+    ca: bytes
+    grpc_port: int
+
+
+async def cluster_info(server: Server) -> ClusterInfo:
+    """Read it from an unverified server: the caller checks the authority by the token's hash.
+
+    Raises:
+        ConfigError: the server has no such ConfigMap, or does not show it.
+        UnavailableError: no answer.
+    """
+    url = server.address.url
+    try:
+        raw = await server.unverified().get(CONFIG_MAP, "cluster-info", "kube-public")
+    except (NotFoundError, ForbiddenError, UnauthorizedError) as error:
+        raise ConfigError(
+            f"{url} does not say which cluster it is (ConfigMap kube-public/cluster-info): {error}"
+        ) from error
+    except StatusError as error:
+        raise UnavailableError(
+            f"{url} cannot read its store: {error}; check that a majority of the masters is up"
+        ) from error
+    try:
+        return read_cluster_info(orjson.loads(raw))
+    except ValueError as error:
+        raise ConfigError(f"{url}: cannot read kube-public/cluster-info: {error}") from error
+
+
+def read_cluster_info(info: dict[str, Any]) -> ClusterInfo:
+    """Read ConfigMap kube-public/cluster-info, ours or kubeadm's.
+
+    Raises:
+        ValueError: it is not as it should be.
+    """
+    try:
+        kubeconfig = yaml.safe_load(info["data"]["kubeconfig"])
+        [entry] = kubeconfig["clusters"]
+        ca = base64.b64decode(entry["cluster"]["certificate-authority-data"], validate=True)
+        annotations = info["metadata"].get("annotations") or {}
+        return ClusterInfo(ca, int(annotations.get(GRPC_PORT_KEY, _GRPC_PORT)))
+    except (KeyError, TypeError, AttributeError, yaml.YAMLError) as error:
+        raise ValueError(f"{type(error).__name__}: {error}") from error

@@ -1,0 +1,210 @@
+"""`wherry join TOKEN --role master`: everything that a further master needs before its first start.
+
+    1  cluster-info, read without trust; its authority must have the hash in the token
+    2  the token's Secret: the keys that masters share, encrypted under the token's last part
+    3  DIR/join.unfinished, the keys, and certificates that this machine issues to itself
+    4  the store's members: all must be up, and none have this name or address
+    5  cluster.yaml, machine.yaml; DIR/join.unfinished is removed
+
+`wherry up` then makes the store a learner and, when it has everything, a voter (`member.py`);
+it refuses to start while `join.unfinished` is there, for it would begin a cluster of its own.
+Every step writes the same files again, so a run that was killed is completed by the next one.
+"""
+
+import base64
+import errno
+import ipaddress
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import orjson
+
+from wherry.api.clock import Clock
+from wherry.api.errors import (
+    ConfigError,
+    ForbiddenError,
+    NotFoundError,
+    StatusError,
+    UnauthorizedError,
+    UnavailableError,
+)
+from wherry.api.kinds import SECRET
+from wherry.machine import machine_file
+from wherry.machine.certificates.pairs import Write
+from wherry.machine.init import PRIVATE, Cluster, initialise
+from wherry.machine.join.cluster_info import Server, cluster_info
+from wherry.machine.join.join_token import JoinToken, pinned
+from wherry.machine.join.master_files import CLUSTER, FIELD, PUBLIC, unseal
+from wherry.machine.join.name_check import refuse_taken_name
+from wherry.machine.layout import Host
+from wherry.machine.machine_file import JoinedMachine, format_machine, parse_machine
+from wherry.machine.masters import cluster_file
+from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
+from wherry.machine.masters.lists import UNFINISHED
+from wherry.machine.masters.membership import masters_of, why_not_join, why_unhealthy
+from wherry.machine.masters.stores import Stores
+from wherry.machine.ranges import SERVICE_CIDR
+from wherry.pki.node import why_no_node_name
+from wherry.pki.tls import TlsFiles
+from wherry.process.files import atomic_write, sync_directory
+
+OpenStores = Callable[[TlsFiles], Stores]
+
+
+class JoinMaster:
+    """Makes one machine a further master.
+
+    Args:
+        directory: Where everything is written.
+        server: A master.
+        token: From `wherry token create --role master`.
+        stores: Reaches the masters' stores with a certificate.
+        clock: When certificates begin.
+        write: Writes a file.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        server: Server,
+        token: JoinToken,
+        stores: OpenStores,
+        *,
+        clock: Clock,
+        write: Write = atomic_write,
+    ) -> None:
+        self._directory = directory
+        self._server = server
+        self._token = token
+        self._stores = stores
+        self._clock = clock
+        self._write = write
+
+    def complete(self, roles: Sequence[str], name: str, address: str) -> bool:
+        """Tell whether there is nothing to do; "" stands for the name or address that it has."""
+        machine = parse_machine(self._read(machine_file.FILE_NAME))
+        if machine is None or (self._directory / UNFINISHED).exists():
+            return False
+        wanted = (tuple(roles), name or machine.host.name, address or machine.host.address)
+        found = (machine.roles, machine.host.name, machine.host.address)
+        return found == wanted and self._is_pinned(self._read("pki/ca.crt"))
+
+    async def run(self, roles: Sequence[str], name: str, address: str = "") -> JoinedMachine:
+        """Become a master called `name`, reached at `address` (default: where we reach the server from).
+
+        Raises:
+            ConfigError: another cluster, a token that is not good (any more), a name or address
+                that is a master's, or masters that are down.
+            UnavailableError: no answer.
+        """
+        if why := why_no_node_name(name):
+            raise ConfigError(why)
+        info = await cluster_info(self._server)
+        ca = pinned(info.ca, self._token.ca_hash)
+        if "node" in roles and not self._read(f"pki/agent-{name}.crt"):
+            await refuse_taken_name(self._server.by_token(ca, self._token.bearer), name)
+        files = await self._shared(ca)
+        cluster = parse_cluster_file(files.pop(CLUSTER))
+        if cluster is None:
+            raise ConfigError(f"the token {self._token.ident} does not say where the masters are")
+        host = Host(name, _own(address or self._server.local_address))
+        self._keep(files)
+        self._issue(host, cluster)
+        masters = await self._admitted(host, cluster)
+        machine = JoinedMachine(host, (), tuple(roles), cluster.flags)
+        remembered = ClusterFile(masters, cluster.flags)
+        self._write(self._directory / cluster_file.FILE_NAME, format_cluster(remembered))
+        self._write(self._directory / machine_file.FILE_NAME, format_machine(machine))
+        (self._directory / UNFINISHED).unlink(missing_ok=True)
+        sync_directory(self._directory)
+        return machine
+
+    def _read(self, name: str) -> bytes:
+        try:
+            return (self._directory / name).read_bytes()
+        except FileNotFoundError:
+            return b""
+
+    def _is_pinned(self, ca: bytes) -> bool:
+        try:
+            return bool(ca) and bool(pinned(ca, self._token.ca_hash))
+        except ConfigError:
+            return False
+
+    async def _shared(self, ca: bytes) -> dict[str, bytes]:
+        """Fetch and decrypt the files that all masters share."""
+        ident, url = self._token.ident, self._server.address.url
+        api = self._server.by_token(ca, self._token.bearer)
+        again = "make a new one on a master: wherry token create --role master"
+        try:
+            raw = await api.get(SECRET, f"bootstrap-token-{ident}", "kube-system")
+        except UnauthorizedError as error:
+            raise ConfigError(
+                f"the cluster does not accept the token {ident}: it has expired, or is not this "
+                f"cluster's; {again}"
+            ) from error
+        except (NotFoundError, ForbiddenError) as error:
+            raise ConfigError(f"{url} has no keys for the token {ident}; {again}") from error
+        except StatusError as error:
+            raise UnavailableError(f"{url} cannot read its store: {error}") from error
+        secret: dict[str, Any] = orjson.loads(raw)
+        sealed = base64.b64decode((secret.get("data") or {}).get(FIELD, ""))
+        return unseal(sealed, bytes.fromhex(self._token.key), ident)
+
+    def _keep(self, files: Mapping[str, bytes]) -> None:
+        """Write the shared files; refuse a directory of another cluster."""
+        have = self._read("pki/ca.crt")
+        if have and not self._is_pinned(have):
+            raise ConfigError(
+                f"{self._directory} belongs to another cluster: remove it, or choose another --dir"
+            )
+        (self._directory / "pki").mkdir(parents=True, exist_ok=True, mode=0o700)
+        self._write(self._directory / UNFINISHED, b"'wherry join' has not finished here.\n")
+        for name, data in files.items():
+            if self._read(name) != data:
+                mode = 0o644 if name in PUBLIC else PRIVATE
+                self._write(self._directory / name, data, mode=mode)
+
+    def _issue(self, host: Host, cluster: ClusterFile) -> None:
+        """Issue this master's certificates, as `wherry up` does from then on."""
+        cidr = str(cluster.flags.get("service-cidr", SERVICE_CIDR))
+        port = cluster.ports["secure"]
+        initialise(Cluster(self._directory, (host,), (host,), cidr, port), now_s=self._clock.now())
+
+    async def _admitted(self, host: Host, cluster: ClusterFile) -> tuple[Host, ...]:
+        """Return all masters, this one included, if it can become one."""
+        pki = self._directory / "pki"
+        stores = self._stores(
+            TlsFiles(pki / "apiserver.crt", pki / "apiserver.key", pki / "ca.crt")
+        )
+        others = ClusterFile(
+            tuple(m for m in cluster.masters if m != host) or cluster.masters, cluster.flags
+        )
+        members, answering = await stores.members(others)
+        if why := why_not_join(members, host):
+            raise ConfigError(why)
+        if why := why_unhealthy(members, answering, host):
+            raise ConfigError(why)
+        masters = {master.name: master for master in masters_of(members)}
+        return tuple({**masters, host.name: host}.values())
+
+
+def _own(address: str) -> str:
+    """Return the address if this machine has it: its store and API server listen there.
+
+    Raises:
+        ConfigError: it does not.
+    """
+    family = socket.AF_INET6 if ipaddress.ip_address(address).version == 6 else socket.AF_INET
+    with socket.socket(family, socket.SOCK_STREAM) as attempt:
+        try:
+            attempt.bind((address, 0))
+        except OSError as error:
+            if error.errno == errno.EADDRNOTAVAIL:
+                raise ConfigError(
+                    f"this machine does not have the address {address}: choose another --address"
+                ) from error
+            raise
+    return address

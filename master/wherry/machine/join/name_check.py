@@ -1,0 +1,60 @@
+"""Refuses to join under the name of another node that is Ready."""
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Final
+
+import orjson
+
+from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError, UnauthorizedError
+from wherry.api.kinds import NODE
+from wherry.machine.certificates.obtain import PASSING, TIMEOUT_S
+from wherry.machine.rest import Objects
+
+RETRY_S: Final = 1.0
+
+
+async def refuse_taken_name(api: Objects, name: str, *, timeout_s: float = TIMEOUT_S) -> None:
+    """Refuse the name of a node that is alive, as kubeadm does.
+
+    A machine that joins again after it was installed anew gets in: its Node is no longer Ready.
+
+    Args:
+        api: Asked as who shows the join token.
+        name: Of the node.
+        timeout_s: How long to ask while the masters do not answer.
+
+    Raises:
+        ConfigError: a node of this name is Ready.
+        UnavailableError: no answer in time.
+    """
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + timeout_s
+    while True:
+        try:
+            node = orjson.loads(await api.get(NODE, name))
+        except (NotFoundError, UnauthorizedError, ForbiddenError):
+            return  # free; or we may not know: the request for a certificate says why
+        except PASSING:
+            if loop.time() > deadline_s:
+                raise
+            await asyncio.sleep(RETRY_S)
+        else:
+            if why := why_taken(node):
+                raise ConfigError(why)
+            return
+
+
+def why_taken(node: Mapping[str, Any]) -> str:
+    """Return why no other machine can have this Node's name, "" if one can."""
+    name, status = node["metadata"]["name"], node.get("status") or {}
+    ready = {"Ready": "True"}.items() <= {
+        condition["type"]: condition["status"] for condition in status.get("conditions") or ()
+    }.items()
+    if not ready:
+        return ""
+    addresses = [a["address"] for a in status.get("addresses") or () if a["type"] == "InternalIP"]
+    return (
+        f"a node {name} is Ready already, at {', '.join(addresses) or 'an unknown address'}: choose "
+        f"another --name or, if that machine is gone, delete its Node: kubectl delete node {name}"
+    )

@@ -1,0 +1,69 @@
+"""Completes `tokens.csv` and `join.token`; neither is lost because the other one is. Pure.
+
+    tokens.csv            join.token    what is written
+    has a join token      missing       join.token, with that token
+    has none              missing       a new token: a further line, and join.token
+    missing               there         tokens.csv, with its token
+    empty                 there         a new token: the old one may have been revoked
+    has lines             there         nothing: an administrator may have removed its line
+
+An empty `join.token` counts as missing.
+"""
+
+import re
+from contextlib import suppress
+from typing import Final
+
+from wherry.api.errors import ConfigError
+from wherry.machine.join.join_token import ca_fingerprint, parse_token, pinned
+
+TOKENS: Final = "tokens.csv"
+JOIN: Final = "join.token"
+_JOIN_ROW: Final = re.compile(
+    r'^[ "]*(([a-z0-9]{6})\.[a-z0-9]{16})[ ",;\t]+system:bootstrap:\2\b', re.MULTILINE
+)
+_DELIMITER: Final = re.compile(r"^[^#\s,;][^,;\t\n]*([,;\t])", re.MULTILINE)
+"""As the API server finds it: spreadsheets also save semicolons and tabs."""
+
+
+def complete(tokens: str | None, join: str, ca: bytes, fresh: str) -> dict[str, str]:
+    """Return the files to write, in an order that may be interrupted.
+
+    Args:
+        tokens: The text of `tokens.csv`, None if it is missing.
+        join: That of `join.token`, "" if it is missing.
+        ca: The authority's certificate, whose hash ends a join token.
+        fresh: A new token, ID.SECRET.
+    """
+
+    def whole(bearer: str) -> str:
+        return f"{bearer}.{ca_fingerprint(ca)}\n"
+
+    had = None
+    with suppress(ConfigError):
+        had = parse_token(join.strip())
+    if tokens is None and had is not None:
+        return {TOKENS: _row(had.bearer, ",")} | _rehashed(had.ca_hash, ca, whole(had.bearer))
+    if tokens is None or not tokens.strip():
+        return {JOIN: whole(fresh), TOKENS: _row(fresh, ",")}
+    if join.strip():
+        return _rehashed(had.ca_hash, ca, whole(had.bearer)) if had else {}
+    if found := _JOIN_ROW.search(tokens):
+        return {JOIN: whole(found[1])}
+    delimiter = _DELIMITER.search(tokens)
+    row = _row(fresh, delimiter[1] if delimiter else ",")
+    return {TOKENS: tokens.removesuffix("\n") + "\n" + row, JOIN: whole(fresh)}
+
+
+def _rehashed(ca_hash: str, ca: bytes, text: str) -> dict[str, str]:
+    """Return `join.token` as `text` if its hash is of a certificate that `ca` no longer holds."""
+    try:
+        pinned(ca, ca_hash)
+    except ConfigError:
+        return {JOIN: text}
+    return {}
+
+
+def _row(bearer: str, delimiter: str) -> str:
+    user = f"system:bootstrap:{bearer.partition('.')[0]}"
+    return delimiter.join((bearer, user, user, '"system:bootstrappers"')) + "\n"

@@ -1,0 +1,84 @@
+"""`last-start.json`: the flags with which `wherry up` ran last in a data directory.
+
+`wherry backup` saves them and the files that they name; `wherry status` reads them while nothing
+runs. `wherry up` itself never reads them.
+"""
+
+import logging
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+from click.core import ParameterSource
+
+from wherry.api.yaml_text import spell
+from wherry.machine import machine_file
+from wherry.machine.backup.contents import LAST_START, Flags, LastStart
+from wherry.machine.layout import Host
+from wherry.machine.masters.lists import read_masters
+from wherry.process.config_file import parse_config
+from wherry.process.files import atomic_write
+
+log = logging.getLogger(__name__)
+
+
+def write_last_start(directory: Path, host: Host, *, ready: bool) -> None:
+    """Record the flags of the running command.
+
+    A start that is not ready yet replaces no record: it may lack the flag that names the
+    encryption configuration, and fail for that reason.
+    """
+    path = directory / LAST_START
+    flags = {**_given(click.get_current_context()), "name": host.name, "address": host.address}
+    try:
+        if ready or not path.exists():
+            start = LastStart(flags, str(directory), str(Path.cwd()))
+            atomic_write(path, msgspec.json.encode(start), mode=0o600)
+    except OSError as error:
+        log.warning("backups will lack the flags of this start: %s: %s", path, error.strerror)
+
+
+def read_last_start(directory: Path) -> LastStart | None:
+    """Return the record; None if there is no readable one, as after an earlier release."""
+    try:
+        return msgspec.json.decode((directory / LAST_START).read_bytes(), type=LastStart)
+    except (OSError, msgspec.MsgspecError):
+        return None
+
+
+def known_start(directory: Path) -> LastStart:
+    """Return the record; without one, the flags that `cluster.yaml` and `machine.yaml` hold."""
+    if (recorded := read_last_start(directory)) is not None:
+        return recorded
+    flags: Flags = {flag: str(value) for flag, value in read_masters(directory).flags.items()}
+    values: dict[str, Any] = {}
+    with suppress(FileNotFoundError, ValueError):
+        data = (directory / machine_file.FILE_NAME).read_bytes()
+        values = parse_config(data, dict[str, Any], log.debug)
+    for flag, value in values.items():
+        if isinstance(value, list):
+            flags[flag] = [spell(each) for each in value]
+        elif value is not None:
+            flags[flag] = [spell(value)] if flag.endswith("-arg") else spell(value)
+    return LastStart(flags, str(directory), "/")
+
+
+def _given(context: click.Context) -> Flags:
+    flags: Flags = {}
+    for option in context.command.params:
+        name = option.name or ""
+        value = context.params.get(name)
+        if value is None or context.get_parameter_source(name) is ParameterSource.DEFAULT:
+            continue
+        flag = option.opts[0].lstrip("-")
+        if isinstance(value, tuple):
+            flags[flag] = [str(each) for each in value]
+        elif isinstance(value, Path):
+            flags[flag] = str(value.absolute())
+        elif option.metavar == "DURATION" and isinstance(value, int | float):
+            flags[flag] = f"{value}s"  # its callback has turned the text into seconds
+        else:
+            flags[flag] = value if isinstance(value, bool) else str(value)
+    return flags

@@ -1,0 +1,98 @@
+"""`machine.yaml`: defaults of `wherry up`, written by `wherry join`. Pure.
+
+Its keys are flags of `wherry up`. It is written last: where it is, joining was complete.
+"""
+
+import logging
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+import yaml
+
+from wherry.api.yaml_text import spell
+from wherry.machine.layout import Host
+from wherry.machine.plan import at
+from wherry.process.config_file import parse_config
+
+log = logging.getLogger(__name__)
+FILE_NAME = "machine.yaml"
+_HEAD = "# Written by 'wherry join': defaults of 'wherry up --data-dir' with this directory.\n"
+
+
+@dataclass(frozen=True, slots=True)
+class JoinedMachine:
+    """A machine of a cluster.
+
+    Attributes:
+        host: Who it is.
+        apiservers: gRPC doors (HOST:PORT) of the masters; a master asks its store for them.
+        roles: `node`, `master` or both.
+        flags: Further flags of `wherry up`: those that all masters have.
+    """
+
+    host: Host
+    apiservers: tuple[str, ...]
+    roles: tuple[str, ...] = ("node",)
+    flags: Mapping[str, str | int] = field(default_factory=dict)
+
+
+def format_machine(machine: JoinedMachine) -> bytes:
+    """Write the file."""
+    values: dict[str, Any] = {
+        "role": list(machine.roles),
+        "runtime": "cri",
+        "name": machine.host.name,
+        "address": machine.host.address,
+        **({"apiserver": list(machine.apiservers)} if machine.apiservers else {}),
+        **machine.flags,
+    }
+    return (_HEAD + yaml.safe_dump(values, sort_keys=False)).encode()
+
+
+def with_flag(data: bytes, flag: str, value: str) -> bytes:
+    """Return a complete file with one flag set."""
+    return (_HEAD + yaml.safe_dump({**_values(data), flag: value}, sort_keys=False)).encode()
+
+
+def parse_machine(data: bytes) -> JoinedMachine | None:
+    """Read the file; None where it is not there (b"") or is not ours."""
+    try:
+        values = _values(data)
+    except ValueError as error:
+        log.warning("%s is ignored: %s", FILE_NAME, error)
+        return None
+    doors, roles = values.pop("apiserver", []), values.pop("role", ["node"])
+    name, address = values.pop("name", ""), values.pop("address", "")
+    roles = [roles] if isinstance(roles, str) else roles
+    doors = [doors] if isinstance(doors, str) and ":" in doors else doors
+    if not name or not address or not isinstance(doors, list) or not isinstance(roles, list):
+        return None
+    if not doors and "master" not in roles:
+        return None
+    flags = {k: v for k, v in values.items() if k != "runtime" and isinstance(v, str | int)}
+    host = Host(spell(name), spell(address))
+    return JoinedMachine(host, tuple(map(spell, doors)), tuple(map(spell, roles)), flags)
+
+
+def _values(data: bytes) -> dict[str, Any]:
+    return parse_config(data, dict[str, Any], partial(log.warning, "%s: %s", FILE_NAME))
+
+
+def doors(addresses: Sequence[str], port: int, *, first: str) -> tuple[str, ...]:
+    """Return the gRPC doors of the masters at `addresses`, that at `first` leading.
+
+    Where no addresses are published (a master on loopback) `first` is all there is.
+    """
+    ordered = sorted(set(addresses), key=lambda a: (a != first, a)) or [first]
+    return tuple(at(a, port) for a in ordered)
+
+
+def addresses_of(endpoints: Mapping[str, Any]) -> list[str]:
+    """Return the addresses of an Endpoints object: for that of Service `kubernetes`, the masters."""
+    return [
+        entry["ip"]
+        for subset in endpoints.get("subsets") or ()
+        for entry in subset.get("addresses") or ()
+    ]

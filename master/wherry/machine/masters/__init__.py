@@ -1,0 +1,1 @@
+"""The list of masters, and this machine's membership in their store."""

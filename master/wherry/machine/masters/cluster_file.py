@@ -1,0 +1,64 @@
+"""`cluster.yaml`: the masters as the store knows them, and what all of them are started with. Pure.
+
+`wherry up` on a master keeps it current, so that the next start finds the others whatever its
+command line says, and `wherry token create` finds what a further master has to know.
+"""
+
+import logging
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+import msgspec
+import yaml
+
+from wherry.machine.layout import Host
+from wherry.machine.plan import PORTS, ports_from
+from wherry.process.config_file import parse_config
+
+log = logging.getLogger(__name__)
+FILE_NAME: Final = "cluster.yaml"
+_HEAD = "# Kept by 'wherry up' on a master: the masters, and flags that all of them have.\n"
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterFile:
+    """The content of `cluster.yaml`.
+
+    Attributes:
+        masters: All of them, this one included.
+        flags: Flags of `wherry up` that must be the same on every master, as `service-cidr`.
+    """
+
+    masters: tuple[Host, ...]
+    flags: Mapping[str, str | int] = field(default_factory=dict)
+
+    @property
+    def ports(self) -> dict[str, int]:
+        """Return the ports of every master, by name."""
+        first = self.flags.get("ports-from")
+        return dict(PORTS) if first is None else ports_from(int(first))
+
+
+def format_cluster(cluster: ClusterFile) -> bytes:
+    """Write the file."""
+    masters = {master.name: master.address for master in cluster.masters}
+    values = {"masters": masters, "flags": dict(cluster.flags)}
+    return (_HEAD + yaml.safe_dump(values, sort_keys=False)).encode()
+
+
+class _File(msgspec.Struct):
+    masters: dict[str, str]
+    flags: dict[str, str | int]
+
+
+def parse_cluster_file(data: bytes) -> ClusterFile | None:
+    """Read the file; None where it is not there (b"") or is not ours, which is logged."""
+    try:
+        file = parse_config(data, _File, partial(log.warning, "%s: %s", FILE_NAME))
+    except ValueError as error:
+        if data:
+            log.warning("%s is ignored: %s", FILE_NAME, error)
+        return None
+    return ClusterFile(tuple(Host(*master) for master in file.masters.items()), file.flags)

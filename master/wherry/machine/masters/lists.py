@@ -1,0 +1,56 @@
+"""The files of a data directory that list the masters; written only when they change."""
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from wherry.client.endpoints import format_endpoints, parse_endpoints
+from wherry.machine.masters import cluster_file
+from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
+from wherry.machine.plan import Machine
+from wherry.process.files import atomic_write
+
+UNFINISHED: Final = "join.unfinished"
+"""Exists while `wherry join --role master` runs; a start would then begin another cluster."""
+
+
+def read_masters(directory: Path) -> ClusterFile:
+    """Read `cluster.yaml`; it is empty on a new master."""
+    return parse_cluster_file(_read(directory / cluster_file.FILE_NAME)) or ClusterFile(())
+
+
+def write_masters(directory: Path, cluster: ClusterFile) -> None:
+    """Write `cluster.yaml`."""
+    write_changed(directory / cluster_file.FILE_NAME, format_cluster(cluster))
+
+
+def write_lists(machine: Machine, learned: Sequence[str] = ()) -> None:
+    """Write the files from which a machine's processes read the addresses of the masters.
+
+    Args:
+        machine: With the masters, or the API servers, as they are now.
+        learned: API servers that are to stand before those.
+    """
+    doors = tuple(dict.fromkeys((*learned, *machine.doors)))
+    write_changed(machine.api_servers, format_endpoints(doors))
+    if "master" in machine.roles and not machine.ephemeral:
+        write_changed(machine.stores_file, format_endpoints(machine.other_stores))
+
+
+def read_api_servers(machine: Machine) -> list[str]:
+    """Return the API servers that were written last."""
+    return parse_endpoints(_read(machine.api_servers).decode(errors="replace"))
+
+
+def _read(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        return b""
+
+
+def write_changed(path: Path, data: bytes) -> None:
+    """Write a file unless it has this content, so that a start needs no room on the disk."""
+    if not path.exists() or _read(path) != data:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        atomic_write(path, data)

@@ -1,0 +1,164 @@
+"""Keeps a master's store a member: adds it as a learner, then promotes it.
+
+    look at the members -> `masters.next_step` -> change them, or remember them -> look again
+
+What is remembered goes into `cluster.yaml` and into the list of API servers that the processes of
+this machine follow. The local store is asked first, which costs nothing while nothing changes.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Final, Protocol
+
+from wherry.api.errors import ConfigError, UnavailableError
+from wherry.client.backoff import Backoff
+from wherry.machine.layout import Host
+from wherry.machine.masters.membership import Standing, masters_of, moved, next_step
+from wherry.store.members.membership import NOT_IN_SYNC, Change, MemberError, MemberInfo
+
+log = logging.getLogger(__name__)
+LOOK_S: Final = 3.0
+"""How often the members are read, and so how soon a new master is noticed."""
+_SURE: Final = 3
+"""Reads without this member before it counts as removed: replacing its disk removes it briefly."""
+
+
+class Store(Protocol):
+    """The part of `StoreClient` that is about members."""
+
+    async def members(self, *, serializable: bool = False) -> tuple[MemberInfo, ...]:
+        """See `StoreClient`."""
+        ...
+
+    async def change_members(self, change: Change) -> tuple[MemberInfo, ...] | MemberError:
+        """See `StoreClient`."""
+        ...
+
+    async def close(self) -> None:
+        """See `StoreClient`."""
+        ...
+
+
+class Member:
+    """See the module.
+
+    Args:
+        host: This machine.
+        peer_port: Where its store listens for the others.
+        connect: Makes a client of the local store and of those of other masters.
+        remember: Is told the masters whenever they have changed.
+        new_disk: Tells whether the local store has never been a member.
+        rng: Jitter.
+    """
+
+    def __init__(
+        self,
+        host: Host,
+        peer_port: int,
+        masters: Sequence[Host],
+        *,
+        connect: Callable[[Sequence[Host]], Store],
+        remember: Callable[[Sequence[Host]], None],
+        new_disk: Callable[[], bool],
+        rng: Random,
+    ) -> None:
+        self._host = host
+        self._peer_port = peer_port
+        self._masters = tuple(masters)
+        self._connect = connect
+        self._remember = remember
+        self._new_disk = new_disk
+        self._backoff = Backoff(rng, first_s=0.3, most_s=LOOK_S)
+        self._missing = 0
+        self._said = ""
+        self.problem: str | None = None
+
+    async def run(self) -> None:
+        """Run until cancelled.
+
+        Raises:
+            ConfigError: this machine was removed from the masters.
+        """
+        while True:
+            store, masters = self._connect(self._masters), self._masters
+            try:
+                while True:
+                    wait_s = await self._step(store)
+                    if masters != self._masters:
+                        break
+                    await asyncio.sleep(wait_s)
+            finally:
+                await store.close()
+
+    async def _step(self, store: Store) -> float:
+        """Read the members, take one step, and return how long to wait."""
+        try:
+            members = await store.members(serializable=True)
+            await self._follow_address(store, members)
+            step = self._next(members)
+            if step is not Standing.VOTER:  # the local store may be behind
+                members = await store.members()
+                step = self._next(members)
+            if step is Standing.VOTER:
+                self._settle(members)
+                return LOOK_S
+            self._missing = self._missing + 1 if step is Standing.REMOVED else 0
+            if isinstance(step, Standing):
+                self._check_removed()
+                return self._backoff.next_s()
+            got = await store.change_members(step)
+        except UnavailableError as error:
+            self._say(f"the masters have no majority, or this one cannot reach them: {error}")
+            return self._backoff.next_s()
+        if got == NOT_IN_SYNC:
+            log.debug("%s", got)
+        elif isinstance(got, MemberError):
+            self._say(f"{self._host.name} is not a voter yet: {got.message}")
+        else:
+            self._backoff.reset()
+            log.info("changed the masters", extra={"change": str(step)})
+        return self._backoff.next_s()
+
+    async def _follow_address(self, store: Store, members: Sequence[MemberInfo]) -> None:
+        """Give a lone member its new address; among several that is the administrator's decision."""
+        change = moved(members, self._host, self._peer_port)
+        self.problem = None
+        if change is not None and len(members) == 1:
+            await store.change_members(change)
+        elif change is not None:
+            was = next(member.peer for member in members if member.id == change.id)
+            self.problem = (
+                f"the other masters look for {self._host.name} at {was}, but it listens at "
+                f"{change.peer}; start it with its former --address, or run on another master, "
+                "while a majority is up: "
+                f"wherry store member update {change.id:x} --peer-addr {change.peer} "
+                "--socket DATA-DIR/store.sock"
+            )
+
+    def _next(self, members: Sequence[MemberInfo]) -> Change | Standing:
+        return next_step(members, self._host, self._peer_port, new_disk=self._new_disk())
+
+    def _settle(self, members: Sequence[MemberInfo]) -> None:
+        # The processes of this machine reach it where it listens, whatever the members say.
+        masters = tuple(self._host if m.name == self._host.name else m for m in masters_of(members))
+        if masters != self._masters:
+            log.info("the masters are %s", ", ".join(m.name for m in masters))
+            self._masters = masters
+            self._remember(masters)
+        self._missing, self._said = 0, ""
+        self._backoff.reset()
+
+    def _check_removed(self) -> None:
+        if self._missing >= _SURE:
+            raise ConfigError(
+                f"{self._host.name} was removed from the masters; to bring it back remove its store "
+                "directory and start it again, to keep it away remove its data directory"
+            )
+
+    def _say(self, why: str) -> None:
+        """Log a problem once, not at each retry."""
+        if why != self._said:
+            self._said = why
+            log.warning("%s", why)

@@ -1,0 +1,144 @@
+"""The list of masters, and the steps that make this machine one of them. Pure.
+
+    not a member --AddMember--> learner --PromoteMember--> voter
+                                   ^ new disk: the leader does both (`store/raft/reconfigure.py`)
+
+The store's members are the truth. Flags of `wherry up` say with whom a cluster began; what
+`cluster.yaml` remembers wins over them once it knows of others.
+"""
+
+import ipaddress
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from enum import Enum
+
+from wherry.machine.layout import Host
+from wherry.machine.plan import at
+from wherry.store.members.membership import AddMember, MemberInfo, PromoteMember, UpdateMember
+
+
+class Standing(Enum):
+    """Results of `next_step` that need no change of the members."""
+
+    VOTER = "voter"
+    REMOVED = "removed"
+
+
+@dataclass(frozen=True, slots=True)
+class Known:
+    """The masters to start with; `joins`: a store with an empty disk must ask them, not begin."""
+
+    masters: tuple[Host, ...]
+    joins: bool
+
+
+def known_masters(given: Sequence[Host], remembered: Sequence[Host]) -> Known:
+    """Return the masters of the cluster.
+
+    Args:
+        given: By the command line; this machine alone if it says nothing.
+        remembered: By `cluster.yaml`; empty before the first start. If the command line names all
+            of them, the cluster began with those, and can begin with them again.
+    """
+    if {master.name for master in remembered} <= {master.name for master in given}:
+        return Known(tuple(given), joins=False)
+    if len(given) == len(remembered) == 1:  # a lone master, restored under another name
+        return Known(tuple(given), joins=False)
+    named = {master.name: master for master in given}  # addresses may have changed meanwhile
+    return Known(tuple(named.get(m.name, m) for m in remembered), joins=True)
+
+
+def masters_of(members: Sequence[MemberInfo]) -> tuple[Host, ...]:
+    """Return the masters that the store's members are; one that has not started yet has no name."""
+    named = [m for m in members if m.name and m.peer]
+    return tuple(sorted((Host(m.name, _host(m.peer)) for m in named), key=lambda h: h.name))
+
+
+def next_step(
+    members: Sequence[MemberInfo], host: Host, peer_port: int, *, new_disk: bool
+) -> AddMember | PromoteMember | Standing:
+    """Return the next change on the way to a voter, or that there is none.
+
+    Args:
+        members: As the cluster knows them now.
+        host: This machine.
+        peer_port: Where its store listens for the others.
+        new_disk: Its store has never been a member: who was one and is none was removed.
+    """
+    own = next((m for m in members if m.name == host.name), None)
+    own = own or next((m for m in members if m.peer == at(host.address, peer_port)), None)
+    if own is None:
+        wanted = AddMember(host.name, at(host.address, peer_port), learner=True)
+        return wanted if new_disk else Standing.REMOVED
+    return PromoteMember(own.id) if own.learner else Standing.VOTER
+
+
+def moved(members: Sequence[MemberInfo], host: Host, peer_port: int) -> UpdateMember | None:
+    """Return the change that gives this machine's member its present address, if it has another."""
+    own = next((m for m in members if m.name == host.name), None)
+    if own is None or not own.peer or _host(own.peer) == host.address:
+        return None
+    try:
+        ipaddress.ip_address(_host(own.peer))
+    except ValueError:
+        return None  # a DNS name, which may well lead here
+    return UpdateMember(own.id, at(host.address, peer_port))
+
+
+def why_not_join(members: Sequence[MemberInfo], host: Host) -> str:
+    """Say why a machine cannot become a master under its name and address, "" if it can.
+
+    Both may be a member's: then its disk is new, and it takes its place again.
+    """
+    for member in members:
+        address = _host(member.peer)
+        if member.name == host.name and address != host.address:
+            return (
+                f"{host.name} is a master already, at {address}: choose another --name, or remove "
+                f"that one first: wherry store member remove {member.id:x}"
+            )
+        if address == host.address and member.name not in ("", host.name):
+            return (
+                f"{host.address} is the address of master {member.name}: give this machine's own "
+                f"--address, or remove that one first: wherry store member remove {member.id:x}"
+            )
+    return ""
+
+
+def why_unhealthy(members: Sequence[MemberInfo], answering: Collection[str], host: Host) -> str:
+    """Say why no master can be added now, "" if one can.
+
+    The store adds a member only while all its voters are up: a new one must not make a majority
+    harder to reach. Only the machine's own former store may be silent: it comes back.
+
+    Args:
+        members: As the cluster, or one of its stores, knows them.
+        answering: Names of the members whose stores answer.
+        host: The machine that joins.
+    """
+    voters = [m for m in members if not m.learner]
+    silent = [m for m in voters if m.name not in answering or m.name == host.name]
+    up = len(voters) - len(silent)
+    names = ", ".join(f"{m.name or 'a member'} ({_host(m.peer)})" for m in silent)
+    if up <= len(voters) // 2:
+        return (
+            f"the masters have no majority: {up} of {len(voters)} answer, not {names}; start what is "
+            "down, or see 'The majority is lost for good' in docs/store.md"
+        )
+    others = [m for m in silent if m.name != host.name]
+    if not others:
+        return ""
+    names = ", ".join(f"{m.name or 'a member'} ({_host(m.peer)})" for m in others)
+    removes = "; ".join(f"wherry store member remove {m.id:x}" for m in others)
+    return (
+        f"{names} does not answer, and a master can only be added while all others are up: "
+        f"start it, or remove it for good: {removes}"
+    )
+
+
+def _host(peer: str) -> str:
+    host = peer.rpartition(":")[0].removeprefix("[").removesuffix("]")
+    try:
+        return str(ipaddress.ip_address(host))
+    except ValueError:
+        return host

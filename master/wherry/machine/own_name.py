@@ -1,0 +1,73 @@
+"""The name of a machine in its cluster: that of its first start, whatever the host name becomes.
+
+The store's log, the Node and the certificates all carry the name. Under another one the store
+would refuse its log, and the agent would register a second Node.
+"""
+
+import logging
+from pathlib import Path
+
+from wherry.api.errors import ConfigError
+from wherry.machine.masters.lists import read_masters
+
+log = logging.getLogger(__name__)
+
+
+def own_name(directory: Path, given: str, host_name: str, address: str, *, master: bool) -> str:
+    """Return the name to start with.
+
+    Args:
+        directory: The data directory.
+        given: `--name`, or the name in `machine.yaml`; "" if there is none.
+        host_name: The default for a new directory.
+        address: `--address`.
+        master: Whether the machine is one.
+
+    Raises:
+        ConfigError: `given` is not the name that the store's log or the node's certificate has.
+    """
+    wanted = given or host_name
+    if master:
+        stored, likely = _of_master(directory, wanted, address)
+        remedy = "a master is renamed by replacing it (docs/masters.md)"
+    else:
+        stored = likely = _of_node(directory, wanted)
+        remedy = f"for a new node run 'wherry join' with --name {wanted}"
+    if given and stored not in ("", given):
+        raise ConfigError(
+            f"{directory} belongs to the machine {stored}, not to {given}: start it with "
+            f"--name {stored}; {remedy}"
+        )
+    if given or likely in ("", host_name):
+        return wanted
+    log.warning("the host name is %s; in the cluster this machine stays %s", host_name, likely)
+    return likely
+
+
+def _of_master(directory: Path, wanted: str, address: str) -> tuple[str, str]:
+    """Return the name in the store's log, and the one that the machine has most likely had."""
+    masters = read_masters(directory).masters
+    if wanted in {each.name for each in masters}:
+        return "", ""
+    stored = _in_store(directory / "store")
+    here = [each.name for each in masters if each.address == address or len(masters) == 1]
+    return stored, stored or next(iter(here), "")
+
+
+def _in_store(directory: Path) -> str:
+    if not directory.is_dir():
+        return ""
+    # Late: an ordinary start does not read the log, and `up` stays small while it runs.
+    from wherry.store.raft.record import identity
+    from wherry.store.tools.files import ReadOnly
+
+    try:
+        meta = identity(ReadOnly(directory))
+    except (ConfigError, OSError):
+        return ""  # the store says what is wrong with its log
+    return meta.member if meta else ""
+
+
+def _of_node(directory: Path, wanted: str) -> str:
+    names = [path.stem.removeprefix("agent-") for path in directory.glob("pki/agent-*.crt")]
+    return names[0] if len(names) == 1 and wanted not in names else ""

@@ -1,0 +1,356 @@
+"""Which processes one machine runs, and with which flags. Pure.
+
+    master    store, apiserver, scheduler, controller-manager
+    node      overlay, agent, proxy, dns           (with the cri runtime)
+    node      agent, standing for many nodes       (with the hollow runtime)
+
+Each process waits for what it needs by itself. Beside an API server, its clients are held back
+until that has answered once (`after`): they could do nothing yet, and would only take the
+cores that store and API server start on.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from wherry.machine.layout import Host
+from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, dns_addresses
+
+PORTS: Final = {
+    "secure": 6443,
+    "grpc": 6444,
+    "etcd": 2379,
+    "peer": 2380,
+    "store-rpc": 2381,
+    "store-health": 2382,
+    "apiserver-health": 6445,
+    "scheduler-health": 10259,
+    "controller-manager-health": 10257,
+    "agent": 10250,
+    "agent-health": 10248,
+    "overlay-health": 10254,
+    "proxy-health": 10256,
+    "dns-health": 10258,
+}
+"""Well-known ports, as Kubernetes and etcd use them."""
+
+
+_LISTENERS: Final = {
+    "store": ("etcd", "peer", "store-rpc"),
+    "apiserver": ("secure", "grpc"),
+    "agent": ("agent",),
+}
+"""What each process listens on besides its /readyz."""
+
+
+def ports_from(first: int) -> dict[str, int]:
+    """Return consecutive ports instead, so that clusters can stand side by side on a machine."""
+    return {name: first + offset for offset, name in enumerate(PORTS)}
+
+
+def at(host: str, port: int) -> str:
+    """Return HOST:PORT, an IPv6 address in brackets."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """The settings of `wherry up` for this machine and its cluster."""
+
+    host: Host
+    directory: Path
+    ports: dict[str, int]
+    roles: frozenset[str]
+    runtime: str = "hollow"
+    nodes: int = 1
+    ephemeral: bool = False
+    masters: tuple[Host, ...] = ()
+    apiservers: tuple[str, ...] = ()
+    """gRPC doors of the masters, of a machine that joined; then `masters` means nothing."""
+    joins: bool = False
+    """The store's other members exist: with an empty disk it asks them and begins no cluster."""
+    signs: bool = True
+    """The authority's key is here: the controller manager signs nodes' certificates."""
+    front_proxy: bool = False
+    """The certificate towards aggregated API servers is here."""
+    signing_duration: str = "8760h0m0s"
+    """How long they last."""
+    runtime_endpoint: str = "unix:///run/containerd/containerd.sock"
+    cluster_cidr: str = CLUSTER_CIDR
+    service_cidr: str = SERVICE_CIDR
+    ipv6_address: str = ""
+    """Of a node in a dual-stack cluster."""
+    sans: tuple[str, ...] = ()
+    """Further names and addresses of the API server, of a lone master."""
+    snapshots: tuple[str, ...] = ()
+    """Flags of the store about the snapshots that it saves."""
+    quota_backend_bytes: int | None = None
+    """None: the store's default."""
+    apiserver_flags: tuple[str, ...] = ()
+    """Further flags of the API server; they come last, so they win."""
+    manager_flags: tuple[str, ...] = ()
+    agent_flags: tuple[str, ...] = ()
+    proxy_flags: tuple[str, ...] = ()
+    """Further flags of the proxy."""
+    context: str = ""
+    """Name of the cluster's context in the user's kubeconfig, "" for none."""
+
+    @property
+    def pki(self) -> Path:
+        """Return where the certificates are."""
+        return self.directory / "pki"
+
+    @property
+    def manifests(self) -> Path:
+        """Return the directory whose files a master applies."""
+        return self.directory / "manifests"
+
+    @property
+    def is_worker(self) -> bool:
+        """Tell whether this is one node and no master: it has what `wherry join` writes."""
+        one = self.runtime == "cri" or bool(self.apiservers)
+        return "master" not in self.roles and one
+
+    @property
+    def doors(self) -> list[str]:
+        """Return the gRPC doors of the masters; a master prefers its own."""
+        masters = sorted(self.masters, key=lambda m: m != self.host)
+        return list(self.apiservers) or [at(m.address, self.ports["grpc"]) for m in masters]
+
+    @property
+    def other_stores(self) -> list[str]:
+        """Return where the other masters' stores serve API servers: for when the own one is down."""
+        port = self.ports["store-rpc"]
+        return [at(m.address, port) for m in self.masters if m != self.host]
+
+    @property
+    def stores_file(self) -> Path:
+        """Return the file with these, which `wherry up` keeps current."""
+        return self.directory / "stores"
+
+    @property
+    def api_servers(self) -> Path:
+        """Return the file with the doors, which `wherry up` keeps current."""
+        return self.directory / "apiservers"
+
+
+@dataclass(frozen=True, slots=True)
+class Planned:
+    """A process to run: arguments after `wherry`, and the port of its /readyz on loopback."""
+
+    name: str
+    arguments: tuple[str, ...]
+    health_port: int
+    after: tuple[str, ...] = ()
+    uses: tuple[str, ...] = ()
+    """Processes that are stopped after this one, besides those that it starts after."""
+
+
+def plan(machine: Machine) -> list[Planned]:
+    """Return the processes of this machine, in the order to start them."""
+    planned: list[Planned] = []
+    if "master" in machine.roles:
+        planned += [] if machine.ephemeral else [_store(machine)]
+        planned += [_apiserver(machine), *_deciders(machine)]
+    if "node" in machine.roles:
+        planned += [_hollow(machine)] if machine.runtime == "hollow" else _node(machine)
+    return planned
+
+
+def _planned(machine: Machine, name: str, flags: Sequence[str | int | Path]) -> Planned:
+    port = machine.ports[f"{name}-health"]
+    arguments = (name, *map(str, flags), "--health-port", str(port))
+    client = "master" in machine.roles and name not in ("store", "apiserver")
+    uses = ("store",) if name == "apiserver" and not machine.ephemeral else ()
+    return Planned(name, arguments, port, ("apiserver",) if client else (), uses)
+
+
+def _tls(machine: Machine, identity: str) -> list[str | Path]:
+    pki = machine.pki
+    return [
+        *("--ca-file", pki / "ca.crt"),
+        *("--cert-file", pki / f"{identity}.crt"),
+        *("--key-file", pki / f"{identity}.key"),
+    ]
+
+
+def _client(machine: Machine, identity: str) -> list[str | Path]:
+    """Flags of a client of the API servers, which follows their list as masters come and go."""
+    return ["--apiserver", f"file://{machine.api_servers}", *_tls(machine, identity)]
+
+
+def _store(machine: Machine) -> Planned:
+    ports, name = machine.ports, machine.host.name
+    address = machine.host.address
+    quota = machine.quota_backend_bytes
+    cluster = ",".join(f"{m.name}={at(m.address, ports['peer'])}" for m in machine.masters)
+    return _planned(
+        machine,
+        "store",
+        [
+            *("--name", name),
+            *("--data-dir", machine.directory / "store"),
+            *("--socket", machine.directory / "store.sock"),
+            *("--initial-cluster", cluster),
+            *(("--initial-cluster-state", "existing") if machine.joins else ()),
+            *("--listen-peer", f"{address}:{ports['peer']}"),
+            *("--listen-client-rpc", f"{address}:{ports['store-rpc']}"),
+            *("--listen-etcd", f"{address}:{ports['etcd']}"),
+            *machine.snapshots,
+            *(() if quota is None else (f"--quota-backend-bytes={quota}",)),
+            *_tls(machine, f"store-{name}"),
+        ],
+    )
+
+
+def _apiserver(machine: Machine) -> Planned:
+    pki, ports = machine.pki, machine.ports
+    stores = f"unix://{machine.directory / 'store.sock'},file://{machine.stores_file}"
+    front_proxy: list[str | Path] = [
+        *("--proxy-client-cert-file", pki / "front-proxy-client.crt"),
+        *("--proxy-client-key-file", pki / "front-proxy-client.key"),
+        *("--requestheader-client-ca-file", pki / "front-proxy-ca.crt"),
+        *("--requestheader-allowed-names", "front-proxy-client"),
+    ]
+    return _planned(
+        machine,
+        "apiserver",
+        [
+            *("--advertise-address", machine.host.address),
+            *("--bind-address", machine.host.address),
+            *("--secure-port", ports["secure"]),
+            *("--grpc-port", ports["grpc"]),
+            *("--store", "memory://" if machine.ephemeral else stores),
+            *("--service-cluster-ip-range", machine.service_cidr),
+            *("--cluster-cidr", machine.cluster_cidr),
+            *("--tls-cert-file", pki / "apiserver.crt"),
+            *("--tls-private-key-file", pki / "apiserver.key"),
+            *("--client-ca-file", pki / "ca.crt"),
+            *("--kubelet-client-certificate", pki / "apiserver-kubelet-client.crt"),
+            *("--kubelet-client-key", pki / "apiserver-kubelet-client.key"),
+            *("--token-auth-file", machine.directory / "tokens.csv"),
+            *("--service-account-signing-key-file", pki / "sa.key"),
+            *(front_proxy if machine.front_proxy else ()),
+            *machine.apiserver_flags,
+        ],
+    )
+
+
+def _deciders(machine: Machine) -> list[Planned]:
+    moved = sorted(set(machine.ports.values()) - set(PORTS.values()))
+    signing: list[str | Path] = [
+        *("--cluster-signing-cert-file", machine.pki / "ca.crt"),
+        *("--cluster-signing-key-file", machine.pki / "ca.key"),
+        *("--cluster-signing-duration", machine.signing_duration),
+    ]
+    return [
+        _planned(machine, "scheduler", _client(machine, "scheduler")),
+        _planned(
+            machine,
+            "controller-manager",
+            [
+                *_client(machine, "controller-manager"),
+                *("--kube-root-ca-file", machine.pki / "ca.crt"),
+                *("--service-account-private-key-file", machine.pki / "sa.key"),
+                *("--manifests", machine.manifests),
+                *(f"--service-lb-reserved-port={port}" for port in moved),
+                *(signing if machine.signs else ()),
+                *machine.manager_flags,
+            ],
+        ),
+    ]
+
+
+def _hollow(machine: Machine) -> Planned:
+    return _planned(
+        machine,
+        "agent",
+        [
+            *("--runtime", "hollow"),
+            *("--nodes", machine.nodes),
+            *("--node-name", machine.host.name),
+            *("--node-ip", machine.host.address),
+            *("--port", machine.ports["agent"]),
+            *("--root-dir", machine.directory / "agent"),
+            *_client(machine, _hollow_identity(machine)),
+            *machine.agent_flags,
+        ],
+    )
+
+
+def _hollow_identity(machine: Machine) -> str:
+    """Return the agent's certificate file; hollow nodes share one, unless the machine joined."""
+    return agent_identity(machine.host) if machine.apiservers else "hollow"
+
+
+def agent_identity(host: Host) -> str:
+    """Return the file name of an agent's certificate."""
+    return f"agent-{host.name}"
+
+
+def listeners(machine: Machine) -> list[tuple[str, str, int]]:
+    """Return (name, address, port) of all TCP ports that this machine's processes listen on."""
+    found: list[tuple[str, str, int]] = []
+    for planned in plan(machine):
+        names = _LISTENERS.get(planned.name, ())
+        found += [(name, machine.host.address, machine.ports[name]) for name in names]
+        found.append((f"{planned.name}-health", "127.0.0.1", planned.health_port))
+    return found
+
+
+def _node(machine: Machine) -> list[Planned]:
+    name, directory = machine.host.name, machine.directory
+    addresses = filter(None, (machine.host.address, machine.ipv6_address))
+    dns = dns_addresses(machine.service_cidr)
+    return [
+        _planned(
+            machine,
+            "overlay",
+            [
+                *("--node-name", name),
+                *("--public-ip", machine.host.address),
+                *(("--public-ipv6", machine.ipv6_address) if machine.ipv6_address else ()),
+                *("--state-dir", directory / "overlay"),
+                *_client(machine, agent_identity(machine.host)),
+            ],
+        ),
+        _planned(
+            machine,
+            "agent",
+            [
+                *("--runtime", "cri"),
+                *("--proxy-state-dir", directory / "proxy"),
+                *("--runtime-endpoint", machine.runtime_endpoint),
+                *("--node-name", name),
+                *("--node-ip", ",".join(addresses)),
+                *(f"--cluster-dns={address}" for address in dns[:1]),
+                *("--port", machine.ports["agent"]),
+                *("--root-dir", directory / "agent"),
+                *_client(machine, agent_identity(machine.host)),
+                *machine.agent_flags,
+            ],
+        ),
+        _planned(
+            machine,
+            "proxy",
+            [
+                *("--node-name", name),
+                *("--cluster-cidr", machine.cluster_cidr),
+                *("--service-cidr", machine.service_cidr),
+                *("--state-dir", directory / "proxy"),
+                *(f"--cluster-dns={address}" for address in dns),
+                *_client(machine, "proxy"),
+                *machine.proxy_flags,
+            ],
+        ),
+        _planned(
+            machine,
+            "dns",
+            [
+                *("--state-dir", directory / "dns"),
+                *(f"--listen={address}" for address in dns),
+                *_client(machine, "dns"),
+            ],
+        ),
+    ]

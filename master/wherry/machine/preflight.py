@@ -1,0 +1,190 @@
+"""Checks before `wherry up` starts anything, so that a wrong start ends with one sentence."""
+
+import errno
+import logging
+import os
+import socket
+from ipaddress import IPv6Address
+from typing import Final
+
+from wherry.api.errors import ConfigError
+from wherry.machine import machine_file
+from wherry.machine.layout import Host
+from wherry.machine.masters import cluster_file
+from wherry.machine.masters.lists import read_masters
+from wherry.machine.plan import Machine, listeners
+from wherry.machine.ranges import CLUSTER_CIDR, Ranges
+
+log = logging.getLogger(__name__)
+_OTHER_PORTS: Final = "choose other ports with --ports-from"
+_CONNECT_S: Final = 2.0
+
+
+def check(machine: Machine) -> None:
+    """Refuse settings that cannot work, and warn of those that do not work yet.
+
+    Raises:
+        ConfigError: says what is wrong and the way out.
+    """
+    if "master" not in machine.roles and not (machine.pki / "ca.crt").exists():
+        raise ConfigError(
+            f"{machine.pki / 'ca.crt'} is missing: this machine is no node of a cluster yet; "
+            "run 'wherry join TOKEN --server https://MASTER:6443' first"
+        )
+    if "master" in machine.roles and not machine.ephemeral:
+        check_master_files(machine)
+    check_ranges(machine)
+    check_ports(machine)
+    if "node" in machine.roles and machine.runtime == "cri":
+        if os.geteuid() != 0:
+            raise ConfigError(
+                "--runtime cri makes network interfaces and iptables rules: run it as root, or "
+                "choose --runtime hollow, which runs no containers"
+            )
+        if why := why_no_runtime(machine.runtime_endpoint):
+            # No refusal: after a boot it may come later, and a master does not need it.
+            log.warning("%s", why)
+
+
+def check_master_files(machine: Machine) -> None:
+    """Refuse to make anew what a master shares with others: it would begin a cluster of its own.
+
+    Raises:
+        ConfigError: names the file and where to get it.
+    """
+    directory = machine.directory
+    masters = read_masters(directory).masters
+    has_store = any((directory / "store").glob("*.wal"))
+    lost = [path for name in ("ca.crt", "sa.key") if not (path := machine.pki / name).exists()]
+    if len(masters) > 1 and lost:
+        raise ConfigError(f"{lost[0]} is missing: copy it from another master")
+    defaults = directory / machine_file.FILE_NAME
+    joined = defaults.exists() and defaults.read_bytes().startswith(b"# Written by 'wherry join'")
+    if joined and not masters and not has_store:
+        raise ConfigError(
+            f"{directory / cluster_file.FILE_NAME} and the store are missing or empty: copy that "
+            "file from another master; a machine that joined as a node is started with --role node"
+        )
+    if len(masters) == 1 and not has_store:
+        log.warning(
+            "%s holds no store, so the cluster starts empty; if it had objects, stop it and "
+            "restore them (docs/backup.md)",
+            directory,
+        )
+
+
+def why_no_address(machine: Machine) -> str | None:
+    """Return the problem of a machine that no longer has its address, None if it has it."""
+    with socket.socket() as attempt:
+        try:
+            attempt.bind((machine.host.address, 0))
+        except OSError as error:
+            if error.errno == errno.EADDRNOTAVAIL:
+                return f"{machine.host.address} is gone; {_other_address(machine)}"
+    return None
+
+
+def _other_address(machine: Machine) -> str:
+    change = (
+        "run 'wherry join' again with the new --address, and restart"
+        if machine.is_worker
+        else "start it with the new --address (docs/machines.md)"
+    )
+    return f"this machine does not have that address: give it back, or {change}"
+
+
+def check_ranges(machine: Machine) -> None:
+    """Refuse to start a master with other IP families than at its last start.
+
+    Raises:
+        ConfigError: names the flags of that start.
+    """
+    flags = read_masters(machine.directory).flags
+    if "service-cidr" not in flags or machine.ephemeral:
+        return
+    was = Ranges(str(flags.get("cluster-cidr", CLUSTER_CIDR)), str(flags["service-cidr"]))
+    if was.dual_stack != Ranges(machine.cluster_cidr).dual_stack:
+        raise ConfigError(
+            "dual stack cannot be switched on or off in an existing cluster: start it with "
+            f"--cluster-cidr {was.pods} --service-cidr {was.services}"
+        )
+    if was.pods != machine.cluster_cidr:
+        log.warning("--cluster-cidr was %s; pod IPs still follow NetworkConfig config", was.pods)
+
+
+def ipv6_address(given: str, host: Host, ranges: Ranges) -> str:
+    """Return a node's IPv6 address, "" without dual stack.
+
+    Raises:
+        ConfigError: it needs one and has none, or `given` cannot be used.
+    """
+    if not ranges.dual_stack:
+        if given:
+            raise ConfigError(
+                "--ipv6-address needs IPv6 ranges in --cluster-cidr and --service-cidr"
+            )
+        return ""
+    # Here: other clusters need not load pyroute2.
+    from wherry.host.addresses import ipv6_beside
+
+    found = given or ipv6_beside(host.address)
+    if not found:
+        raise ConfigError(
+            f"dual stack needs an IPv6 address on the interface of {host.address}: add one, or "
+            "name another interface's with --ipv6-address"
+        )
+    try:
+        return str(IPv6Address(found))
+    except ValueError as error:
+        raise ConfigError(f"--ipv6-address: {error}") from error
+
+
+def check_ports(machine: Machine) -> None:
+    """Refuse to start if another program listens on a port of this machine's processes.
+
+    Raises:
+        ConfigError: names the port, the process that would need it, and the way out.
+    """
+    ways_out = {
+        errno.EADDRINUSE: f"is another cluster running here? {_OTHER_PORTS}",
+        errno.EADDRNOTAVAIL: _other_address(machine),
+    }
+    for name, address, port in listeners(machine):
+        family = socket.AF_INET6 if ":" in address else socket.AF_INET
+        with socket.socket(family) as attempt:
+            attempt.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                attempt.bind((address, port))
+            except OSError as error:
+                raise ConfigError(
+                    f"cannot listen on {address}:{port} ({name}): {error.strerror}; "
+                    f"{ways_out.get(error.errno or 0, _OTHER_PORTS)}"
+                ) from error
+
+
+def parse_endpoint(text: str) -> str:
+    """Return a container runtime's endpoint as gRPC wants it; a path alone is enough.
+
+    Raises:
+        ConfigError: it is no Unix socket.
+    """
+    path = text.removeprefix("unix:").removeprefix("//")
+    if not path.startswith("/"):
+        raise ConfigError(
+            f"--runtime-endpoint {text!r}: expected a socket as unix:///run/containerd/containerd.sock"
+        )
+    return f"unix://{path}"
+
+
+def why_no_runtime(endpoint: str) -> str:
+    """Return why a container runtime does not answer, "" if it does."""
+    with socket.socket(socket.AF_UNIX) as attempt:
+        attempt.settimeout(_CONNECT_S)
+        try:
+            attempt.connect(endpoint.removeprefix("unix://"))
+        except OSError as error:
+            return (
+                f"no container runtime answers at {endpoint} ({error.strerror or error}): pods wait "
+                "until one does; is containerd installed and running? or give its --runtime-endpoint"
+            )
+    return ""
