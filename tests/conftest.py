@@ -7,8 +7,9 @@ new ones do. `real_loop` runs a test on asyncio's loop and on uvloop.
 
 import os
 
-from event_loops import real_loop as real_loop
 from hypothesis import HealthCheck, settings
+
+from support.event_loops import real_loop as real_loop
 
 settings.register_profile(
     "wherry",

@@ -12,9 +12,9 @@ from pathlib import Path
 from random import SystemRandom
 
 from _report import cpu_s, rss_mb
-from ports import claim
 
 from lablib.chaos.rest import Connection
+from support.ports import claim
 from wherry.client.grpc_api import GrpcApi
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import KeyPair, Subject

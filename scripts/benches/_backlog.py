@@ -13,7 +13,8 @@ from typing import Any
 from _api_load import PODS, ask, pod
 from _api_server import LOCALHOST, Servers
 from _report import rss_mb
-from ports import claim
+
+from support.ports import claim
 
 NODES = "/api/v1/nodes"
 CLIENTS = 16

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from _report import Report
-from netns_lab import Place, lab
-from overlay_hosts import pod_network
 
+from support.network.netns_lab import Place, lab
+from support.network.overlay_hosts import pod_network
 from wherry.api.objects import ObjectMeta
 from wherry.host.nft import NftCommand
 from wherry.host.policy_request import PodIdentity

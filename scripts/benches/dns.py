@@ -17,8 +17,8 @@ from random import Random
 import orjson
 import uvloop
 from _report import Report, cpu_s
-from ports import claim
 
+from support.ports import claim
 from wherry.api import kinds
 from wherry.client.fake import FakeApi
 from wherry.dns.answer import Rcode, Type, name_of

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import uvloop
 from _report import Report
-from ingress_rig import change_under_load, ingress_rig
+
+from support.network.ingress_rig import change_under_load, ingress_rig
 
 
 async def measure(report: Report, changes: int, others: int) -> None:

@@ -16,9 +16,9 @@ from pathlib import Path
 from statistics import median
 
 from _report import Report
-from netns_lab import Lab, Place, lab, sh
-from overlay_hosts import lease, programmed
 
+from support.network.netns_lab import Lab, Place, lab, sh
+from support.network.overlay_hosts import lease, programmed
 from wherry.host.iptables import IptablesCommand
 from wherry.overlay.kernel import NetlinkKernel
 from wherry.overlay.network import NetworkConfig, parse_network

@@ -20,8 +20,8 @@ from pathlib import Path
 import _policy
 import msgspec
 from _report import Report
-from netns_lab import Lab, Place, lab
 
+from support.network.netns_lab import Lab, Place, lab
 from wherry.api.objects import EndpointSlice, Service
 from wherry.host.file import DiskFile
 from wherry.proxy.checkpoint import Checkpoint

@@ -19,8 +19,8 @@ from _backlog import place
 from _report import Report
 from _slices import ENDPOINTS, delays_ms
 from matplotlib.figure import Figure
-from schedule_objects import cluster, node, pod
 
+from support.objects.scheduling import cluster, node, pod
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.core import Bind, schedule
 from wherry.scheduler.equivalence import EquivalenceCache

@@ -7,10 +7,16 @@ from typing import Any
 
 import grpc
 import pytest
-from hollow_cluster import HollowCluster, until
-from kubectl_session import WEB, Session, both_ends, every_build
-from python_clients import CLIENT_MARKS, kr8s_api, kr8s_objects, lightkube, lightkube_core
 
+from support.clients.kubectl_session import WEB, Session, both_ends, every_build
+from support.clients.python_clients import (
+    CLIENT_MARKS,
+    kr8s_api,
+    kr8s_objects,
+    lightkube,
+    lightkube_core,
+)
+from support.clusters.hollow import HollowCluster, until
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub
 

@@ -5,7 +5,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from hollow_cluster import HollowCluster
+
+from support.clusters.hollow import HollowCluster
 
 pytestmark = pytest.mark.integration
 

@@ -3,10 +3,10 @@
 import gzip
 from pathlib import Path
 
-import oci_image
 import pytest
 from click.testing import CliRunner
 
+from support.agent import oci_image
 from wherry.cli.image import command
 
 pytestmark = pytest.mark.integration

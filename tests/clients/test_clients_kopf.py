@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from apiserver_pki import TestPki
-from hollow_cluster import HollowCluster, until
-from python_clients import CLIENT_MARKS
-from widgets import CRD, definition, version
+from support.apiserver.widgets import CRD, definition, version
+from support.clients.python_clients import CLIENT_MARKS
+from support.clusters.hollow import HollowCluster, until
+from support.pki.certificates import TestPki
 
 pytestmark = CLIENT_MARKS
 

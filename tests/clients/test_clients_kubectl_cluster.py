@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from hollow_cluster import HollowCluster, until
-from kubectl_session import Session, both_ends, every_build
-from lab_cluster import get
+
+from support.clients.kubectl_session import Session, both_ends, every_build
+from support.clusters.hollow import HollowCluster, until
+from support.clusters.lab import get
 
 pytestmark = pytest.mark.integration
 

@@ -4,8 +4,9 @@ import json
 import subprocess
 
 import pytest
-from hollow_cluster import until
-from kubectl_session import Session, both_ends, every_build
+
+from support.clients.kubectl_session import Session, both_ends, every_build
+from support.clusters.hollow import until
 
 pytestmark = pytest.mark.integration
 

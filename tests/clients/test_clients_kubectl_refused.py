@@ -1,7 +1,8 @@
 """What a person reads when the API server refuses: upstream's sentences, as kubectl prints them."""
 
 import pytest
-from kubectl_session import Session, both_ends
+
+from support.clients.kubectl_session import Session, both_ends
 
 pytestmark = pytest.mark.integration
 

@@ -7,9 +7,10 @@ own, with the files of `manifests/` beside them. `kubectl_transcript` says how t
 from pathlib import Path
 
 import pytest
-from hollow_cluster import HollowCluster
-from kubectl_files import lay_out
-from kubectl_session import Session, every_build, label
+
+from support.clients.kubectl_files import lay_out
+from support.clients.kubectl_session import Session, every_build, label
+from support.clusters.hollow import HollowCluster
 
 pytestmark = pytest.mark.integration
 

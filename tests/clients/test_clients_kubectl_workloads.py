@@ -4,7 +4,8 @@
 """
 
 import pytest
-from kubectl_session import WEB, Session, both_ends, every_build
+
+from support.clients.kubectl_session import WEB, Session, both_ends, every_build
 
 pytestmark = pytest.mark.integration
 

@@ -12,7 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import pytest
-from hollow_cluster import HollowCluster, until
+
+from support.clusters.hollow import HollowCluster, until
 
 pytestmark = pytest.mark.integration
 

@@ -16,9 +16,16 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 import pytest
-from hollow_cluster import HollowCluster, until
-from kubectl_session import Session, both_ends
-from python_clients import CLIENT_MARKS, asyncio_client, kubernetes, kubernetes_asyncio, pod
+
+from support.clients.kubectl_session import Session, both_ends
+from support.clients.python_clients import (
+    CLIENT_MARKS,
+    asyncio_client,
+    kubernetes,
+    kubernetes_asyncio,
+    pod,
+)
+from support.clusters.hollow import HollowCluster, until
 
 pytestmark = CLIENT_MARKS
 

@@ -6,8 +6,8 @@ import functools
 from typing import Any
 
 import pytest
-from hollow_cluster import HollowCluster, until
-from python_clients import (
+
+from support.clients.python_clients import (
     CLIENT_MARKS,
     asyncio_client,
     kr8s,
@@ -20,6 +20,7 @@ from python_clients import (
     lightkube_core,
     pod,
 )
+from support.clusters.hollow import HollowCluster, until
 
 pytestmark = CLIENT_MARKS
 

@@ -4,8 +4,9 @@ import importlib
 from typing import Any
 
 import pytest
-from hollow_cluster import until
-from python_clients import CLIENT_MARKS, kubernetes
+
+from support.clients.python_clients import CLIENT_MARKS, kubernetes
+from support.clusters.hollow import until
 
 pytestmark = CLIENT_MARKS
 

@@ -7,8 +7,8 @@ import threading
 from typing import Any
 
 import pytest
-from hollow_cluster import HollowCluster, until
-from python_clients import (
+
+from support.clients.python_clients import (
     CLIENT_MARKS,
     asyncio_client,
     kr8s_api,
@@ -19,6 +19,7 @@ from python_clients import (
     lightkube_core,
     pod,
 )
+from support.clusters.hollow import HollowCluster, until
 
 pytestmark = CLIENT_MARKS
 

@@ -1,7 +1,8 @@
 """The reader of transcripts itself: a check that passes whatever is printed is none."""
 
 import pytest
-from kubectl_transcript import Output, Step, parse
+
+from support.clients.kubectl_transcript import Output, Step, parse
 
 TABLE = "NAME   READY\nweb    1/1\napi    0/1\n"
 

@@ -11,7 +11,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
-from hollow_cluster import HollowCluster, hollow_cluster, until
+
+from support.clusters.hollow import HollowCluster, hollow_cluster, until
 
 pytestmark = pytest.mark.integration
 

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 import pytest
-from lab_cluster import Lab, running_lab
+
+from support.clusters.lab import Lab, running_lab
 
 
 @dataclass(frozen=True)

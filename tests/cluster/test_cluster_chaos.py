@@ -3,7 +3,8 @@
 import re
 
 import pytest
-from lab_cluster import ROOT, Lab, call
+
+from support.clusters.lab import ROOT, Lab, call
 
 pytestmark = pytest.mark.cluster
 

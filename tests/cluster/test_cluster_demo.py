@@ -4,7 +4,8 @@ import re
 from typing import Any
 
 import pytest
-from lab_cluster import Lab
+
+from support.clusters.lab import Lab
 
 pytestmark = pytest.mark.cluster
 

@@ -5,7 +5,8 @@ import secrets
 import subprocess
 
 import pytest
-from lab_cluster import LAB, Lab, Lines, until
+
+from support.clusters.lab import LAB, Lab, Lines, until
 
 pytestmark = pytest.mark.cluster
 

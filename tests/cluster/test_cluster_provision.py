@@ -10,14 +10,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from lab_cluster import ROOT, Kubectl, call, until
-from lab_machine import Machine, running_machine
 
 from lablib import bringup, cgroups, network, ranges, state, teardown
 from lablib.kubectl import debian_build, has_condition
 from lablib.layout import Layout
 from lablib.names import Host, Role, Runtime
 from lablib.processes import Processes
+from support.clusters.lab import ROOT, Kubectl, call, until
+from support.clusters.lab_machine import Machine, running_machine
 
 pytestmark = pytest.mark.cluster
 

@@ -5,10 +5,10 @@ import signal
 from pathlib import Path
 
 import pytest
-from lab_cluster import UP_S, Lab, call, running_lab, until
 
 from lablib import teardown
 from lablib.layout import CACHE
+from support.clusters.lab import UP_S, Lab, call, running_lab, until
 
 pytestmark = pytest.mark.cluster
 

@@ -8,9 +8,9 @@ from functools import partial
 from typing import Any
 
 import pytest
-from lab_cluster import Kubectl, Lab, get, until
 
 from lablib.kubectl import debian_build, others
+from support.clusters.lab import Kubectl, Lab, get, until
 
 pytestmark = pytest.mark.cluster
 

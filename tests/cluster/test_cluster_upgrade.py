@@ -12,8 +12,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-import released
-from lab_cluster import ROOT, UP_S, Lab, call
+
+from support import released
+from support.clusters.lab import ROOT, UP_S, Lab, call
 
 pytestmark = pytest.mark.cluster
 

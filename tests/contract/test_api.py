@@ -11,9 +11,9 @@ from typing import Any
 
 import orjson
 import pytest
-import registry_world
-import virtual_loop
 
+from support import virtual_loop
+from support.apiserver import registry_world
 from wherry.api import kinds
 from wherry.api.errors import (
     AlreadyExistsError,

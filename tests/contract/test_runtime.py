@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 import uvloop
-import virtual_loop
-from containerd_host import BUSYBOX, PAUSE, ContainerdHost
 
+from support import virtual_loop
+from support.agent.containerd_host import BUSYBOX, PAUSE, ContainerdHost
 from wherry.agent.cri import CriRuntime
 from wherry.agent.hollow import HollowRuntime
 from wherry.agent.hollow_life import EXIT_CODE, OOM, RUN_SECONDS

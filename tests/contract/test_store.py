@@ -6,11 +6,11 @@ from collections.abc import Awaitable, Callable
 from random import Random
 
 import pytest
-import store_process
 import uvloop
-from store_world import StoreWorld
-from virtual_loop import VirtualClock, run
 
+from support.store.real import process as store_process
+from support.store.world import StoreWorld
+from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import TooLargeError
 from wherry.store.kv import (
     CompactedError,

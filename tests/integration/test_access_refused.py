@@ -16,10 +16,10 @@ from urllib.parse import parse_qsl
 import orjson
 import pytest
 import uvloop
-from apiserver_pki import TestPki
-from apiserver_world import Running, running_apiserver
-from oidc_provider import Provider
 
+from support.apiserver.oidc_provider import Provider
+from support.apiserver.world import Running, running_apiserver
+from support.pki.certificates import TestPki
 from wherry.agent.static.manifest import static_pod
 from wherry.agent.static.mirror import mirror_of
 from wherry.api import kinds

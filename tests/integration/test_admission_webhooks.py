@@ -11,11 +11,19 @@ from typing import Any
 import orjson
 import pytest
 import uvloop
-from apiserver_pki import TestPki
-from apiserver_world import running_apiserver
-from extension_server import SERVICE, Agent, Json, serve_as_pod, server_tls, serving, until
-from registry_world import ADMIN
 
+from support.apiserver.extension_server import (
+    SERVICE,
+    Agent,
+    Json,
+    serve_as_pod,
+    server_tls,
+    serving,
+    until,
+)
+from support.apiserver.registry_world import ADMIN
+from support.apiserver.world import running_apiserver
+from support.pki.certificates import TestPki
 from wherry.api import kinds
 from wherry.api.errors import (
     ConflictError,

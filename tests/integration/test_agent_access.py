@@ -4,7 +4,8 @@ import http.client
 from contextlib import closing
 
 import pytest
-from hollow_cluster import HollowCluster, until
+
+from support.clusters.hollow import HollowCluster, until
 
 pytestmark = pytest.mark.integration
 RBAC = "/apis/rbac.authorization.k8s.io/v1"

@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 import pytest
 import uvloop
-from agent_objects import pod, running
 
+from support.objects.agent import pod, running
 from wherry.agent.hooks import run_hook
 from wherry.agent.lifecycle_views import LifecycleHandler, Probe
 from wherry.agent.probe_runner import LinuxProbeRunner

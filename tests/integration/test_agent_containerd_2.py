@@ -5,10 +5,10 @@ import re
 import subprocess
 
 import pytest
-from agent_objects import phase
-from containerd_host import BUSYBOX, PAUSE
-from containerd_world import Play, World, container
 
+from support.agent.containerd_host import BUSYBOX, PAUSE
+from support.agent.containerd_world import Play, World, container
+from support.objects.agent import phase
 from wherry.agent.isolation.plugin import ROOT_IDS
 from wherry.agent.pod_plugin import ContainerEdits, PodPlugin
 from wherry.api.kinds import SECRET

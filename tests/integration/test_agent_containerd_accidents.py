@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from agent_objects import ready
-from containerd_world import Play, World, settled
 
+from support.agent.containerd_world import Play, World, settled
+from support.objects.agent import ready
 from wherry.agent.eviction.evictor import EvictionPolicy
 from wherry.agent.node_resources import ResourceSettings
 from wherry.api.kinds import EVENT, NODE, POD

@@ -4,10 +4,10 @@ import re
 from pathlib import Path
 
 import pytest
-from agent_objects import phase, ready
-from containerd_host import BUSYBOX
-from containerd_world import Play, World, settled, waiting
 
+from support.agent.containerd_host import BUSYBOX
+from support.agent.containerd_world import Play, World, settled, waiting
+from support.objects.agent import phase, ready
 from wherry.agent.isolation.plugin import has_apparmor
 from wherry.api.kinds import CONFIG_MAP, EVENT, NODE, POD, RUNTIME_CLASS
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import orjson
 import pytest
-from agent_objects import phase, ready
-from containerd_world import FOREVER, Json, Play, World, container, settled, waiting
 
+from support.agent.containerd_world import FOREVER, Json, Play, World, container, settled, waiting
+from support.objects.agent import phase, ready
 from wherry.api.kinds import CONFIG_MAP, POD, SECRET, SERVICE
 
 pytestmark = [pytest.mark.containerd, pytest.mark.integration, pytest.mark.netns]

@@ -5,10 +5,10 @@ import base64
 
 import orjson
 import pytest
-from agent_objects import phase, ready
-from containerd_host import BUSYBOX
-from containerd_world import FOREVER, WITHIN_S, Json, Play, World, container, settled
 
+from support.agent.containerd_host import BUSYBOX
+from support.agent.containerd_world import FOREVER, WITHIN_S, Json, Play, World, container, settled
+from support.objects.agent import phase, ready
 from wherry.api.kinds import POD
 
 pytestmark = [pytest.mark.containerd, pytest.mark.integration, pytest.mark.netns]

@@ -6,10 +6,10 @@ import signal
 from pathlib import Path
 
 import pytest
-from agent_objects import phase, ready
-from containerd_host import ContainerdHost
-from containerd_world import FOREVER, Play, World, container, settled
 
+from support.agent.containerd_host import ContainerdHost
+from support.agent.containerd_world import FOREVER, Play, World, container, settled
+from support.objects.agent import phase, ready
 from wherry.agent.cri import CriRuntime
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import CONFIG_MAP, POD, SERVICE

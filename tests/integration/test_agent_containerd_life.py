@@ -3,10 +3,10 @@
 import os
 
 import pytest
-from agent_objects import phase, ready
-from containerd_host import BUSYBOX
-from containerd_world import FOREVER, Json, Play, World, container, settled, waiting
 
+from support.agent.containerd_host import BUSYBOX
+from support.agent.containerd_world import FOREVER, Json, Play, World, container, settled, waiting
+from support.objects.agent import phase, ready
 from wherry.api.kinds import NODE, POD
 
 pytestmark = [pytest.mark.containerd, pytest.mark.integration, pytest.mark.netns]

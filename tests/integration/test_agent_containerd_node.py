@@ -7,13 +7,13 @@ import tarfile
 from contextlib import closing
 from pathlib import Path
 
-import oci_image
 import pytest
-from agent_objects import phase, ready
-from containerd_host import BUSYBOX
-from containerd_world import FOREVER, Play, World, container, settled, waiting
-from virtual_loop import until
 
+from support.agent import oci_image
+from support.agent.containerd_host import BUSYBOX
+from support.agent.containerd_world import FOREVER, Play, World, container, settled, waiting
+from support.objects.agent import phase, ready
+from support.virtual_loop import until
 from wherry.agent.registries.node import RegistryFlags
 from wherry.api.kinds import POD, SECRET
 from wherry.explain.server import Access, Server

@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from containerd_world import Play, World, container, settled, waiting
 
+from support.agent.containerd_world import Play, World, container, settled, waiting
 from wherry.agent import policy_gate
 from wherry.host.policy_request import CHECKPOINT, ENFORCED, PolicyRequest
 from wherry.proxy.policy.server import serve

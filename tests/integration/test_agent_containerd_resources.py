@@ -10,12 +10,12 @@ from typing import Any
 
 import orjson
 import pytest
-from agent_objects import phase, ready
-from containerd_host import BUSYBOX, PAUSE
-from containerd_world import Json, Play, World, container, settled
-from device_plugin import RESOURCE, serving
 from prometheus_client.parser import text_string_to_metric_families
 
+from support.agent.containerd_host import BUSYBOX, PAUSE
+from support.agent.containerd_world import Json, Play, World, container, settled
+from support.agent.device_plugin import RESOURCE, serving
+from support.objects.agent import phase, ready
 from wherry.agent.resource_flags import ResourceFlags
 from wherry.agent.stats.kernel import KernelCounters
 from wherry.api.kinds import POD

@@ -5,9 +5,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from agent_objects import phase
-from containerd_world import Play, World, settled, waiting
 
+from support.agent.containerd_world import Play, World, settled, waiting
+from support.objects.agent import phase
 from wherry.agent import netns
 from wherry.agent.mounts import LinuxMounter
 from wherry.api.kinds import CONFIG_MAP

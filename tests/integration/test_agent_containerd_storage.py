@@ -10,11 +10,11 @@ import grpc
 import orjson
 import pytest
 import yaml
-from agent_objects import phase
-from containerd_host import BUSYBOX, ContainerdHost
-from containerd_world import FOREVER, MortalApi, Play, World, settled
-from storage_story import CLAIM, VOLUME, Json, Masters, claim_spec, masters
 
+from support.agent.containerd_host import BUSYBOX, ContainerdHost
+from support.agent.containerd_world import FOREVER, MortalApi, Play, World, settled
+from support.controllers.storage_story import CLAIM, VOLUME, Json, Masters, claim_spec, masters
+from support.objects.agent import phase
 from wherry.agent.mounts import LinuxMounter
 from wherry.agent.projection import MountError
 from wherry.agent.storage import tree

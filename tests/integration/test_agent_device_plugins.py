@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from agent_objects import pod
-from containerd_world import settled
-from device_plugin import RESOURCE, register, serving
 
+from support.agent.containerd_world import settled
+from support.agent.device_plugin import RESOURCE, register, serving
+from support.objects.agent import pod
 from wherry.agent.configure import pod_ref
 from wherry.agent.devices.allocator import DeviceAllocator
 from wherry.agent.pod_plugin import PrepareError

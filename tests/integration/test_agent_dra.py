@@ -12,10 +12,10 @@ from typing import Any
 import grpc
 import orjson
 import pytest
-from agent_objects import pod, ready
-from claim_objects import DRIVER, uses
-from containerd_world import Play, World, container, settled, waiting
 
+from support.agent.containerd_world import Play, World, container, settled, waiting
+from support.objects.agent import pod, ready
+from support.objects.claims import DRIVER, uses
 from wherry.agent.dra.claims import ResourceClaims
 from wherry.agent.dra.drivers import Drivers
 from wherry.agent.hollow import HollowRuntime

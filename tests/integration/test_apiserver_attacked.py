@@ -9,8 +9,18 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from apiserver_crowd import crowds
-from apiserver_victim import CLOCK, MAPS, PROMPT_S, TRIES, Victim, pause, status_of, victim_in
+
+from support.apiserver.crowd import crowds
+from support.apiserver.victim import (
+    CLOCK,
+    MAPS,
+    PROMPT_S,
+    TRIES,
+    Victim,
+    pause,
+    status_of,
+    victim_in,
+)
 
 pytestmark = pytest.mark.integration
 

@@ -13,11 +13,11 @@ import grpc.aio
 import orjson
 import pytest
 import uvloop
-from apiserver_pki import TestPki
-from apiserver_world import Running, running_apiserver
-from authority import Authority
-from renewed_files import renew
 
+from support.apiserver.world import Running, running_apiserver
+from support.pki.authority import Authority
+from support.pki.certificates import TestPki
+from support.pki.renewed_files import renew
 from wherry.agent.fleet import FleetConfig, HollowFleet
 from wherry.agent.node_object import LEASE_NAMESPACE, NodeIdentity
 from wherry.api.errors import NotFoundError

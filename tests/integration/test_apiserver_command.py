@@ -11,11 +11,11 @@ from http.client import HTTPSConnection
 from pathlib import Path
 
 import pytest
-from apiserver_pki import TestPki
-from hollow_cluster import until
-from ports import claim
-from renewed_files import renew
 
+from support.clusters.hollow import until
+from support.pki.certificates import TestPki
+from support.pki.renewed_files import renew
+from support.ports import claim
 from wherry.pki.certificates import create_ca, create_signing_key
 from wherry.pki.tls import client_context
 from wherry.process.clock import SystemClock

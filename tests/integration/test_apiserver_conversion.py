@@ -6,11 +6,11 @@ from pathlib import Path
 
 import orjson
 import pytest
-from apiserver_pki import TestPki
-from apiserver_world import running_apiserver
-from registry_world import ADMIN
-from widgets import CRD, V1, V2, definition, version
 
+from support.apiserver.registry_world import ADMIN
+from support.apiserver.widgets import CRD, V1, V2, definition, version
+from support.apiserver.world import running_apiserver
+from support.pki.certificates import TestPki
 from wherry.api.errors import InternalError
 from wherry.api.kinds import NAMESPACE
 from wherry.apiserver.registry.local_api import LocalApi

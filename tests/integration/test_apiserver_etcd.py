@@ -10,11 +10,11 @@ from typing import Any
 
 import orjson
 import pytest
-import store_process
-from apiserver_pki import TestPki
-from apiserver_world import running_apiserver
-from etcd_relay import Fault, Relay, relay
 
+from support.apiserver.world import running_apiserver
+from support.pki.certificates import TestPki
+from support.store.real import process as store_process
+from support.store.real.etcd_relay import Fault, Relay, relay
 from wherry.api.errors import (
     AlreadyExistsError,
     ExpiredError,

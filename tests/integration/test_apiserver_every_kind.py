@@ -9,15 +9,16 @@ from typing import Any
 
 import pytest
 import uvloop
-from apiserver_pki import TestPki
-from apiserver_world import Running, running_apiserver
-from every_kind import row_of, samples
-from kubectl_session import label, program
-from kubectl_transcript import Version
+
+from support.apiserver.world import Running, running_apiserver
+from support.clients.kubectl_session import label, program
+from support.clients.kubectl_transcript import Version
+from support.objects.every_kind import row_of, samples
+from support.pki.certificates import TestPki
 
 pytestmark = pytest.mark.integration
 
-EXPECTED = Path(__file__).parent.parent / "support" / "api_resources.txt"
+EXPECTED = Path(__file__).parent.parent / "support/objects/api_resources.txt"
 EXPLAINED_AT_ONCE = 2
 BY_DEAD_VERSIONS = {
     (1, 20): {"CronJob", "PodDisruptionBudget", "EndpointSlice"},

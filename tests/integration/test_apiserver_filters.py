@@ -10,10 +10,10 @@ from typing import Any
 import aiohttp
 import orjson
 import pytest
-from apiserver_pki import TestPki
-from apiserver_world import Running, running_apiserver
-from virtual_loop import until
 
+from support.apiserver.world import Running, running_apiserver
+from support.pki.certificates import TestPki
+from support.virtual_loop import until
 from wherry.api.errors import ForbiddenError, TooManyRequestsError
 from wherry.api.kinds import NAMESPACE
 from wherry.apiserver.audit.log import AuditLog

@@ -12,9 +12,9 @@ from pathlib import Path
 import orjson
 import pytest
 import uvloop
-from apiserver_pki import TestPki
-from ports import claim
 
+from support.pki.certificates import TestPki
+from support.ports import claim
 from wherry.api.errors import ConfigError
 from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream
 from wherry.pki.certificates import identity

@@ -16,8 +16,9 @@ from random import Random
 import orjson
 import pytest
 import yaml
-from apiserver_victim import NO_WEBHOOKS, Victim, victim_in
-from openapi_requests import Asked, Document
+
+from support.apiserver.victim import NO_WEBHOOKS, Victim, victim_in
+from support.fuzz.openapi_requests import Asked, Document
 
 pytestmark = pytest.mark.integration
 EACH = int(os.environ.get("WHERRY_OPENAPI_REQUESTS", "4"))

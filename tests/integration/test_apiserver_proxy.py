@@ -4,7 +4,8 @@ import gzip
 from pathlib import Path
 
 import pytest
-from proxy_world import (
+
+from support.apiserver.proxy_world import (
     NAMESPACE,
     POD,
     POD_IP,
@@ -15,7 +16,7 @@ from proxy_world import (
     pod,
     service,
 )
-from scripted_server import NONSENSE
+from support.apiserver.scripted_server import NONSENSE
 
 pytestmark = pytest.mark.integration
 

@@ -4,8 +4,8 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from apiserver_pki import TestPki
-from proxy_world import (
+
+from support.apiserver.proxy_world import (
     HELLO,
     NAMESPACE,
     POD,
@@ -15,8 +15,8 @@ from proxy_world import (
     in_proxy_world,
     service,
 )
-from scripted_server import echoed
-
+from support.apiserver.scripted_server import echoed
+from support.pki.certificates import TestPki
 from wherry.pki.tls import server_context
 
 pytestmark = pytest.mark.integration

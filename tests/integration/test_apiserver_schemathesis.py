@@ -10,8 +10,9 @@ import subprocess
 from collections.abc import Iterator
 
 import pytest
-from apiserver_victim import NO_WEBHOOKS, Victim, victim_in
-from schemathesis_run import STREAMS, Schemathesis
+
+from support.apiserver.victim import NO_WEBHOOKS, Victim, victim_in
+from support.fuzz.schemathesis_run import STREAMS, Schemathesis
 
 pytestmark = pytest.mark.integration
 COVERAGE = ("--phases", "coverage")

@@ -7,10 +7,10 @@ from typing import Any
 import orjson
 import pytest
 import uvloop
-from http_answer import parse, refusal
-from rest_front import RestFront, running
-from scripted_server import NONSENSE, ScriptedServer, echoed
 
+from support.apiserver.http_answer import parse, refusal
+from support.apiserver.rest_front import RestFront, running
+from support.apiserver.scripted_server import NONSENSE, ScriptedServer, echoed
 from wherry.api.errors import (
     BadRequestError,
     ForbiddenError,

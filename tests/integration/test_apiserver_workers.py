@@ -9,11 +9,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-import store_process
-from apiserver_pki import TestPki
-from ports import claim
 
 from lablib.chaos.rest import Connection, NoAnswerError
+from support.pki.certificates import TestPki
+from support.ports import claim
+from support.store.real import process as store_process
 from wherry.pki.tls import client_context
 
 pytestmark = pytest.mark.integration

@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 import yaml
 from click.testing import CliRunner
-from encryption_files import IDENTITY, key, write_config
-from hollow_cluster import DOWN_S, READY, first_port, until
 
+from support.apiserver.encryption_files import IDENTITY, key, write_config
+from support.clusters.hollow import DOWN_S, READY, first_port, until
 from wherry.cli.main import wherry
 
 pytestmark = pytest.mark.integration

@@ -6,10 +6,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from apiserver_pki import TestPki
-from hollow_cluster import HollowCluster, until
-from kubectl_session import Session, both_ends
 
+from support.clients.kubectl_session import Session, both_ends
+from support.clusters.hollow import HollowCluster, until
+from support.pki.certificates import TestPki
 from wherry.apiserver.access.tokens import TokenConfig, TokenIssuer
 from wherry.process.clock import SystemClock
 

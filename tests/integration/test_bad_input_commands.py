@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
-from apiserver_pki import TestPki
-from hollow_cluster import HollowCluster, first_port, until
 
+from support.clusters.hollow import HollowCluster, first_port, until
+from support.pki.certificates import TestPki
 from wherry.cli.main import SUBCOMMANDS
 from wherry.machine.init import Cluster, initialise
 from wherry.machine.layout import Host

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from hollow_cluster import HollowCluster
+
+from support.clusters.hollow import HollowCluster
 
 pytestmark = pytest.mark.integration
 

@@ -4,8 +4,9 @@ from typing import Any
 
 import orjson
 import pytest
-from hollow_cluster import NODES, HollowCluster, until
-from kubectl_session import Session, both_ends, newest
+
+from support.clients.kubectl_session import Session, both_ends, newest
+from support.clusters.hollow import NODES, HollowCluster, until
 
 pytestmark = pytest.mark.integration
 

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import grpc
 import pytest
-from containerd_host import ContainerdHost
+
+from support.agent.containerd_host import ContainerdHost
 
 pytestmark = [pytest.mark.containerd, pytest.mark.integration, pytest.mark.netns]
 

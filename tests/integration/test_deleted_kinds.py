@@ -5,13 +5,13 @@ import gc
 from contextlib import closing
 from pathlib import Path
 
-import widgets
-from apiserver_pki import TestPki
-from apiserver_world import running_apiserver
-from grpc_door import in_loop
 from prometheus_client import CollectorRegistry, generate_latest
 
 from lablib.chaos.rest import Connection
+from support.apiserver import widgets
+from support.apiserver.grpc_listener import in_loop
+from support.apiserver.world import running_apiserver
+from support.pki.certificates import TestPki
 from wherry.kinds.custom.version import CustomVersion
 from wherry.pki.tls import client_context
 

@@ -8,12 +8,12 @@ from typing import Any
 
 import orjson
 import pytest
-from apiserver_pki import TestPki
-from grpc_door import client, config_map, doors, in_loop, secure_channel
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
-from verbs_stub import event
 
+from support.apiserver.grpc_listener import client, config_map, doors, in_loop, secure_channel
+from support.apiserver.verbs_stub import event
+from support.pki.certificates import TestPki
 from wherry.api.errors import (
     AlreadyExistsError,
     BadRequestError,

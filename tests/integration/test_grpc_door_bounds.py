@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock
 
 import grpc.aio
 import pytest
-from apiserver_pki import TestPki
-from grpc_door import client, config_map, doors, in_loop, secure_channel
 
+from support.apiserver.grpc_listener import client, config_map, doors, in_loop, secure_channel
+from support.pki.certificates import TestPki
 from wherry.api.errors import (
     BadRequestError,
     InvalidError,

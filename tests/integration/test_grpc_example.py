@@ -8,9 +8,9 @@ from random import Random
 import orjson
 import pytest
 import uvloop
-from apiserver_pki import TestPki
-from apiserver_world import Running, running_apiserver
 
+from support.apiserver.world import Running, running_apiserver
+from support.pki.certificates import TestPki
 from wherry.api.kinds import DEPLOYMENT, NAMESPACE, POD
 from wherry.client.grpc_api import GrpcApi
 

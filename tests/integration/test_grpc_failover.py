@@ -12,11 +12,11 @@ from pathlib import Path
 
 import orjson
 import pytest
-from apiserver_pki import TestPki
-from grpc_door import Door, client, config_map, doors, in_loop
-from ports import claim
-from verbs_stub import event
 
+from support.apiserver.grpc_listener import Door, client, config_map, doors, in_loop
+from support.apiserver.verbs_stub import event
+from support.pki.certificates import TestPki
+from support.ports import claim
 from wherry.api.errors import ServiceUnavailableError, UnavailableError
 from wherry.api.kinds import CONFIG_MAP
 from wherry.client.api import EventType
@@ -133,7 +133,7 @@ import asyncio, sys
 sys.path[:0] = {path!r}
 import uvloop
 from pathlib import Path
-from apiserver_pki import TestPki
+from support.pki.certificates import TestPki
 from wherry.apiserver.grpc import ClusterService, GrpcServer
 from wherry.apiserver.serving.metrics import Metrics
 from wherry.pki.tls import TlsFiles

@@ -7,11 +7,11 @@ from random import Random
 
 import grpc
 import pytest
-from apiserver_pki import TestPki
-from grpc_door import Door, config_map, doors, in_loop
-from renewed_files import renew
-from verbs_stub import event
 
+from support.apiserver.grpc_listener import Door, config_map, doors, in_loop
+from support.apiserver.verbs_stub import event
+from support.pki.certificates import TestPki
+from support.pki.renewed_files import renew
 from wherry.api.errors import UnauthorizedError
 from wherry.api.kinds import CONFIG_MAP
 from wherry.client.api import EventType, WatchEvent

@@ -5,9 +5,9 @@ from random import Random
 
 import grpc
 import pytest
-from apiserver_pki import TestPki
-from grpc_door import config_map, doors, in_loop, secure_channel
 
+from support.apiserver.grpc_listener import config_map, doors, in_loop, secure_channel
+from support.pki.certificates import TestPki
 from wherry.api.errors import AlreadyExistsError, ServiceUnavailableError, UnavailableError
 from wherry.api.kinds import CONFIG_MAP
 from wherry.client.grpc_api import GrpcApi

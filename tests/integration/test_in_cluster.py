@@ -12,11 +12,11 @@ from random import Random
 from typing import Any
 
 import pytest
-from hollow_cluster import HollowCluster, until
 from kubernetes import client as kubernetes
 from kubernetes.config import incluster_config
-from node_storage import node_storage
 
+from support.agent.node_storage import node_storage
+from support.clusters.hollow import HollowCluster, until
 from wherry.agent.checkpoint import DiskCheckpoint
 from wherry.agent.configure import PodSettings
 from wherry.agent.environment import NodeFacts

@@ -8,8 +8,8 @@ from contextlib import AsyncExitStack, closing
 import grpc
 import pytest
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
-from ingress_rig import CLOCK, change_under_load, ingress_rig, until
 
+from support.network.ingress_rig import CLOCK, change_under_load, ingress_rig, until
 from wherry.api import kinds
 from wherry.client.fake import FakeApi
 from wherry.ingress import views

@@ -8,10 +8,10 @@ from contextlib import aclosing, closing, contextmanager
 
 import pytest
 import uvloop
-from hollow_cluster import hollow_cluster, until
-from ports import claim
 
 from lablib.images.ingress import python_files
+from support.clusters.hollow import hollow_cluster, until
+from support.ports import claim
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, NotFoundError, UnavailableError
 from wherry.cli.ingress import IngressFlags

@@ -16,8 +16,8 @@ import pytest
 import yaml
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-from ingress_rig import CLOCK, Rig, ingress_rig, until
 
+from support.network.ingress_rig import CLOCK, Rig, ingress_rig, until
 from wherry.api import kinds
 from wherry.ingress.annotations import PREFIX
 from wherry.pki.certificates import create_ca, issue, sign

@@ -13,10 +13,10 @@ from typing import Any
 
 import orjson
 import pytest
-from hollow_cluster import HollowCluster, first_port, hollow_cluster, until
-from kubectl_session import both_ends, program
-from kubectl_transcript import Version
 
+from support.clients.kubectl_session import both_ends, program
+from support.clients.kubectl_transcript import Version
+from support.clusters.hollow import HollowCluster, first_port, hollow_cluster, until
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import NODE, SECRET, SERVICE
 from wherry.api.times import format_time

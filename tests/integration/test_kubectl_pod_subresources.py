@@ -4,8 +4,9 @@ import json
 import re
 
 import pytest
-from hollow_cluster import until
-from kubectl_session import Session, both_ends, every_build, newest
+
+from support.clients.kubectl_session import Session, both_ends, every_build, newest
+from support.clusters.hollow import until
 
 pytestmark = pytest.mark.integration
 

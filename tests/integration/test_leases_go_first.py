@@ -4,9 +4,9 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from apiserver_pki import TestPki
-from grpc_door import client, config_map, doors, in_loop
 
+from support.apiserver.grpc_listener import client, config_map, doors, in_loop
+from support.pki.certificates import TestPki
 from wherry.api.errors import ConflictError, UnavailableError
 from wherry.api.kinds import CONFIG_MAP, LEASE
 

@@ -7,8 +7,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from ports import claim_row
 
+from support.ports import claim_row
 from wherry.machine.plan import PORTS
 
 pytestmark = pytest.mark.integration

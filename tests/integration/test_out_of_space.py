@@ -15,14 +15,14 @@ from typing import Any
 import grpc
 import orjson
 import pytest
-import store_process
-import virtual_loop
-from apiserver_pki import TestPki
-from apiserver_world import running_apiserver
-from hollow_cluster import READY, HollowCluster, first_port, until
-from store_powerloss import sh, small_memory_disk
-from store_world import StoreWorld
 
+from support import virtual_loop
+from support.apiserver.world import running_apiserver
+from support.clusters.hollow import READY, HollowCluster, first_port, until
+from support.pki.certificates import TestPki
+from support.store.real import process as store_process
+from support.store.real.powerloss import sh, small_memory_disk
+from support.store.world import StoreWorld
 from wherry.api.errors import InsufficientStorageError, InternalError, ServiceUnavailableError
 from wherry.api.kinds import CONFIG_MAP, NAMESPACE, SERVICE
 from wherry.apiserver.refusal import StoreDiskError

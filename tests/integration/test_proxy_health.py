@@ -9,9 +9,9 @@ from random import Random
 from typing import Any
 
 import pytest
-from netns_lab import eventually
-from ports import claim
 
+from support.network.netns_lab import eventually
+from support.ports import claim
 from wherry.api import kinds
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile

@@ -11,11 +11,11 @@ from random import Random
 
 import pytest
 import uvloop
-from apiserver_pki import TestPki
-from apiserver_world import running_apiserver
-from hollow_cluster import HollowCluster, first_port, hollow_cluster, until
-from ports import claim
 
+from support.apiserver.world import running_apiserver
+from support.clusters.hollow import HollowCluster, first_port, hollow_cluster, until
+from support.pki.certificates import TestPki
+from support.ports import claim
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import NAMESPACE
 from wherry.client.grpc_api import GrpcApi

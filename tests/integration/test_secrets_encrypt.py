@@ -7,11 +7,11 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from apiserver_pki import TestPki
-from apiserver_world import running_apiserver
 from click.testing import CliRunner
-from encryption_files import IDENTITY, key, write_config
 
+from support.apiserver.encryption_files import IDENTITY, key, write_config
+from support.apiserver.world import running_apiserver
+from support.pki.certificates import TestPki
 from wherry.apiserver.encryption.config import Encryption
 from wherry.apiserver.encryption.store import TransformingStore
 from wherry.cli.main import wherry

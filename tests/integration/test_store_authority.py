@@ -4,10 +4,10 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from apiserver_pki import TestPki
-from ports import claim
-from renewed_files import renew
 
+from support.pki.certificates import TestPki
+from support.pki.renewed_files import renew
+from support.ports import claim
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.clock import SystemClock
 from wherry.store.rpc.net import Connection, Sockets

@@ -6,9 +6,9 @@ import signal
 from random import Random
 
 import pytest
-from store_process import Processes, cluster
-from store_recorder import TRIES, leader
 
+from support.store.real.process import Processes, cluster
+from support.store.real.recorder import TRIES, leader
 from wherry.store.kv import Put, Range
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets

@@ -7,10 +7,10 @@ import signal
 from random import Random
 
 import pytest
-from etcd_process import EtcdProcesses
-from ports import claim
-from store_recorder import recording
 
+from support.ports import claim
+from support.store.real.etcd_process import EtcdProcesses
+from support.store.real.recorder import recording
 from wherry.api.errors import UnavailableError
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put

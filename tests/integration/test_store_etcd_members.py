@@ -13,9 +13,9 @@ from typing import Any
 
 import grpc
 import pytest
-from store_process import ETCDCTL_PATIENT, PATIENT, CountedSockets, Processes
-from store_recorder import TRIES
 
+from support.store.real.process import ETCDCTL_PATIENT, PATIENT, CountedSockets, Processes
+from support.store.real.recorder import TRIES
 from wherry.api.errors import UnavailableError
 from wherry.pki.tls import client_context
 from wherry.process.clock import SystemClock

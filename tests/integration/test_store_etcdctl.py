@@ -11,8 +11,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 import pytest
-from hollow_cluster import until
-from store_process import ETCDCTL_PATIENT, Processes, cluster
+
+from support.clusters.hollow import until
+from support.store.real.process import ETCDCTL_PATIENT, Processes, cluster
 
 pytestmark = pytest.mark.integration
 

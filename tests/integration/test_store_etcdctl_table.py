@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from etcd_pair import Server, pair, told
-from store_process import ETCDCTL_PATIENT
 
+from support.store.real.etcd_pair import Server, pair, told
+from support.store.real.process import ETCDCTL_PATIENT
 from wherry.process.clock import SystemClock
 from wherry.wire.etcd import rpc_pb2
 

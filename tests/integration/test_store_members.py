@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from store_process import ETCDCTL_PATIENT, PATIENT, Processes
 
+from support.store.real.process import ETCDCTL_PATIENT, PATIENT, Processes
 from wherry.process.clock import SystemClock
 from wherry.store.kv import Put, Range
 

@@ -4,8 +4,8 @@ import asyncio
 import signal
 
 import pytest
-from store_process import Processes
 
+from support.store.real.process import Processes
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import Put, Range
 from wherry.store.rpc.client import StoreClient

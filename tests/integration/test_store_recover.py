@@ -11,9 +11,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from ports import claim
-from store_process import Processes, cluster
 
+from support.ports import claim
+from support.store.real.process import Processes, cluster
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import CompactedError, Put, Range
 from wherry.store.rpc.client import StoreClient

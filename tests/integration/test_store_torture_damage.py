@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-import store_process
-from store_process import Processes, cluster
-from store_recorder import TRIES, leader, recording
 
+from support.store.real import process as store_process
+from support.store.real.process import Processes, cluster
+from support.store.real.recorder import TRIES, leader, recording
 from wherry.store.kv import Put, Range
 from wherry.store.rpc.client import StoreClient
 
@@ -120,7 +120,7 @@ async def clocks(count: int) -> AsyncIterator[tuple[Processes, dict[str, Path]]]
     """
     processes = Processes(count, flags=("--election-timeout", "5000"))
     offsets = {name: processes.directory / f"{name}.offset" for name in processes.names}
-    program = str(Path(store_process.__file__).with_name("store_wall_clock.py"))
+    program = str(Path(store_process.__file__).with_name("wall_clock.py"))
     try:
         for name, offset in offsets.items():
             offset.write_text("0")

@@ -7,9 +7,9 @@ from random import Random
 
 import grpc
 import pytest
-from store_process import CountedSockets, Processes, cluster, write_pair
-from store_recorder import leader
 
+from support.store.real.process import CountedSockets, Processes, cluster, write_pair
+from support.store.real.recorder import leader
 from wherry.api.errors import UnavailableError
 from wherry.pki.certificates import issue
 from wherry.pki.subject import Subject

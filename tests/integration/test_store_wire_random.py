@@ -9,9 +9,9 @@ from random import Random
 from typing import Any, Final
 
 import pytest
-from etcd_pair import Server, asked, pair, told
 from google.protobuf.message import Message
 
+from support.store.real.etcd_pair import Server, asked, pair, told
 from wherry.wire.etcd.rpc_pb2 import (
     CompactionRequest,
     Compare,

@@ -6,7 +6,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from hollow_cluster import hollow_cluster
+
+from support.clusters.hollow import hollow_cluster
 
 pytestmark = [
     pytest.mark.integration,

@@ -13,9 +13,9 @@ from random import Random
 
 import pytest
 import uvloop
-from hollow_cluster import DOWN_S, READY, HollowCluster, first_port, until
-from ports import claim_row
 
+from support.clusters.hollow import DOWN_S, READY, HollowCluster, first_port, until
+from support.ports import claim_row
 from wherry.cli.up import _child
 from wherry.machine.certificates.watch import Peers
 from wherry.machine.layout import Host

@@ -10,11 +10,11 @@ from typing import Any
 import orjson
 import pytest
 import yaml
-from apiserver_pki import TestPki
-from apiserver_world import running_apiserver
 from click.testing import CliRunner
-from schedule_objects import node_object, pod_object
 
+from support.apiserver.world import running_apiserver
+from support.objects.scheduling import node_object, pod_object
+from support.pki.certificates import TestPki
 from wherry.api.errors import ConfigError, NotFoundError, UnavailableError
 from wherry.api.kinds import NAMESPACE, NODE, POD
 from wherry.apiserver.registry.local_api import LocalApi

@@ -13,15 +13,14 @@ import pytest
 
 pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
-SUPPORT = ROOT / "tests" / "support"
 LIMIT_S = 1800
 
 
-def tell(*arguments: str, story: str = "world_rollout.py") -> str:
-    roots = [SUPPORT, *(ROOT / r for r in ("proto", "master", "node", "overlay"))]
+def tell(*arguments: str, story: str = "rollout") -> str:
+    roots = [ROOT / r for r in ("tests", "proto", "master", "node", "overlay")]
     env = {**os.environ, "PYTHONHASHSEED": "0", "PYTHONPATH": os.pathsep.join(map(str, roots))}
     told = subprocess.run(
-        [sys.executable, str(SUPPORT / story), *arguments],
+        [sys.executable, "-m", f"support.world.{story}", *arguments],
         env=env,
         capture_output=True,
         text=True,
@@ -43,7 +42,7 @@ def test_a_rollout_converges_while_nodes_die_too(seeds: str) -> None:
 
 
 def test_jobs_count_each_pod_once_while_masters_die() -> None:
-    assert len(tell("1-2", story="world_jobs.py").splitlines()) == 2
+    assert len(tell("1-2", story="jobs").splitlines()) == 2
 
 
 def test_a_seed_tells_the_same_story_in_another_process() -> None:

@@ -1,10 +1,10 @@
 """A few seeds of `scripts/soak world`, and proof that its verdict notices a deletion and a loss."""
 
 import pytest
-import world_soak
-from world_rollout import BrokenPromiseError
-from world_verdict import Ledger, Verdict
 
+from support.soak import world as world_soak
+from support.world.rollout import BrokenPromiseError
+from support.world.verdict import Ledger, Verdict
 from wherry.controllers.garbage import namespace
 
 pytestmark = pytest.mark.integration

@@ -3,8 +3,9 @@
 from pathlib import Path
 
 import pytest
-from aged import Life
-from master_hosts import machines
+
+from support.clusters.aged import Life
+from support.clusters.master_hosts import machines
 
 pytestmark = pytest.mark.netns
 

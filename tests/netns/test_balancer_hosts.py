@@ -8,10 +8,10 @@ from typing import Any
 import orjson
 import pytest
 import uvloop
-from netns_lab import Lab, eventually, lab
-from overlay_hosts import pod_network
-from proxy_parts import DeadMasters, proxy_on
 
+from support.network.netns_lab import Lab, eventually, lab
+from support.network.overlay_hosts import pod_network
+from support.network.proxy_parts import DeadMasters, proxy_on
 from wherry.api import kinds
 from wherry.api.load_balancer import CONDITION, POOL_ADDRESS
 from wherry.client.fake import FakeApi

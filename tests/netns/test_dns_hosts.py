@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 from dnslib import RR, A, DNSRecord
-from netns_lab import Place, eventually, lab
 
+from support.network.netns_lab import Place, eventually, lab
 from wherry.api import kinds
 from wherry.api.errors import ConfigError
 from wherry.client.fake import FakeApi

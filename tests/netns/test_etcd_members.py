@@ -7,20 +7,21 @@ import sys
 from pathlib import Path
 
 import pytest
-from netns_lab import namespaces
-from store_hosts import PREFIX
+
+from support.network.netns_lab import namespaces
+from support.store.real.hosts import PREFIX
 
 pytestmark = [
     pytest.mark.netns,
     pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed"),
 ]
-SUPPORT = Path(__file__).parent.parent / "support"
+TESTS = Path(__file__).parents[1]
 
 
 @pytest.mark.parametrize("fault", ["frozen", "killed", "cut"])
 def test_lists_and_writes_go_on_and_nothing_acknowledged_is_lost(fault: str) -> None:
-    env = {**os.environ, "PYTHONPATH": str(SUPPORT)}
-    argv = [sys.executable, str(SUPPORT / "etcd_story.py"), fault]
+    env = {**os.environ, "PYTHONPATH": str(TESTS)}
+    argv = [sys.executable, "-m", "support.store.real.etcd_story", fault]
     with subprocess.Popen(
         argv, env=env, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
     ) as story:

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from hollow_cluster import until
-from master_hosts import Machines, machines
+
+from support.clusters.hollow import until
+from support.clusters.master_hosts import Machines, machines
 
 pytestmark = pytest.mark.netns
 DEPLOYMENT = ("create", "deployment", "web", "--image=nginx", "--replicas=2")

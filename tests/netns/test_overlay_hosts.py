@@ -9,8 +9,8 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from netns_lab import Lab, Place, eventually, lab
 
+from support.network.netns_lab import Lab, Place, eventually, lab
 from wherry.api import kinds
 from wherry.client.fake import FakeApi
 from wherry.host.file import DiskFile

@@ -7,9 +7,9 @@ from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
-from netns_lab import Lab, eventually, lab
-from overlay_hosts import programmed
 
+from support.network.netns_lab import Lab, eventually, lab
+from support.network.overlay_hosts import programmed
 from wherry.host.addresses import ipv6_beside
 from wherry.host.iptables import IptablesCommand
 from wherry.host.netlink import NetlinkEvents

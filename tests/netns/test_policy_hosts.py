@@ -17,11 +17,11 @@ import msgspec
 import orjson
 import pytest
 import uvloop
-from netns_lab import Lab, Place, eventually, lab
-from overlay_hosts import pod_network
-from policy_objects import create_pod, create_policy, pod, pod_object
-from proxy_parts import DeadMasters, proxy_on
 
+from support.network.netns_lab import Lab, Place, eventually, lab
+from support.network.overlay_hosts import pod_network
+from support.network.proxy_parts import DeadMasters, proxy_on
+from support.objects.policies import create_pod, create_policy, pod, pod_object
 from wherry.agent.policy_gate import PolicyGate
 from wherry.agent.runtime import Sandbox
 from wherry.agent.runtime_config import PodRef

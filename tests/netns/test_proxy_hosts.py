@@ -5,9 +5,9 @@ import socket
 from pathlib import Path
 
 import pytest
-from netns_lab import Place, eventually
-from service_hosts import world
 
+from support.network.netns_lab import Place, eventually
+from support.network.service_hosts import world
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.modes import PROGRAMS
 

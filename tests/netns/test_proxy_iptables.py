@@ -5,9 +5,9 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
 import pytest
-from netns_lab import lab
-from portal_cases import every_feature
 
+from support.network.netns_lab import lab
+from support.objects.portals import every_feature
 from wherry.host.iptables import FakeIptables, Iptables, IptablesCommand
 from wherry.host.ruleset import Chain, RuleSet, diff
 from wherry.host.thread import HostError

@@ -9,9 +9,9 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from netns_lab import Place, lab
-from portal_cases import FACTS, every_feature
 
+from support.network.netns_lab import Place, lab
+from support.objects.portals import FACTS, every_feature
 from wherry.host.thread import HostThread
 from wherry.proxy.limits import ConntrackLimits
 from wherry.proxy.modes import PROGRAMS, proxiers, remove_other_modes

@@ -6,9 +6,9 @@ import struct
 from pathlib import Path
 
 import pytest
-from netns_lab import lab
-from service_hosts import cluster
 
+from support.network.netns_lab import lab
+from support.network.service_hosts import cluster
 from wherry.proxy.modes import PROGRAMS, remove_other_modes
 
 pytestmark = pytest.mark.netns

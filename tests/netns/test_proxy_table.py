@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 import yaml
-from ingress_rig import Connection, echo, ingress_rig
-from netns_lab import Lab, Place, lab
-from service_hosts import World, cluster
 
+from support.network.ingress_rig import Connection, echo, ingress_rig
+from support.network.netns_lab import Lab, Place, lab
+from support.network.service_hosts import World, cluster
 from wherry.proxy.modes import PROGRAMS, remove_other_modes
 from wherry.proxy.node_host import NetlinkNodeHost
 

@@ -1,4 +1,4 @@
-"""Members whose disks lose power, fill up and fail; the verdict is that of `store_recorder.py`.
+"""Members whose disks lose power, fill up and fail; the verdict is that of `real/recorder.py`.
 
 On loopback, but they need root: loop devices and mounts.
 """
@@ -7,10 +7,10 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from store_powerloss import Image, disks, left_behind, small_memory_disk
-from store_process import Processes
-from store_recorder import leader, recording
 
+from support.store.real.powerloss import Image, disks, left_behind, small_memory_disk
+from support.store.real.process import Processes
+from support.store.real.recorder import leader, recording
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import Put
 

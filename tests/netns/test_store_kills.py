@@ -1,6 +1,6 @@
 """Members on hosts of their own are killed and stopped, under load: nothing is lost or stale.
 
-Every block of `recording` ends with the verdict: see `store_recorder.py`.
+Every block of `recording` ends with the verdict: see `real/recorder.py`.
 """
 
 import asyncio
@@ -8,9 +8,9 @@ import signal
 from random import Random
 
 import pytest
-from store_hosts import left_behind, members
-from store_recorder import leader, recording
 
+from support.store.real.hosts import left_behind, members
+from support.store.real.recorder import leader, recording
 from wherry.store.kv import Put, Range
 
 pytestmark = pytest.mark.netns

@@ -3,10 +3,10 @@
 import asyncio
 
 import pytest
-from store_hosts import Hosts, left_behind, members
-from store_process import Processes
-from store_recorder import TRIES, Record, leader, recording
 
+from support.store.real.hosts import Hosts, left_behind, members
+from support.store.real.process import Processes
+from support.store.real.recorder import TRIES, Record, leader, recording
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import Put, Range
 

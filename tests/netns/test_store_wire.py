@@ -6,8 +6,8 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from store_process import Processes, cluster
 
+from support.store.real.process import Processes, cluster
 from wherry.pki.tls import client_context
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Range

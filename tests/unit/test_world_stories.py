@@ -4,8 +4,9 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 import pytest
-import virtual_loop
-from world_stories import STORIES
+
+from support import virtual_loop
+from support.world.stories import STORIES
 
 
 @pytest.mark.parametrize("story", STORIES, ids=lambda s: s.__name__)

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from lab_cluster import call
 
+from support.clusters.lab import call
 from vmlib import bringup
 from vmlib.checks import Cluster
 from vmlib.layout import Layout, nodes

@@ -10,5 +10,11 @@ pytestmark = pytest.mark.vm
 
 def test_an_association_through_cluster_ip_and_node_port(cluster: Cluster) -> None:
     cluster.machines[0].run("modprobe", "sctp")
-    program = (f"{PROJECT}/.venv/bin/python", f"{PROJECT}/tests/support/sctp_hosts.py")
+    program = (
+        "env",
+        f"PYTHONPATH={PROJECT}/tests",
+        f"{PROJECT}/.venv/bin/python",
+        "-m",
+        "support.network.sctp_hosts",
+    )
     assert cluster.machines[0].run(*program, timeout_s=ANSWERS_S).strip() == "passed"

@@ -9,5 +9,11 @@ pytestmark = pytest.mark.vm
 
 
 def test_pods_reach_each_other_through_wireguard_alone(cluster: Cluster) -> None:
-    program = (f"{PROJECT}/.venv/bin/python", f"{PROJECT}/tests/support/wireguard_hosts.py")
+    program = (
+        "env",
+        f"PYTHONPATH={PROJECT}/tests",
+        f"{PROJECT}/.venv/bin/python",
+        "-m",
+        "support.network.wireguard_hosts",
+    )
     assert cluster.machines[0].run(*program, timeout_s=ANSWERS_S).strip() == "passed"

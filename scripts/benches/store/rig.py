@@ -12,9 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from random import SystemRandom
 
-from ports import claim
-from store_process import Processes, cluster
-
+from support.ports import claim
+from support.store.real.process import Processes, cluster
 from wherry.api.errors import UnavailableError
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.rpc.client import StoreClient

@@ -10,8 +10,8 @@ from pathlib import Path
 from _report import Report, rss_mb
 from store.load import quantile
 from store.rig import caught_up, leader_of
-from store_process import Processes, cluster
 
+from support.store.real.process import Processes, cluster
 from wherry.store.kv import Put
 from wherry.store.rpc.client import StoreClient
 

@@ -8,10 +8,10 @@ from typing import Any
 
 import orjson
 import pytest
-import virtual_loop
-from agent_objects import REF, pod
-from node_storage import FakeMounter
 
+from support import virtual_loop
+from support.agent.node_storage import FakeMounter
+from support.objects.agent import REF, pod
 from wherry.agent.checkpoint import DiskCheckpoint
 from wherry.agent.server import Asked, log_options
 from wherry.agent.status_writer import StatusWriter

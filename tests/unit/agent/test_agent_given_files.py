@@ -8,8 +8,8 @@ from pathlib import Path
 
 import orjson
 import pytest
-from node_storage import FakeMounter
 
+from support.agent.node_storage import FakeMounter
 from wherry.agent.checkpoint import DiskCheckpoint
 from wherry.agent.env_file import read_env_file
 from wherry.agent.environment import ContainerConfigError

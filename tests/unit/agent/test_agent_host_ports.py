@@ -1,8 +1,8 @@
 """Which pods may have the same host port on one node."""
 
 import pytest
-from agent_objects import pod
 
+from support.objects.agent import pod
 from wherry.agent.admission import admit
 from wherry.agent.node_object import NodeIdentity
 

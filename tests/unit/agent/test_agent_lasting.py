@@ -10,11 +10,11 @@ from typing import Any
 
 import orjson
 import pytest
-from agent_objects import phase, pod, ready
-from hollow_bench import Bench, Json, play
-from node_storage import FakeMounter
-from virtual_loop import VirtualClock, run
 
+from support.agent.hollow_bench import Bench, Json, play
+from support.agent.node_storage import FakeMounter
+from support.objects.agent import phase, pod, ready
+from support.virtual_loop import VirtualClock, run
 from wherry.agent.checkpoint import RETRY_S, DiskCheckpoint
 from wherry.agent.container_actions import PodEvents
 from wherry.agent.hollow import HollowRuntime

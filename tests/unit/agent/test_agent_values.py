@@ -5,8 +5,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from agent_objects import pod
 
+from support.objects.agent import pod
 from wherry.agent.admission import admit
 from wherry.agent.configure import (
     PodSettings,

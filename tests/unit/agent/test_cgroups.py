@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-import virtual_loop
-from agent_objects import pod
 
+from support import virtual_loop
+from support.objects.agent import pod
 from wherry.agent.cgroups import LinuxCgroups
 from wherry.agent.cri_values import Configuration, cgroup_driver, configuration
 from wherry.agent.hollow import HollowRuntime

@@ -5,11 +5,11 @@ import tempfile
 from pathlib import Path
 
 import pytest
-import virtual_loop
-from agent_objects import REF, exited, has
 from hypothesis import given
 from hypothesis import strategies as st
 
+from support import virtual_loop
+from support.objects.agent import REF, exited, has
 from wherry.agent.hollow import HollowRuntime
 from wherry.agent.log_files import MOST_LOG_BYTES, LogFiles, LogRotator, rotate
 from wherry.agent.logs import (

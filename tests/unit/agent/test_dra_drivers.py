@@ -3,10 +3,10 @@
 import asyncio
 
 import pytest
-from claim_objects import DRIVER, devices
-from default_rights import user_named
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
+from support.controllers.default_rights import user_named
+from support.objects.claims import DRIVER, devices
 from wherry.agent.dra.drivers import WIPE_AFTER_S, Drivers
 from wherry.agent.plugin_watcher import Plugin
 from wherry.api.kinds import RESOURCE_SLICE

@@ -7,9 +7,9 @@ from typing import Any
 import click
 import orjson
 import pytest
-import virtual_loop
-from agent_objects import pod, running
 
+from support import virtual_loop
+from support.objects.agent import pod, running
 from wherry.agent.eviction.evictor import Evictor
 from wherry.agent.eviction.thresholds import Pressure
 from wherry.agent.eviction.victims import has_storage_limit, over_limit, rank, refusal

@@ -7,10 +7,10 @@ from typing import Any
 
 import orjson
 import pytest
-import virtual_loop
-from agent_objects import phase, ready
-from hollow_bench import Bench, Json, container, play
 
+from support import virtual_loop
+from support.agent.hollow_bench import Bench, Json, container, play
+from support.objects.agent import phase, ready
 from wherry.agent.hollow import HollowRuntime
 from wherry.agent.runtime import RuntimeRefusedError, RuntimeVersion
 from wherry.agent.runtime_config import SandboxConfig

@@ -1,8 +1,8 @@
 """The CPU usage of hollow pods that share a load."""
 
 import pytest
-from virtual_loop import VirtualClock, run
 
+from support.virtual_loop import VirtualClock, run
 from wherry.agent.hollow import HollowRuntime
 from wherry.agent.hollow_load import LOAD, SharedLoad, load_of
 from wherry.agent.runtime import RuntimeRefusedError

@@ -1,8 +1,8 @@
 """What security contexts become in the CRI's messages, and what the node's admission lets in."""
 
 import pytest
-from agent_objects import pod
 
+from support.objects.agent import pod
 from wherry.agent.admission import admit
 from wherry.agent.configure import PodSettings, container_config, sandbox_config
 from wherry.agent.cri_requests import container_message, sandbox_message

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from agent_objects import pod
 
+from support.objects.agent import pod
 from wherry.agent.allocatable import quantities
 from wherry.agent.cgroups import LinuxCgroups
 from wherry.agent.environment import NodeFacts, resource_value

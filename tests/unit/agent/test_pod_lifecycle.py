@@ -6,10 +6,10 @@ import math
 from unittest.mock import AsyncMock
 
 import pytest
-from agent_objects import phase, ready
-from hollow_bench import Bench, container, play
-from virtual_loop import until
 
+from support.agent.hollow_bench import Bench, container, play
+from support.objects.agent import phase, ready
+from support.virtual_loop import until
 from wherry.agent.cri_calls import exit_shown
 from wherry.agent.hollow import HollowRuntime
 from wherry.agent.probe_runner import LinuxProbeRunner

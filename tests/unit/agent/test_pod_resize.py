@@ -4,8 +4,8 @@ import dataclasses
 from typing import Any
 
 import pytest
-from agent_objects import exited, has, pod, running, sandbox
 
+from support.objects.agent import exited, has, pod, running, sandbox
 from wherry.agent.plan import (
     Failure,
     KillContainer,

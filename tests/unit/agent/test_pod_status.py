@@ -5,8 +5,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from agent_objects import exited, has, pod, running, sandbox
 
+from support.objects.agent import exited, has, pod, running, sandbox
 from wherry.agent.plan import Failure, Rejection, Snapshot
 from wherry.agent.runtime import RuntimePod
 from wherry.agent.status import Observed, render_status

@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from virtual_loop import VirtualClock, run
 
+from support.virtual_loop import VirtualClock, run
 from wherry.agent.container_actions import PodEvents
 from wherry.agent.pod_host import HollowPodHost
 from wherry.agent.pod_volumes import REFRESH_S, PodVolumes

@@ -3,8 +3,7 @@
 import asyncio
 from random import Random
 
-from virtual_loop import VirtualClock, run
-
+from support.virtual_loop import VirtualClock, run
 from wherry.agent.checkpoint import NoCheckpoint
 from wherry.agent.projection import Wanted
 from wherry.agent.references import ReferenceCache

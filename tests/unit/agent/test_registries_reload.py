@@ -6,8 +6,7 @@ import json
 from pathlib import Path
 from random import Random
 
-import virtual_loop
-
+from support import virtual_loop
 from wherry.agent.hollow import HollowRuntime
 from wherry.agent.registries.node import NodeRegistries, RegistryFlags
 from wherry.api.kinds import SECRET

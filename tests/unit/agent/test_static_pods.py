@@ -7,8 +7,8 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from hollow_bench import Bench, play
 
+from support.agent.hollow_bench import Bench, play
 from wherry.agent.static.mirror import MirrorPods
 from wherry.agent.static.pods import POLL_S, StaticPods
 from wherry.agent.views import Pod

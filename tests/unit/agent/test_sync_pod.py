@@ -5,10 +5,10 @@ from typing import Any
 
 import msgspec
 import pytest
-from agent_objects import REF, exited, has, pod, running, sandbox
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from support.objects.agent import REF, exited, has, pod, running, sandbox
 from wherry.agent.plan import (
     Action,
     Failure,

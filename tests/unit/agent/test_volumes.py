@@ -10,9 +10,9 @@ from typing import Any
 import msgspec
 import orjson
 import pytest
-from agent_objects import pod, running
-from node_storage import FakeMounter, node_storage
 
+from support.agent.node_storage import FakeMounter, node_storage
+from support.objects.agent import pod, running
 from wherry.agent.environment import ContainerConfigError
 from wherry.agent.projection import MountError, VolumeFile
 from wherry.agent.runtime import HandlerFeatures, Image, RuntimeFeatures

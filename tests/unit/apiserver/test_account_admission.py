@@ -5,8 +5,8 @@ from typing import Any
 
 import orjson
 import pytest
-from registry_world import ADMIN, World, in_world
 
+from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.apiserver.admission.service_account import MOUNT_PATH, mount_token

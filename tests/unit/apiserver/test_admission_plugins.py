@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, ForbiddenError, TooManyRequestsError
 from wherry.apiserver.admission.config import AdmissionFlags

@@ -5,9 +5,9 @@ from random import Random
 
 import orjson
 import pytest
-import widgets
-from registry_world import ADMIN, in_world
 
+from support.apiserver import widgets
+from support.apiserver.registry_world import ADMIN, in_world
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError, StatusError
 from wherry.apiserver.cache import storage

@@ -9,8 +9,8 @@ import orjson
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import InternalError, InvalidError, StatusError
 from wherry.apiserver.registry.allocator import IP_PREFIX, PORT_PREFIX, band, held

@@ -8,8 +8,8 @@ from typing import Any
 
 import orjson
 import pytest
-from virtual_loop import VirtualClock, run
 
+from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError, InvalidError
 from wherry.apiserver.audit.event import DECISION, Record, render
 from wherry.apiserver.audit.file import RotatedFile, Rotation

@@ -7,8 +7,8 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.apiserver.access.authz import Authorizer
 from wherry.apiserver.access.bootstrap_roles import BootstrapRoles

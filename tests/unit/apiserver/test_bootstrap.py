@@ -3,8 +3,7 @@
 import asyncio
 import random
 
-from registry_world import World, in_world
-
+from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 

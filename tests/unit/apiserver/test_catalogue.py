@@ -2,9 +2,9 @@
 
 import orjson
 import pytest
-from registry_world import ADMIN, World, in_world
-from widgets import V1, define, make
 
+from support.apiserver.registry_world import ADMIN, World, in_world
+from support.apiserver.widgets import V1, define, make
 from wherry.api import kinds
 from wherry.apiserver.documents.discovery import Discovery
 from wherry.apiserver.documents.openapi import OpenApi

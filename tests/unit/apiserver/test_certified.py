@@ -1,8 +1,8 @@
 """Whom a certificate names, asked again and again while time goes by and authorities change."""
 
 import pytest
-from authority import Authority
 
+from support.pki.authority import Authority
 from wherry.api.errors import UnauthorizedError
 from wherry.apiserver.access.certified import Certificates
 from wherry.pki.trust import Authorities

@@ -3,11 +3,20 @@
 from typing import Any
 
 import pytest
-from claim_objects import DRIVER, Json, claim, device_claim, devices, on, request, selectors
-from default_rights import user_named
-from registry_world import World, in_world
-from strategy_cases import created, cut, refused, status_refused, step_refused
 
+from support.apiserver.registry_world import World, in_world
+from support.controllers.default_rights import user_named
+from support.objects.claims import (
+    DRIVER,
+    Json,
+    claim,
+    device_claim,
+    devices,
+    on,
+    request,
+    selectors,
+)
+from support.objects.strategy_cases import created, cut, refused, status_refused, step_refused
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError
 from wherry.apiserver.access import node

@@ -1,8 +1,8 @@
 """Compaction by one of many API servers."""
 
 import pytest
-import virtual_loop
 
+from support import virtual_loop
 from wherry.apiserver.registry.compaction import Compactor
 from wherry.store.kv import CompactedError, Put, Range
 from wherry.store.memory import MemoryStore

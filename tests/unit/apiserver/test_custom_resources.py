@@ -7,9 +7,9 @@ from typing import Any
 
 import orjson
 import pytest
-from registry_world import ADMIN, World, in_world
-from widgets import CRD, SCALE, V1, V2, define, definition, make, patch, version
 
+from support.apiserver.registry_world import ADMIN, World, in_world
+from support.apiserver.widgets import CRD, SCALE, V1, V2, define, definition, make, patch, version
 from wherry.api.errors import (
     ConflictError,
     ForbiddenError,

@@ -8,8 +8,8 @@ import pytest
 import yaml
 from hypothesis import example, given
 from hypothesis import strategies as st
-from widgets import CRD, definition, version
 
+from support.apiserver.widgets import CRD, definition, version
 from wherry.api.errors import StatusError
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.verbs import ANONYMOUS, Action, Context

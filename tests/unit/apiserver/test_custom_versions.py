@@ -6,9 +6,9 @@ from typing import Any, cast
 
 import orjson
 import pytest
-from registry_world import World, in_world
-from widgets import CRD, V1, V2, define, make, patch, version
 
+from support.apiserver.registry_world import World, in_world
+from support.apiserver.widgets import CRD, V1, V2, define, make, patch, version
 from wherry.api.errors import BadRequestError, InvalidError
 from wherry.apiserver.custom.review import converted, review_of
 from wherry.store.kv import Range

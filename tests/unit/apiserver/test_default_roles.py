@@ -5,8 +5,8 @@ from random import Random
 
 import orjson
 import pytest
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api.errors import ServiceUnavailableError
 from wherry.api.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, LEASE, NAMESPACE, SERVICE_ACCOUNT
 from wherry.apiserver.access.access import Access

@@ -2,10 +2,9 @@
 
 import asyncio
 
-from registry_world import World, in_world
-from virtual_loop import until
-from widgets import CRD, V1, define, make, patch
-
+from support.apiserver.registry_world import World, in_world
+from support.apiserver.widgets import CRD, V1, define, make, patch
+from support.virtual_loop import until
 from wherry.api import kinds
 from wherry.kinds.catalogue import BUILT_IN
 

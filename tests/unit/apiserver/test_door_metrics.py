@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.apiserver.serving.metrics import Levels, Metrics, address_of
 from wherry.apiserver.verbs import Attributes

@@ -2,8 +2,8 @@
 
 import orjson
 import pytest
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import InvalidError
 from wherry.api.families import family_of

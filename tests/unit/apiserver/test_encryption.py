@@ -10,13 +10,13 @@ from typing import Any
 
 import orjson
 import pytest
-import widgets
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from encryption_files import IDENTITY, key, write_config
-from registry_world import ADMIN, World, in_world
-from store_world import StoreWorld
-from virtual_loop import VirtualClock, run, until
 
+from support.apiserver import widgets
+from support.apiserver.encryption_files import IDENTITY, key, write_config
+from support.apiserver.registry_world import ADMIN, World, in_world
+from support.store.world import StoreWorld
+from support.virtual_loop import VirtualClock, run, until
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import CONFIG_MAP, NAMESPACE, SECRET
 from wherry.apiserver.encryption.config import Encryption

@@ -7,10 +7,10 @@ from typing import Any, cast
 
 import orjson
 import pytest
-from every_kind import RESOURCES, SERVED, VIEWS, identify, row_of, samples
-from protobuf_encoder import encode
-from registry_world import ADMIN, World, in_world
 
+from support.apiserver.registry_world import ADMIN, World, in_world
+from support.fuzz.protobuf_encoder import encode
+from support.objects.every_kind import RESOURCES, SERVED, VIEWS, identify, row_of, samples
 from wherry.api import kinds
 from wherry.api.errors import NotFoundError
 from wherry.apiserver.bodies.decode import decode_body

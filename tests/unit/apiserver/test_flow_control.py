@@ -4,8 +4,8 @@ import asyncio
 from typing import Any
 
 import pytest
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api.errors import TooManyRequestsError
 from wherry.api.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION
 from wherry.apiserver.flowcontrol.control import FlowControl

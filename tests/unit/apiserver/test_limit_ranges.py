@@ -3,8 +3,8 @@
 from typing import Any
 
 import pytest
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import LIMIT_RANGE, NAMESPACE, PERSISTENT_VOLUME_CLAIM, POD
 

@@ -7,12 +7,11 @@ from typing import Any, TypeVar
 
 import orjson
 import pytest
-import rest_world
-import widgets
 import yaml
-from open_gate import OpenGate
-from registry_world import World, in_world
 
+from support.apiserver import rest_world, widgets
+from support.apiserver.open_gate import OpenGate
+from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError
 from wherry.apiserver.audit.event import Record

@@ -4,8 +4,8 @@ from typing import Any
 
 import orjson
 import pytest
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 
 NOT_READY = {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}

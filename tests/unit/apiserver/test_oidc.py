@@ -3,9 +3,9 @@
 import asyncio
 
 import pytest
-from oidc_provider import Provider
-from virtual_loop import VirtualClock, run
 
+from support.apiserver.oidc_provider import Provider
+from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
 from wherry.apiserver.access.oidc import Oidc
 from wherry.apiserver.access.setup import AccessFlags, oidc_config

@@ -1,8 +1,8 @@
 """PodSecurity: what each level forbids in each version, and what the labels of a namespace do."""
 
 import pytest
-from registry_world import ADMIN, in_world
 
+from support.apiserver.registry_world import ADMIN, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, ForbiddenError, InvalidError
 from wherry.apiserver.admission.config import AdmissionConfig

@@ -6,8 +6,8 @@ from typing import Any
 
 import orjson
 import pytest
-from registry_world import ADMIN, World, in_world
 
+from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.agent.runtime_config import PodRef
 from wherry.agent.status_writer import StatusWriter
 from wherry.api import kinds

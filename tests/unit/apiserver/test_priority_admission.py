@@ -5,8 +5,8 @@ from typing import Any
 
 import orjson
 import pytest
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError
 from wherry.apiserver.admission.priority import default_class

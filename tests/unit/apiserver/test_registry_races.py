@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator, Sequence
 
 import orjson
 import pytest
-import virtual_loop
-from registry_world import ADMIN, World, in_world
 
+from support import virtual_loop
+from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import (
     ConflictError,

@@ -9,8 +9,8 @@ import orjson
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from registry_world import ADMIN, World, in_world
 
+from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, ExpiredError, NotFoundError, TimeoutStatusError
 from wherry.apiserver.verbs import Action, Context, ListOptions, Page, WatchOptions

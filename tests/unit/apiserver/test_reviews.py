@@ -4,9 +4,9 @@ import asyncio
 from typing import Any
 
 import pytest
-from open_gate import OpenGate
-from virtual_loop import VirtualClock
 
+from support.apiserver.open_gate import OpenGate
+from support.virtual_loop import VirtualClock
 from wherry.api.errors import BadRequestError, InvalidError
 from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.verbs import User

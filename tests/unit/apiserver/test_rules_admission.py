@@ -3,7 +3,8 @@
 from typing import Any
 
 import pytest
-from strategy_cases import created, refused, status_refused
+
+from support.objects.strategy_cases import created, refused, status_refused
 
 A = "admissionregistration.k8s.io/v1"
 HOOKS, MUTATING, POLICY, BINDING = (

@@ -3,7 +3,8 @@
 from typing import Any
 
 import pytest
-from strategy_cases import created, refused, status_refused, step_refused
+
+from support.objects.strategy_cases import created, refused, status_refused, step_refused
 
 HPA = "autoscaling/v2/HorizontalPodAutoscaler"
 TARGET = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}

@@ -4,8 +4,8 @@ import copy
 from typing import Any
 
 import pytest
-from strategy_cases import created, cut, refused, spec, step_refused
 
+from support.objects.strategy_cases import created, cut, refused, spec, step_refused
 from wherry.kinds.job_policy import IndexesError, parse_indexes
 
 JOB, CRON = "batch/v1/Job", "batch/v1/CronJob"

@@ -3,7 +3,8 @@
 from typing import Any
 
 import pytest
-from strategy_cases import created, cut, refused, step_refused
+
+from support.objects.strategy_cases import created, cut, refused, step_refused
 
 R = "resource.k8s.io/v1"
 CLAIM, TEMPLATE, CLASS = (f"{R}/ResourceClaim", f"{R}/ResourceClaimTemplate", f"{R}/DeviceClass")

@@ -6,9 +6,9 @@ from typing import Any, cast
 import orjson
 import pytest
 from msgspec.structs import replace
-from registry_world import ADMIN, World, in_world
-from strategy_cases import created, refused, said
 
+from support.apiserver.registry_world import ADMIN, World, in_world
+from support.objects.strategy_cases import created, refused, said
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError
 from wherry.apiserver.registry.versions import Versions

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from strategy_cases import created, status_refused
 
+from support.objects.strategy_cases import created, status_refused
 from wherry.kinds.job_status import validate_job_status
 
 Object = dict[str, Any]

@@ -3,7 +3,8 @@
 from typing import Any
 
 import pytest
-from strategy_cases import (
+
+from support.objects.strategy_cases import (
     created,
     cut,
     kind_of,
@@ -12,7 +13,6 @@ from strategy_cases import (
     step_refused,
     strategy_for,
 )
-
 from wherry.kinds.rules import address
 
 N = "networking.k8s.io/v1"

@@ -3,7 +3,15 @@
 from typing import Any
 
 import pytest
-from strategy_cases import NAME_PART, SUBDOMAIN, created, refused, status_refused, step_refused
+
+from support.objects.strategy_cases import (
+    NAME_PART,
+    SUBDOMAIN,
+    created,
+    refused,
+    status_refused,
+    step_refused,
+)
 
 S, F = "storage.k8s.io/v1", "flowcontrol.apiserver.k8s.io/v1"
 DRIVER, NODE, ATTACHMENT, CAPACITY, CLASS = (

@@ -4,9 +4,9 @@ from typing import Any
 
 import orjson
 import pytest
-from registry_world import ADMIN, World, in_world
-from strategy_cases import kind_of
 
+from support.apiserver.registry_world import ADMIN, World, in_world
+from support.objects.strategy_cases import kind_of
 from wherry.apiserver.verbs import Action, Context
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN

@@ -3,7 +3,8 @@
 from typing import Any
 
 import pytest
-from strategy_cases import (
+
+from support.objects.strategy_cases import (
     created,
     kind_of,
     refused,

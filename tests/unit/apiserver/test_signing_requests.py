@@ -13,9 +13,9 @@ import yaml
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
-from registry_world import ADMIN, World, in_world
-from strategy_cases import strategy_for
 
+from support.apiserver.registry_world import ADMIN, World, in_world
+from support.objects.strategy_cases import strategy_for
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR

@@ -1,8 +1,8 @@
 """Release 487e1b7 stored fields that Kubernetes 1.36 does not have."""
 
 import pytest
-from registry_world import in_world
 
+from support.apiserver.registry_world import in_world
 from wherry.api.errors import InvalidError
 from wherry.api.kinds import POD
 from wherry.apiserver.cache.storage import encode

@@ -4,9 +4,9 @@ import random
 from pathlib import Path
 
 import pytest
-from apiserver_pki import TestPki
-from virtual_loop import VirtualClock, run
 
+from support.pki.certificates import TestPki
+from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
 from wherry.apiserver.serving.stores import open_store
 from wherry.pki.tls import TlsFiles

@@ -7,9 +7,9 @@ import copy
 from typing import Any
 
 import pytest
-from strategy_cases import STRATEGIES, Object, cut, said, spec, strategy_for
-from strategy_pods import pod, refused
 
+from support.objects.strategy_cases import STRATEGIES, Object, cut, said, spec, strategy_for
+from support.objects.strategy_pods import pod, refused
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.apiserver.bodies.patch import merge_patch

@@ -4,8 +4,8 @@ import copy
 from typing import Any
 
 import pytest
-from strategy_cases import strategy_for
 
+from support.objects.strategy_cases import strategy_for
 from wherry.api.kinds import Kind
 
 LABELS = {"app": "x"}

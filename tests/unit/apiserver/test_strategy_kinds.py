@@ -4,8 +4,8 @@ import copy
 from typing import Any
 
 import pytest
-from strategy_cases import strategy_for
 
+from support.objects.strategy_cases import strategy_for
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.kinds.rules import names

@@ -1,8 +1,9 @@
 """The manifests from which the tests of refusals begin: they are taken, and their defaults are final."""
 
 import pytest
-from strategy_cases import defaulted_again
-from strategy_manifests import GOOD, created, refused
+
+from support.objects.strategy_cases import defaulted_again
+from support.objects.strategy_manifests import GOOD, created, refused
 
 
 @pytest.mark.parametrize("address", GOOD)

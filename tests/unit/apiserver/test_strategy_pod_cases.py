@@ -6,8 +6,9 @@ A row is a change to a good pod's spec; `metadata` among it is the pod's.
 from typing import Any
 
 import pytest
-from strategy_cases import Object, cut
-from strategy_pods import C, pod, refused
+
+from support.objects.strategy_cases import Object, cut
+from support.objects.strategy_pods import C, pod, refused
 
 
 def spread(**more: Any) -> Object:

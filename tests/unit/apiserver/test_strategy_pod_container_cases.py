@@ -7,8 +7,9 @@ A row is a change to a good container; the volumes `v` (an empty directory), `c`
 from typing import Any
 
 import pytest
-from strategy_cases import Object, cut
-from strategy_pods import C, pod, refused
+
+from support.objects.strategy_cases import Object, cut
+from support.objects.strategy_pods import C, pod, refused
 
 LONG_LABEL = "a" * 64
 

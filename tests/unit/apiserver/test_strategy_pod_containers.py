@@ -1,8 +1,9 @@
 """Containers of pods: what is refused, word for word."""
 
 import pytest
-from strategy_cases import DNS_LABEL, Object
-from strategy_pods import C, one, pod, refused
+
+from support.objects.strategy_cases import DNS_LABEL, Object
+from support.objects.strategy_pods import C, one, pod, refused
 
 
 @pytest.mark.parametrize(

@@ -4,9 +4,9 @@ import copy
 from typing import Any
 
 import pytest
-from strategy_cases import STRATEGIES, Object
-from strategy_pods import POD, pod, refused
 
+from support.objects.strategy_cases import STRATEGIES, Object
+from support.objects.strategy_pods import POD, pod, refused
 from wherry.kinds.pod.defaults import pull_policy
 from wherry.kinds.pod.resources import qos_class
 

@@ -3,8 +3,9 @@
 import copy
 
 import pytest
-from strategy_cases import NAME_PART, STRATEGIES, SUBDOMAIN, Object, cut
-from strategy_pods import pod, refused
+
+from support.objects.strategy_cases import NAME_PART, STRATEGIES, SUBDOMAIN, Object, cut
+from support.objects.strategy_pods import pod, refused
 
 
 @pytest.mark.parametrize(

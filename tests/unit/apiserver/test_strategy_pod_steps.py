@@ -3,8 +3,9 @@
 from typing import Any
 
 import pytest
-from strategy_cases import Object, cut, status_refused, step_refused
-from strategy_pods import POD, pod
+
+from support.objects.strategy_cases import Object, cut, status_refused, step_refused
+from support.objects.strategy_pods import POD, pod
 
 ADDRESS = "v1/Pod"
 MIRROR = "kubernetes.io/config.mirror"

@@ -1,9 +1,9 @@
 """What clients are warned of: pods that work otherwise than they look, templates, and other core kinds."""
 
 import pytest
-from strategy_cases import STRATEGIES, Object, cut
-from strategy_pods import POD, C, one, pod
 
+from support.objects.strategy_cases import STRATEGIES, Object, cut
+from support.objects.strategy_pods import POD, C, one, pod
 from wherry.kinds.pod.warnings import warn_of_template
 
 ARMOR = "container.apparmor.security.beta.kubernetes.io/c"

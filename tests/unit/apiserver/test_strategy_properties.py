@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from strategy_cases import STRATEGIES, strategy_for
 
+from support.objects.strategy_cases import STRATEGIES, strategy_for
 from wherry.api.kinds import Kind
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.names import validate_metadata, validate_metadata_update

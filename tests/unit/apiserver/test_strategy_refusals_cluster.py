@@ -1,8 +1,9 @@
 """Storage, access, quotas, nodes and what else belongs to the cluster: a good manifest, one change to it, and what kube-apiserver says of it."""
 
 import pytest
-from strategy_cases import SUBDOMAIN, Object, cut, spec, step_refused
-from strategy_manifests import created, refused
+
+from support.objects.strategy_cases import SUBDOMAIN, Object, cut, spec, step_refused
+from support.objects.strategy_manifests import created, refused
 
 RBAC = "rbac.authorization.k8s.io/v1"
 

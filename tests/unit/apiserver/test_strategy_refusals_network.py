@@ -1,8 +1,9 @@
 """Services and what leads to them: a good manifest, one change to it, and what kube-apiserver says of it."""
 
 import pytest
-from strategy_cases import Object, spec, step_refused
-from strategy_manifests import RULE, created, refused
+
+from support.objects.strategy_cases import Object, spec, step_refused
+from support.objects.strategy_manifests import RULE, created, refused
 
 ING = "networking.k8s.io/v1/Ingress"
 POLICY = "networking.k8s.io/v1/NetworkPolicy"

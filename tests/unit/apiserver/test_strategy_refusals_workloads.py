@@ -1,8 +1,9 @@
 """Workloads, their autoscalers and budgets: a good manifest, one change to it, and what kube-apiserver says of it."""
 
 import pytest
-from strategy_cases import Object, cut, spec, step_refused
-from strategy_manifests import created, refused
+
+from support.objects.strategy_cases import Object, cut, spec, step_refused
+from support.objects.strategy_manifests import created, refused
 
 DS = "apps/v1/DaemonSet"
 STS = "apps/v1/StatefulSet"

@@ -5,8 +5,8 @@ from typing import Any
 import jwt
 import orjson
 import pytest
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import StatusError, UnauthorizedError
 from wherry.apiserver.access.authn import Authenticator, read_token_file

@@ -4,9 +4,9 @@ from typing import Any
 
 import orjson
 import pytest
-from every_kind import identify, row_of, samples
-from registry_world import ADMIN, World, in_world
 
+from support.apiserver.registry_world import ADMIN, World, in_world
+from support.objects.every_kind import identify, row_of, samples
 from wherry.api.errors import InvalidError, NotFoundError
 from wherry.apiserver.registry.versions import Versions
 from wherry.apiserver.verbs import Action, Context, Written

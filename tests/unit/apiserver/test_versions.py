@@ -6,8 +6,8 @@ import orjson
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from registry_world import ADMIN, World, in_world
 
+from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, MethodNotAllowedError
 from wherry.apiserver.registry.versions import Versions

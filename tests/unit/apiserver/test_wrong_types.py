@@ -7,9 +7,9 @@ from typing import Any
 
 import orjson
 import pytest
-from every_kind import SERVED
-from registry_world import ADMIN, World, in_world
 
+from support.apiserver.registry_world import ADMIN, World, in_world
+from support.objects.every_kind import SERVED
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, NotFoundError
 from wherry.api.kinds import Kind

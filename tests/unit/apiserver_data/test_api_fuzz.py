@@ -3,9 +3,10 @@
 from pathlib import Path
 
 import pytest
-from api_fuzz import TARGETS, seeds
 from hypothesis import given
 from hypothesis import strategies as st
+
+from support.fuzz.api import TARGETS, seeds
 
 RECORDED = Path(__file__).parent / "kubectl_bodies.json"
 CORPUS = {name: seeds(name, RECORDED) for name in TARGETS}

@@ -9,8 +9,8 @@ import pytest
 import yaml
 from hypothesis import given
 from hypothesis import strategies as st
-from json_values import JSON_VALUES
 
+from support.fuzz.json_values import JSON_VALUES
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, TooLargeError, UnsupportedMediaError
 from wherry.apiserver.bodies.decode import MAX_BODY_BYTES, decode_body, decode_object, expect_kind

@@ -8,8 +8,8 @@ import orjson
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from json_values import JSON_VALUES
 
+from support.fuzz.json_values import JSON_VALUES
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError
 from wherry.api.exchange import PatchType

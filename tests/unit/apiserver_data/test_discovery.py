@@ -6,8 +6,8 @@ from typing import Any
 
 import orjson
 import pytest
-from documents import CATALOGUE, DISCOVERY
 
+from support.apiserver.documents import CATALOGUE, DISCOVERY
 from wherry.api import kinds
 from wherry.apiserver.documents.discovery import Discovery, aggregated_version
 from wherry.apiserver.documents.document import Document

@@ -7,9 +7,9 @@ from typing import Any
 
 import orjson
 import pytest
-from documents import CATALOGUE, OPENAPI
-from every_kind import SERVED
 
+from support.apiserver.documents import CATALOGUE, OPENAPI
+from support.objects.every_kind import SERVED
 from wherry.api import kinds
 from wherry.apiserver.documents.openapi import V2_PROTOBUF_TYPE, OpenApi, gnostic
 from wherry.kinds.catalogue import BUILT_IN, Catalogue

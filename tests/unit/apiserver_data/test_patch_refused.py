@@ -3,8 +3,8 @@
 from typing import Any
 
 import pytest
-from registry_world import ADMIN, World, in_world
 
+from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, StatusError
 from wherry.apiserver.bodies.decode import decode_object

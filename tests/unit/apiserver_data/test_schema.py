@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from documents import CATALOGUE
 from hypothesis import given
 from hypothesis import strategies as st
 
+from support.apiserver.documents import CATALOGUE
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, InternalError
 from wherry.api.kinds import Kind

@@ -3,8 +3,8 @@
 from typing import Any
 
 import pytest
-from every_kind import SERVED
 
+from support.objects.every_kind import SERVED
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.api.times import format_time

@@ -1,8 +1,8 @@
 """Which origins a browser's pages may come from, and what they are told."""
 
 import pytest
-from rest_world import TOKEN, World, answer, in_world
 
+from support.apiserver.rest_world import TOKEN, World, answer, in_world
 from wherry.api.errors import ConfigError
 from wherry.apiserver.rest.cors import Cors, parse_origins
 from wherry.http.message import Peer, Reply, Request, Stream

@@ -1,8 +1,8 @@
 """Acting as somebody else: who becomes whom, and what for."""
 
 import pytest
-from rest_world import World, answer, content, in_world
 
+from support.apiserver.rest_world import World, answer, content, in_world
 from wherry.api.errors import BadRequestError
 from wherry.apiserver.access.gate import impersonation
 from wherry.apiserver.verbs import Attributes, User

@@ -2,9 +2,8 @@
 
 from contextlib import aclosing
 
-from rest_world import World, in_world
-from verbs_stub import event
-
+from support.apiserver.rest_world import World, in_world
+from support.apiserver.verbs_stub import event
 from wherry.client.api import EventType
 from wherry.http.message import Stream
 

@@ -3,9 +3,9 @@
 from typing import Any
 
 import pytest
-from every_kind import SERVED
-from rest_world import World, in_world
 
+from support.apiserver.rest_world import World, in_world
+from support.objects.every_kind import SERVED
 from wherry.http.message import Response, Stream
 
 ENDPOINTS = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice"

@@ -8,9 +8,9 @@ import orjson
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-from rest_world import MAP, NOW, POD, World, answer, content, in_world
-from verbs_stub import event
 
+from support.apiserver.rest_world import MAP, NOW, POD, World, answer, content, in_world
+from support.apiserver.verbs_stub import event
 from wherry.api.errors import ExpiredError
 from wherry.apiserver.access.tokens import DEFAULT_ISSUER, TokenConfig, TokenIssuer
 from wherry.client.api import EventType

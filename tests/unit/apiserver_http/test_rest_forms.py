@@ -3,9 +3,9 @@
 import orjson
 import pytest
 import yaml
-from rest_world import POD, World, content, in_world
-from verbs_stub import event
 
+from support.apiserver.rest_world import POD, World, content, in_world
+from support.apiserver.verbs_stub import event
 from wherry.apiserver.rest.render import indented
 from wherry.client.api import EventType
 from wherry.http.message import Response, Stream

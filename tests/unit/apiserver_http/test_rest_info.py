@@ -1,11 +1,11 @@
 """What is asked for where nothing is served, and what is said about it."""
 
 import pytest
-from documents import CATALOGUE
 from hypothesis import given
 from hypothesis import strategies as st
-from rest_world import World, answer, content, in_world
 
+from support.apiserver.documents import CATALOGUE
+from support.apiserver.rest_world import World, answer, content, in_world
 from wherry.apiserver.rest.info import action_of, parse, request_info, split
 from wherry.apiserver.verbs import Attributes
 from wherry.http.message import Query

@@ -4,10 +4,10 @@ import re
 from contextlib import suppress
 
 import pytest
-from documents import CATALOGUE
 from hypothesis import given
 from hypothesis import strategies as st
 
+from support.apiserver.documents import CATALOGUE
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, MethodNotAllowedError
 from wherry.apiserver.rest.info import action_of, is_long_running, parse, split

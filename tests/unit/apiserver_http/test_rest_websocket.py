@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import AsyncGenerator
 
 import pytest
-from virtual_loop import run
 
+from support.virtual_loop import run
 from wherry.api.errors import BadRequestError
 from wherry.apiserver.rest.websocket import WebSocket
 from wherry.http.message import Peer, Request, Stream, Upgrade

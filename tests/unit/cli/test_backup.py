@@ -15,8 +15,8 @@ import msgspec
 import pytest
 import yaml
 from click.testing import CliRunner
-from store_files import write_member
 
+from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
 from wherry.machine import lock

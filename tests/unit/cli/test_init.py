@@ -10,8 +10,8 @@ import pytest
 import yaml
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
-from virtual_loop import VirtualClock, run
 
+from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
 from wherry.machine.certificates.watch import keep_issued
 from wherry.machine.init import Cluster, initialise, parse_host, parse_sans

@@ -5,10 +5,10 @@ from pathlib import Path
 from random import Random
 
 import pytest
-import virtual_loop
-from join_world import Disk, JoinCluster, JoinServer, SwitchedOff
-from virtual_loop import VirtualClock
 
+from support import virtual_loop
+from support.pki.join_world import Disk, JoinCluster, JoinServer, SwitchedOff
+from support.virtual_loop import VirtualClock
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.api.kinds import NETWORK_CONFIG, SERVICE_CIDR
 from wherry.cli.join import Join

@@ -5,10 +5,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import virtual_loop
-from join_world import Disk, JoinCluster, JoinServer, SwitchedOff
-from virtual_loop import VirtualClock
 
+from support import virtual_loop
+from support.pki.join_world import Disk, JoinCluster, JoinServer, SwitchedOff
+from support.virtual_loop import VirtualClock
 from wherry.api.errors import ConfigError
 from wherry.cli.token_command import token_secret
 from wherry.machine.join.join_token import JoinToken

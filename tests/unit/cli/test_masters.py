@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from random import Random
 
 import pytest
-import virtual_loop
 
+from support import virtual_loop
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file

@@ -5,10 +5,10 @@ from pathlib import Path
 from random import Random
 
 import pytest
-import virtual_loop
-from join_world import Client, Disk, JoinCluster, SwitchedOff
-from virtual_loop import VirtualClock
 
+from support import virtual_loop
+from support.pki.join_world import Client, Disk, JoinCluster, SwitchedOff
+from support.virtual_loop import VirtualClock
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.certificates.renewal import Renewal, due_s
 from wherry.pki.certificates import issue

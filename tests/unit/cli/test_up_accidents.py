@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from virtual_loop import VirtualClock, run
 
+from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
 from wherry.cli import join
 from wherry.machine.certificates.watch import keep_issued, why_not_valid

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 import pytest
-from ports import claim_row
 
+from support.ports import claim_row
 from wherry.api.errors import ConfigError
 from wherry.cli.up import _settled, command
 from wherry.machine.layout import Host

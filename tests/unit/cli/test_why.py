@@ -4,12 +4,12 @@ import json
 from pathlib import Path
 from typing import Any
 
-import claim_objects as claims
 import pytest
-from every_kind import SERVED, samples
-from schedule_objects import node_object, pod_object
-from why_reader import NOW, MemoryReader
 
+from support.controllers.why_reader import NOW, MemoryReader
+from support.objects import claims as claims
+from support.objects.every_kind import SERVED, samples
+from support.objects.scheduling import node_object, pod_object
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.kinds import (
     CONFIG_MAP,

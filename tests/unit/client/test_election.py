@@ -5,9 +5,9 @@ from random import Random
 from typing import Any
 
 import pytest
-import virtual_loop
-from virtual_loop import VirtualClock, until
 
+from support import virtual_loop
+from support.virtual_loop import VirtualClock, until
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import LEASE
 from wherry.client.election import LeaderElector

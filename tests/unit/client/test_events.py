@@ -3,9 +3,8 @@
 import asyncio
 from random import Random
 
-import virtual_loop
-from virtual_loop import VirtualClock, until
-
+from support import virtual_loop
+from support.virtual_loop import VirtualClock, until
 from wherry.api.kinds import EVENT
 from wherry.client.events import MESSAGE_BYTES, EventRecorder
 from wherry.client.fake import FakeApi

@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-import virtual_loop
 
+from support import virtual_loop
 from wherry.api.errors import UnavailableError
 from wherry.client.grpc_batching import WriteBatcher
 from wherry.client.grpc_failure import UnimplementedError

@@ -7,9 +7,9 @@ from typing import Any
 
 import orjson
 import pytest
-import virtual_loop
-from virtual_loop import VirtualClock, until
 
+from support import virtual_loop
+from support.virtual_loop import VirtualClock, until
 from wherry.api.errors import ExpiredError, UnavailableError
 from wherry.api.kinds import POD, Kind
 from wherry.api.objects import Pod

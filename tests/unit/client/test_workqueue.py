@@ -5,10 +5,10 @@ import itertools
 from random import Random
 
 import pytest
-import virtual_loop
 from hypothesis import given
 from hypothesis import strategies as st
 
+from support import virtual_loop
 from wherry.client.workqueue import WorkQueue
 
 

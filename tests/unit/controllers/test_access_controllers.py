@@ -6,9 +6,9 @@ from random import Random
 
 import orjson
 import pytest
-from default_rights import MANAGER, Rights, default_rbac
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
+from support.controllers.default_rights import MANAGER, Rights, default_rbac
 from wherry.api.errors import UnauthorizedError
 from wherry.api.kinds import CLUSTER_ROLE, SECRET, SERVICE_ACCOUNT
 from wherry.apiserver.access.authn import Authenticator

@@ -9,8 +9,8 @@ from random import Random
 import orjson
 import pytest
 from click.testing import CliRunner
-from virtual_loop import EPOCH_S, VirtualClock, run
 
+from support.virtual_loop import EPOCH_S, VirtualClock, run
 from wherry.api.kinds import CONFIG_MAP
 from wherry.api.times import format_time
 from wherry.client.events import EventRecorder

@@ -6,11 +6,11 @@ from collections import Counter, deque
 from random import Random
 
 import pytest
-from late_cluster import LateApi, with_late_caches
-from registry_world import World
-from widgets import CRD, define, make, patch
-from workload_objects import template
 
+from support.apiserver.registry_world import World
+from support.apiserver.widgets import CRD, define, make, patch
+from support.controllers.late_cluster import LateApi, with_late_caches
+from support.objects.workloads import template
 from wherry.api import kinds
 from wherry.controllers.expectations import TIMEOUT_S
 from wherry.scheduler.component import Scheduler, SchedulerConfig

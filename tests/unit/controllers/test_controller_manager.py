@@ -13,12 +13,12 @@ from typing import Any
 
 import orjson
 import pytest
-from api_mirror import Mirror
-from default_rights import MANAGER, Rights
-from registry_world import world
-from virtual_loop import VirtualClock, run, until
-from workload_objects import Json, template, view
 
+from support.apiserver.registry_world import world
+from support.controllers.api_mirror import Mirror
+from support.controllers.default_rights import MANAGER, Rights
+from support.objects.workloads import Json, template, view
+from support.virtual_loop import VirtualClock, run, until
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.api.objects import Pod

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from workload_objects import Json, meta, owner, view
 
+from support.objects.workloads import Json, meta, owner, view
 from wherry.api.kinds import CRON_JOB
 from wherry.api.times import format_time, parse_time
 from wherry.controllers.framework import Action, Create, Delete, Emit, Patch, Result

@@ -17,10 +17,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
-from registry_world import World, in_world
-from virtual_loop import EPOCH_S
-from workload_objects import NOW, meta
 
+from support.apiserver.registry_world import World, in_world
+from support.objects.workloads import NOW, meta
+from support.virtual_loop import EPOCH_S
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.api.kinds import ENDPOINTS, NAMESPACE, NODE, SERVICE
 from wherry.api.times import format_time

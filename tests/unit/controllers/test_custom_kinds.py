@@ -6,9 +6,9 @@ from random import Random
 from typing import Any
 
 import pytest
-from registry_world import World, in_world
-from widgets import CRD, SCALE, V1, V2, define, make, patch, version
 
+from support.apiserver.registry_world import World, in_world
+from support.apiserver.widgets import CRD, SCALE, V1, V2, define, make, patch, version
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError
 from wherry.controllers.component import ControllerManager

@@ -5,10 +5,10 @@ from typing import Any
 
 import orjson
 import pytest
-from set_story import NODES, SetStory
-from virtual_loop import run
-from workload_objects import template, view
 
+from support.controllers.set_story import NODES, SetStory
+from support.objects.workloads import template, view
+from support.virtual_loop import run
 from wherry.api.kinds import DAEMON_SET, NODE, POD, Kind
 from wherry.api.objects import Pod
 from wherry.controllers.daemon_set.controller import DaemonSetController

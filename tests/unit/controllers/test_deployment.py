@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from workload_objects import NOW, Json, meta, owner, pod, template, view
 
+from support.objects.workloads import NOW, Json, meta, owner, pod, template, view
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
 from wherry.controllers import replication

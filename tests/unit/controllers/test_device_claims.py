@@ -3,7 +3,9 @@
 import asyncio
 
 import pytest
-from claim_objects import (
+
+from support.controllers.claim_story import Story, play
+from support.objects.claims import (
     DRIVER,
     Json,
     device_claim,
@@ -14,9 +16,7 @@ from claim_objects import (
     request,
     uses,
 )
-from claim_story import Story, play
-from virtual_loop import until
-
+from support.virtual_loop import until
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import NAMESPACE, NODE, POD, RESOURCE_CLAIM_TEMPLATE, RESOURCE_SLICE
 from wherry.api.kinds import RESOURCE_CLAIM as CLAIM

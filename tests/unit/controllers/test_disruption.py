@@ -3,8 +3,8 @@
 from typing import Any
 
 import pytest
-from workload_objects import NOW, Json, meta, owner, pod, view
 
+from support.objects.workloads import NOW, Json, meta, owner, pod, view
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
 from wherry.controllers.framework import Emit, Patch, Result

@@ -8,9 +8,9 @@ from typing import Any
 
 import orjson
 import pytest
-from virtual_loop import VirtualClock, run, until
-from workload_objects import NOW, meta, view
 
+from support.objects.workloads import NOW, meta, view
+from support.virtual_loop import VirtualClock, run, until
 from wherry.api import kinds
 from wherry.api.errors import Cause, ForbiddenError, InvalidError, UnavailableError, WherryError
 from wherry.api.kinds import CONFIG_MAP, NAMESPACE, POD, Kind

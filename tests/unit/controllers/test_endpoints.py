@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from workload_objects import NOW, Json, meta, pod, view
 
+from support.objects.workloads import NOW, Json, meta, pod, view
 from wherry.api.objects import Node, Pod, Service
 from wherry.api.times import format_time
 from wherry.controllers.endpoints import legacy

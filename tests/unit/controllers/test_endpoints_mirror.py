@@ -6,8 +6,8 @@ from random import Random
 from typing import Any
 
 import orjson
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api.kinds import ENDPOINT_SLICE, ENDPOINTS, EVENT, SERVICE
 from wherry.client.events import EventRecorder
 from wherry.controllers.caches import InformerSet

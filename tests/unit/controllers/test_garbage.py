@@ -8,9 +8,9 @@ from typing import Any
 
 import orjson
 import pytest
-from registry_world import World, in_world
-from workload_objects import NOW, Json, meta, owner, view
 
+from support.apiserver.registry_world import World, in_world
+from support.objects.workloads import NOW, Json, meta, owner, view
 from wherry.api.kinds import (
     CONFIG_MAP,
     EVENT,

@@ -3,8 +3,8 @@
 from typing import Any
 
 import orjson
-from workload_objects import Json, meta, owner, template, view
 
+from support.objects.workloads import Json, meta, owner, template, view
 from wherry.api.kinds import DAEMON_SET
 from wherry.api.objects import ObjectMeta
 from wherry.controllers.framework import Action, Create, Delete, Patch

@@ -8,9 +8,9 @@ from typing import Any
 
 import orjson
 import pytest
-from registry_world import ADMIN, World, in_world
-from workload_objects import NOW, Json, meta, pod, view
 
+from support.apiserver.registry_world import ADMIN, World, in_world
+from support.objects.workloads import NOW, Json, meta, pod, view
 from wherry.api.kinds import (
     EVENT,
     HORIZONTAL_POD_AUTOSCALER,

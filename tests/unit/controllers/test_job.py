@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from job_story import JobStory, pod_status
-from workload_objects import NOW, Json, meta, owner, view
 
+from support.controllers.job_story import JobStory, pod_status
+from support.objects.workloads import NOW, Json, meta, owner, view
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
 from wherry.controllers.framework import Action, Create, Delete, Emit, Patch

@@ -7,11 +7,11 @@ from typing import Any
 
 import orjson
 import pytest
-from late_cluster import LateApi, with_late_caches
-from registry_world import World
-from widgets import CRD, V1, define, make, patch
-from workload_objects import template
 
+from support.apiserver.registry_world import World
+from support.apiserver.widgets import CRD, V1, define, make, patch
+from support.controllers.late_cluster import LateApi, with_late_caches
+from support.objects.workloads import template
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.api.objects.csi import attachment_name

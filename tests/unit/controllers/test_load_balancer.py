@@ -7,9 +7,9 @@ from typing import Any
 
 import orjson
 import pytest
-from default_rights import Rights
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
+from support.controllers.default_rights import Rights
 from wherry.api.kinds import CONFIG_MAP, ENDPOINT_SLICE, NAMESPACE, NODE, POD, SERVICE, Kind
 from wherry.api.load_balancer import EXCLUDE_LABEL, addresses_of, condition_of
 from wherry.api.objects import Decoder, Service

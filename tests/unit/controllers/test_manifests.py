@@ -8,9 +8,9 @@ from random import Random
 
 import pytest
 import yaml
-from registry_world import World, in_world
-from widgets import V1, V2, definition, version
 
+from support.apiserver.registry_world import World, in_world
+from support.apiserver.widgets import V1, V2, definition, version
 from wherry.api.kinds import (
     CONFIG_MAP,
     EVENT,

@@ -2,8 +2,7 @@
 
 from typing import Any
 
-from workload_objects import NOW, meta, view
-
+from support.objects.workloads import NOW, meta, view
 from wherry.api.kinds import CONFIG_MAP, EVENT, POD, SECRET, Kind
 from wherry.api.objects import Meta
 from wherry.api.times import format_time

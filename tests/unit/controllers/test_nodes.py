@@ -3,10 +3,10 @@
 from typing import Any
 
 import pytest
-import virtual_loop
 from msgspec.structs import replace
-from workload_objects import NOW, Json, meta, pod, view
 
+from support import virtual_loop
+from support.objects.workloads import NOW, Json, meta, pod, view
 from wherry.api.objects import Lease, Node, Pod, Taint
 from wherry.api.times import format_micro_time, format_time
 from wherry.controllers.framework import Delete, Emit, Patch, Result

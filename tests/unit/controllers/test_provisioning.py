@@ -9,12 +9,12 @@ from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
-import virtual_loop
-from agent_objects import ready
-from claim_objects import volume as volume_manifest
-from registry_world import World, in_world
-from storage_story import CLAIM, VOLUME, Json, Masters, claim_spec, masters
 
+from support import virtual_loop
+from support.apiserver.registry_world import World, in_world
+from support.controllers.storage_story import CLAIM, VOLUME, Json, Masters, claim_spec, masters
+from support.objects.agent import ready
+from support.objects.claims import volume as volume_manifest
 from wherry.agent.fleet import FleetConfig, HollowFleet
 from wherry.agent.node_object import NodeIdentity
 from wherry.api import local_path

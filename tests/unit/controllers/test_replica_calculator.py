@@ -4,8 +4,8 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from workload_objects import NOW, Json, meta, view
 
+from support.objects.workloads import NOW, Json, meta, view
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
 from wherry.controllers.autoscaler.replica_calculator import (

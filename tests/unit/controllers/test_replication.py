@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from workload_objects import NOW, meta, owner, pod, template, view
 
+from support.objects.workloads import NOW, meta, owner, pod, template, view
 from wherry.api.kinds import POD, REPLICA_SET
 from wherry.api.objects import Pod
 from wherry.api.times import format_time

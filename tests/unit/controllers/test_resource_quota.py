@@ -7,9 +7,9 @@ from typing import Any
 
 import orjson
 import pytest
-from registry_world import World, in_world
-from virtual_loop import until
 
+from support.apiserver.registry_world import World, in_world
+from support.virtual_loop import until
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import (
     CONFIG_MAP,

@@ -6,8 +6,8 @@ from typing import Any, Final
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from workload_objects import Json, view
 
+from support.objects.workloads import Json, view
 from wherry.controllers.autoscaler.scaling_rules import Allowed, Change, Recommendation, allow
 from wherry.controllers.autoscaler.views import AutoscalerSpec
 

@@ -4,9 +4,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
-from set_objects import brief, owned, revision, status_of
-from workload_objects import NOW, Json, meta, owner, template, view
 
+from support.objects.sets import brief, owned, revision, status_of
+from support.objects.workloads import NOW, Json, meta, owner, template, view
 from wherry.api.kinds import STATEFUL_SET
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.times import format_time

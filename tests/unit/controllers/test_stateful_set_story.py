@@ -5,11 +5,11 @@ from typing import Any
 
 import orjson
 import pytest
-from set_story import SetStory
-from unsteady_api import LAG_S
-from virtual_loop import run
-from workload_objects import template
 
+from support.controllers.set_story import SetStory
+from support.controllers.unsteady_api import LAG_S
+from support.objects.workloads import template
+from support.virtual_loop import run
 from wherry.api.kinds import POD, STATEFUL_SET, Kind
 from wherry.api.objects import Pod
 from wherry.controllers.stateful_set.controller import StatefulSetController

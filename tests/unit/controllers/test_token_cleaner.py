@@ -8,9 +8,9 @@ from typing import Any
 import msgspec
 import orjson
 import pytest
-from registry_world import World, in_world
-from virtual_loop import EPOCH_S
 
+from support.apiserver.registry_world import World, in_world
+from support.virtual_loop import EPOCH_S
 from wherry.api.kinds import NAMESPACE, SECRET
 from wherry.api.times import format_time
 from wherry.apiserver.verbs import Action, Context, ListOptions, User

@@ -4,8 +4,8 @@ from collections import Counter
 from typing import Any
 
 import pytest
-from workload_objects import Json, meta, pod, view
 
+from support.objects.workloads import Json, meta, pod, view
 from wherry.api.objects import Node, Service
 from wherry.controllers.endpoints import slices as endpoints
 from wherry.controllers.endpoints.topology_hints import (

@@ -3,11 +3,11 @@
 import asyncio
 
 import pytest
-from claim_objects import claim, disk, manifest, mounts, pod_with, storage_class, volume
-from claim_story import Story, play
-from schedule_objects import node_object
-from virtual_loop import until
 
+from support.controllers.claim_story import Story, play
+from support.objects.claims import claim, disk, manifest, mounts, pod_with, storage_class, volume
+from support.objects.scheduling import node_object
+from support.virtual_loop import until
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import (
     CSI_DRIVER,

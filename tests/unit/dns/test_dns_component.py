@@ -8,11 +8,11 @@ from random import Random
 from typing import Any
 
 import pytest
-from default_rights import Rights
 from dnslib import EDNS0, RR, A, DNSRecord
 from prometheus_client import REGISTRY
-from virtual_loop import VirtualClock, run, until
 
+from support.controllers.default_rights import Rights
+from support.virtual_loop import VirtualClock, run, until
 from wherry.api import kinds
 from wherry.api.errors import UnavailableError
 from wherry.client.fake import FakeApi

@@ -9,8 +9,8 @@ import pytest
 from dnslib import EDNS0, DNSHeader, DNSQuestion, DNSRecord
 from hypothesis import given
 from hypothesis import strategies as st
-from virtual_loop import run
 
+from support.virtual_loop import run
 from wherry.api.errors import UnavailableError
 from wherry.dns.answer import Answer, Rcode, Record, Type
 from wherry.dns.message import (

@@ -6,8 +6,8 @@ import uuid
 from collections.abc import AsyncGenerator
 
 import pytest
-from http_wire import GET, FakeHost, Wire, echo, scenario, settle
 
+from support.apiserver.http_wire import GET, FakeHost, Wire, echo, scenario, settle
 from wherry.http import HttpServer
 from wherry.http.connection import Connection
 from wherry.http.message import Limits, Reply, Request, Response, Stream

@@ -4,8 +4,8 @@ import asyncio
 from typing import cast
 
 import pytest
-from http_wire import GET, POST, FakeHost, Wire, echo, scenario, settle
 
+from support.apiserver.http_wire import GET, POST, FakeHost, Wire, echo, scenario, settle
 from wherry.http.bounds import Lane
 from wherry.http.connection import OUT_OF_TIME, Connection
 from wherry.http.message import (

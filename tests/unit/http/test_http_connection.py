@@ -5,8 +5,8 @@ import gzip
 import logging
 
 import pytest
-from http_wire import GET, FakeHost, Wire, echo, scenario, settle
 
+from support.apiserver.http_wire import GET, FakeHost, Wire, echo, scenario, settle
 from wherry.http.connection import Connection
 from wherry.http.message import (
     Reply,

@@ -3,8 +3,7 @@
 import asyncio
 from typing import Any
 
-from http_wire import GET, FakeHost, Wire, always, scenario, settle
-
+from support.apiserver.http_wire import GET, FakeHost, Wire, always, scenario, settle
 from wherry.http.connection import Connection
 from wherry.http.message import Limits, Response
 

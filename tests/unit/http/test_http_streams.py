@@ -5,8 +5,8 @@ from collections.abc import AsyncGenerator
 from typing import Any
 
 import pytest
-from http_wire import GET, FakeHost, Wire, always, scenario, settle
 
+from support.apiserver.http_wire import GET, FakeHost, Wire, always, scenario, settle
 from wherry.http.connection import Connection
 from wherry.http.message import Response, Stream
 

@@ -11,8 +11,8 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from virtual_loop import VirtualClock, run, until
 
+from support.virtual_loop import VirtualClock, run, until
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, UnavailableError
 from wherry.api.times import parse_time

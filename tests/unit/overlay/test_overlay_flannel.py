@@ -9,8 +9,8 @@ from random import Random
 
 import orjson
 import pytest
-from registry_world import World, in_world
 
+from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import InvalidError
 from wherry.host.file import MemoryFile

@@ -1,8 +1,8 @@
 """Until when a certificate counts, by who vouches for it."""
 
 import pytest
-from authority import Authority
 
+from support.pki.authority import Authority
 from wherry.pki.certificates import BACKDATE_S
 from wherry.pki.trust import Authorities, read
 

@@ -7,8 +7,8 @@ import sys
 import weakref
 
 import pytest
-import virtual_loop
 
+from support import virtual_loop
 from wherry.process.memory import Turnover, collect_regularly
 
 PROGRAM = """

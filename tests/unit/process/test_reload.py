@@ -6,8 +6,8 @@ from pathlib import Path
 from threading import Thread
 
 import pytest
-from renewed_files import renew
 
+from support.pki.renewed_files import renew
 from wherry.pki.certificates import create_ca, identity, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, server_context

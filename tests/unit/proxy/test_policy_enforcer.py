@@ -7,10 +7,10 @@ from random import Random
 from typing import Any
 
 import pytest
-from default_rights import Rights
-from policy_objects import create_pod, create_policy, pod
-from virtual_loop import VirtualClock, run
 
+from support.controllers.default_rights import Rights
+from support.objects.policies import create_pod, create_policy, pod
+from support.virtual_loop import VirtualClock, run
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, UnavailableError
 from wherry.client.fake import FakeApi

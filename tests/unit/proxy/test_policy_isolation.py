@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from policy_objects import pod, pod_object, policy_object
 
+from support.objects.policies import pod, pod_object, policy_object
 from wherry.proxy.policy.addresses import Range, block, contains
 from wherry.proxy.policy.isolation import isolate
 from wherry.proxy.policy.views import NetworkPolicy, Pod, Snapshot

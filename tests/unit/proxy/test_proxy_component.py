@@ -9,8 +9,8 @@ from random import Random
 from typing import Any
 
 import pytest
-from virtual_loop import VirtualClock, run, until
 
+from support.virtual_loop import VirtualClock, run, until
 from wherry.api import kinds
 from wherry.api.errors import UnavailableError
 from wherry.api.load_balancer import CONDITION, POOL_ADDRESS, message_for

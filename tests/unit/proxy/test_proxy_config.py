@@ -1,8 +1,8 @@
 """What follows from the proxy's flags."""
 
 import pytest
-from packet_tracer import Packet, Tracer
 
+from support.network.packet_tracer import Packet, Tracer
 from wherry.proxy.config import ProxyConfig
 from wherry.proxy.iptables.render import render
 from wherry.proxy.limits import ConntrackLimits

@@ -3,8 +3,8 @@
 from unittest.mock import AsyncMock
 
 import pytest
-from virtual_loop import run
 
+from support.virtual_loop import run
 from wherry.host.iptables import FakeIptables, ensure
 from wherry.host.ruleset import Chain, Jump, RuleSet
 from wherry.proxy.config import Facts

@@ -5,8 +5,8 @@ from ipaddress import IPv4Address, IPv4Network
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from packet_tracer import Outcome, Packet, Tracer
 
+from support.network.packet_tracer import Outcome, Packet, Tracer
 from wherry.host.iptables import FakeIptables
 from wherry.host.ruleset import RuleSet, diff
 from wherry.proxy.config import Facts

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 import pytest
-from schedule_objects import cluster, node, pod
 
+from support.objects.scheduling import cluster, node, pod
 from wherry.scheduler.command import command, read_config
 from wherry.scheduler.config.configuration import decode, flags_of, read_document
 from wherry.scheduler.config.profiles import profiles_of

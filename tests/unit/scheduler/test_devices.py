@@ -3,7 +3,8 @@
 from typing import Any
 
 import pytest
-from claim_objects import (
+
+from support.objects.claims import (
     DRIVER,
     Json,
     Manifest,
@@ -15,8 +16,7 @@ from claim_objects import (
     request,
     uses,
 )
-from schedule_objects import cluster, node, pod
-
+from support.objects.scheduling import cluster, node, pod
 from wherry.scheduler.core import Bind, Unschedulable, rejection_on, schedule
 from wherry.scheduler.devices.allocator import NO_DEVICES, TOO_HARD
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE

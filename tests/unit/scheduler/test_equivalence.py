@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from schedule_objects import cluster, node_object, pod, pod_object
 
+from support.objects.scheduling import cluster, node_object, pod, pod_object
 from wherry.scheduler.cache.cache import Cache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.cache.node_set import partition, set_of

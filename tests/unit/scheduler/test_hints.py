@@ -3,8 +3,8 @@
 from typing import Any
 
 import pytest
-from schedule_objects import cluster, node, pod
 
+from support.objects.scheduling import cluster, node, pod
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.framework import Profile
 from wherry.scheduler.hints import related, takers

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from schedule_objects import cluster, node, pod, service
 
+from support.objects.scheduling import cluster, node, pod, service
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.framework import MAX_NODE_SCORE, FilterPlugin, ScorePlugin
 from wherry.scheduler.plugins.image_locality import ImageLocality

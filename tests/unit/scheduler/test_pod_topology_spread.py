@@ -3,8 +3,8 @@
 from typing import Any
 
 import pytest
-from schedule_objects import cluster, node, pod
 
+from support.objects.scheduling import cluster, node, pod
 from wherry.scheduler.cache.cache import Cache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.plugins.pod_topology_spread import NO_LABEL, SKEWED, PodTopologySpread

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from schedule_objects import cluster, node, pod
 
+from support.objects.scheduling import cluster, node, pod
 from wherry.scheduler.cache.cache import Cache
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.cache.nomination import Nominations

@@ -8,9 +8,9 @@ from typing import Any
 import msgspec
 import orjson
 import pytest
-from schedule_objects import node_object, pod_object
-from virtual_loop import VirtualClock, run, until
 
+from support.objects.scheduling import node_object, pod_object
+from support.virtual_loop import VirtualClock, run, until
 from wherry.api import kinds
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import NODE, POD, Kind

@@ -2,8 +2,8 @@
 
 from hypothesis import given
 from hypothesis import strategies as st
-from schedule_objects import pod
 
+from support.objects.scheduling import pod
 from wherry.scheduler.framework import ClusterEvent
 from wherry.scheduler.queue import LONGEST_PARKED_S, Place, Queued, SchedulingQueue
 

@@ -3,9 +3,18 @@
 from typing import Any
 
 import pytest
-from claim_objects import Manifest, claim, disk, fill, manifest, mounts, storage_class, volume
-from schedule_objects import cluster, node, pod
 
+from support.objects.claims import (
+    Manifest,
+    claim,
+    disk,
+    fill,
+    manifest,
+    mounts,
+    storage_class,
+    volume,
+)
+from support.objects.scheduling import cluster, node, pod
 from wherry.api import kinds
 from wherry.api.objects.storage import BIND_COMPLETED, NO_PROVISIONER, SELECTED_NODE
 from wherry.scheduler.core import Unschedulable, rejection_on, schedule

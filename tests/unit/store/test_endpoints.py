@@ -3,8 +3,7 @@
 import asyncio
 from pathlib import Path
 
-import virtual_loop
-
+from support import virtual_loop
 from wherry.client.endpoints import format_endpoints
 from wherry.store.rpc.channel import Endpoints
 from wherry.store.rpc.net import Sockets

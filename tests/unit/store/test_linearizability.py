@@ -7,7 +7,8 @@ from random import Random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from linearizability import Kind, Operation, Txn, _step, check
+
+from support.store.linearizability import Kind, Operation, Txn, _step, check
 
 
 def history(*lines: str) -> list[Operation]:

@@ -4,7 +4,8 @@ import asyncio
 from typing import Any
 
 import pytest
-from store_members import (
+
+from support.store.members import (
     Cluster,
     Member,
     arrive,
@@ -20,9 +21,8 @@ from store_members import (
     propose,
     settled,
 )
-from store_sim import SimDisk
-from virtual_loop import run, until
-
+from support.store.sim import SimDisk
+from support.virtual_loop import run, until
 from wherry.store.members import membership
 from wherry.store.members.membership import (
     NOT_IN_SYNC,

@@ -3,8 +3,8 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from virtual_loop import VirtualClock, run
 
+from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import TooLargeError, UnavailableError
 from wherry.store.kv import CompactedError, DeleteRange, Put, Range
 from wherry.store.memory import MemoryStore

@@ -5,8 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
-from virtual_loop import run
-
+from support.virtual_loop import run
 from wherry.store.kv import Put, WatchBatch
 from wherry.store.mvcc.entry import NOBODY, Compact, encode_command, transaction
 from wherry.store.mvcc.state_machine import MvccState

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 from pysyncobj.syncobj import SyncObj
-from store_members import Cluster, Member, cluster, node, others, propose
-from virtual_loop import run, until
 
+from support.store.members import Cluster, Member, cluster, node, others, propose
+from support.virtual_loop import run, until
 from wherry.api.errors import ConfigError
 from wherry.store.raft import core, syncobj
 from wherry.store.raft import message as msg

@@ -1,11 +1,12 @@
-"""Many histories of a whole store, each from one seed; see `tests/support/store_fuzz.py`.
+"""Many histories of a whole store, each from one seed; see `tests/support/store/fuzz.py`.
 
 `scripts/check` runs twenty, `scripts/test` 80, and `scripts/soak store` goes on for ever.
 """
 
 import pytest
-from store_faults import Fault, parse, render
-from store_fuzz import Outcome, Plan, fuzz
+
+from support.store.faults import Fault, parse, render
+from support.store.fuzz import Outcome, Plan, fuzz
 
 _RANGE = 10
 

@@ -1,15 +1,25 @@
 """Linearizable reads that a follower vouches for: when that is enough, and when it is not.
 
-Of five members, and of a disk that was lost: `store_scenarios.py`.
+Of five members, and of a disk that was lost: `store/scenarios.py`.
 """
 
 import asyncio
 from collections.abc import Callable
 
 import pytest
-from store_members import Cluster, Member, cluster, core, learn, node, others, propose, settled
-from virtual_loop import run, until
 
+from support.store.members import (
+    Cluster,
+    Member,
+    cluster,
+    core,
+    learn,
+    node,
+    others,
+    propose,
+    settled,
+)
+from support.virtual_loop import run, until
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import Vouch
 from wherry.store.raft.machine import Lost

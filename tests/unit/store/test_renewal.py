@@ -6,9 +6,9 @@ import ssl
 from pathlib import Path
 
 import pytest
-from renewed_files import renew
-from virtual_loop import run
 
+from support.pki.renewed_files import renew
+from support.virtual_loop import run
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, client_context, server_context

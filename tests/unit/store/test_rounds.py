@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from virtual_loop import until
 
+from support.virtual_loop import until
 from wherry.store.raft.node import Rounds
 
 pytestmark = pytest.mark.usefixtures("real_loop")

@@ -7,9 +7,9 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from store_world import StoreWorld
-from virtual_loop import EPOCH_S, run, until
 
+from support.store.world import StoreWorld
+from support.virtual_loop import EPOCH_S, run, until
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.store.backup.saver import ScheduledSnapshots
 from wherry.store.backup.schedule import Saved, Schedule, format_name, parse_name

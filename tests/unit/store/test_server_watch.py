@@ -3,9 +3,8 @@
 import asyncio
 from random import Random
 
-from store_sim import SimDisk
-from virtual_loop import VirtualClock, run, until
-
+from support.store.sim import SimDisk
+from support.virtual_loop import VirtualClock, run, until
 from wherry.store.kv import Put
 from wherry.store.members.membership import Configuration
 from wherry.store.mvcc.entry import NOBODY, encode_command, transaction

@@ -4,11 +4,21 @@ import asyncio
 from random import Random
 
 import pytest
-from store_files import put
-from store_members import cluster, core, learn, node, others, promote, propose, settled, tell
-from store_sim import SimDisk
-from virtual_loop import run, until
 
+from support.store.files import put
+from support.store.members import (
+    cluster,
+    core,
+    learn,
+    node,
+    others,
+    promote,
+    propose,
+    settled,
+    tell,
+)
+from support.store.sim import SimDisk
+from support.virtual_loop import run, until
 from wherry.store.members.membership import MemberInfo, decode
 from wherry.store.raft import message as msg
 from wherry.store.raft.core import COMMAND

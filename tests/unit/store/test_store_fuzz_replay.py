@@ -10,13 +10,13 @@ import subprocess
 import sys
 from pathlib import Path
 
-from store_fuzz import Plan, fuzz
+from support.store.fuzz import Plan, fuzz
 
-_SUPPORT = Path(__file__).parents[2] / "support"
+_TESTS = Path(__file__).parents[2]
 _SEEDS = (7, 1153, 11)
 _PROGRAM = """
 import gc, json, sys
-from store_fuzz import Plan, fuzz
+from support.store.fuzz import Plan, fuzz
 gc.set_threshold(int(sys.argv[1]))
 print(json.dumps([fuzz(Plan(int(seed))).trace for seed in sys.argv[2:]]))
 """
@@ -26,7 +26,7 @@ def elsewhere(hash_seed: str, gc_threshold: int, *seeds: int) -> list[tuple[str,
     """Run seeds one after the other in a process of their own."""
     done = subprocess.run(
         [sys.executable, "-c", _PROGRAM, str(gc_threshold), *map(str, seeds)],
-        env={**os.environ, "PYTHONPATH": str(_SUPPORT), "PYTHONHASHSEED": hash_seed},
+        env={**os.environ, "PYTHONPATH": str(_TESTS), "PYTHONHASHSEED": hash_seed},
         stdout=subprocess.PIPE,
         check=True,
         timeout=600,

@@ -3,10 +3,11 @@
 from dataclasses import replace
 
 import pytest
-from store_faults import Fault, parse
-from store_fuzz import Plan
-from store_minimise import Minimiser, describe, why_it_fails
-from store_soak import command, main
+
+from support.soak.store import command, main
+from support.store.faults import Fault, parse
+from support.store.fuzz import Plan
+from support.store.minimise import Minimiser, describe, why_it_fails
 
 
 def needs(*kinds: str, clients: int = 1, for_s: float = 0.0) -> Minimiser:

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-import store_scenarios
-import store_scenarios_disks
-from store_mutations import MUTATIONS, SEEDS, Mutation
+
+from support.store import scenarios, scenarios_disks
+from support.store.mutations import MUTATIONS, SEEDS, Mutation
 
 SCENARIOS = list(dict.fromkeys(one.scenario for one in MUTATIONS if one.scenario is not None))
 README = Path(__file__).parents[2] / "README.md"
@@ -28,7 +28,7 @@ def test_a_mutation_does_not_survive(mutation: Mutation) -> None:
 def test_every_scenario_guards_something() -> None:
     written = {
         one
-        for module in (store_scenarios, store_scenarios_disks)
+        for module in (scenarios, scenarios_disks)
         for name, one in inspect.getmembers(module, inspect.isfunction)
         if one.__module__ == module.__name__ and not name.startswith("_")
     }

@@ -6,9 +6,9 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from store_world import StoreWorld
-from virtual_loop import run, until
 
+from support.store.world import StoreWorld
+from support.virtual_loop import run, until
 from wherry.store.kv import DeleteRange, Nested, NoSpaceError, Op, Put, Range
 from wherry.store.mvcc.entry import (
     NOBODY,

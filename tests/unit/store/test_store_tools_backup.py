@@ -5,10 +5,10 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from store_sim import SimDisk
-from store_world import SOCKET, StoreWorld
-from virtual_loop import run
 
+from support.store.sim import SimDisk
+from support.store.world import SOCKET, StoreWorld
+from support.virtual_loop import run
 from wherry.api.errors import UnavailableError
 from wherry.store.backup.stream import snapshot_bytes
 from wherry.store.kv import Put, Range

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
-from store_files import write_member
 
+from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.cli.main import wherry
 from wherry.store.tools.files import held

@@ -6,9 +6,9 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from store_files import write_member
-from store_sim import SimDisk
 
+from support.store.files import write_member
+from support.store.sim import SimDisk
 from wherry.api.errors import ConfigError
 from wherry.store.raft import snapshot
 from wherry.store.raft.disk import CorruptError, Directory, DiskError, _File

@@ -7,8 +7,8 @@ from types import FrameType
 from typing import Any
 
 import pytest
-from store_files import write_member
 
+from support.store.files import write_member
 from wherry.api.errors import ConfigError
 from wherry.store.kv import CompactedError, Range
 from wherry.store.members import membership

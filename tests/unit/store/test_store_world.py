@@ -4,9 +4,9 @@ import asyncio
 from random import Random
 
 import pytest
-from store_world import StoreWorld
-from virtual_loop import run, until
 
+from support.store.world import StoreWorld
+from support.virtual_loop import run, until
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import CompactedError, Compare, Put, Range, RangeResult, Target
 from wherry.store.mvcc.compaction import Compaction

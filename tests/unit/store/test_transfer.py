@@ -2,8 +2,7 @@
 
 from random import Random
 
-from store_sim import SimDisk
-
+from support.store.sim import SimDisk
 from wherry.store.raft.message import SnapshotAck, SnapshotChunk
 from wherry.store.raft.snapshot import PIECE_BYTES, SnapshotId
 from wherry.store.raft.transfer import INSTALL_S, RESEND_S, Transfers

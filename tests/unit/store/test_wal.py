@@ -8,8 +8,8 @@ from random import Random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from store_sim import CrashError, SimDisk
 
+from support.store.sim import CrashError, SimDisk
 from wherry.api.errors import ConfigError
 from wherry.store.raft.disk import CorruptError, Directory, Disk
 from wherry.store.raft.wal import Wal

@@ -3,8 +3,8 @@
 import asyncio
 
 import pytest
-from virtual_loop import run
 
+from support.virtual_loop import run
 from wherry.store.kv import CompactedError, Put, WatchBatch
 from wherry.store.mvcc.entry import NOBODY, encode_command, transaction
 from wherry.store.mvcc.keyspace import Lease

@@ -1,0 +1,1 @@
+"""What tests share: simulators, rigs with real processes, and builders of objects."""

@@ -1,0 +1,1 @@
+"""Agents on hollow and real runtimes, with images, volumes and devices."""

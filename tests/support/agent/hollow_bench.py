@@ -1,0 +1,104 @@
+"""Hollow agents and the fake API in virtual time: what their tests share."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from random import Random
+from typing import Any
+
+import orjson
+
+from support import virtual_loop
+from wherry.agent.agent import Agent
+from wherry.agent.fleet import FleetConfig, HollowFleet
+from wherry.agent.hollow import HollowRuntime
+from wherry.agent.node_object import NodeIdentity
+from wherry.api.kinds import EVENT, POD
+from wherry.client.fake import FakeApi
+
+Json = dict[str, Any]
+Scenario = Callable[["Bench"], Awaitable[None]]
+
+
+class Bench:
+    """A fake API and a fleet that can be killed and started again on the same runtimes."""
+
+    def __init__(
+        self,
+        nodes: int = 1,
+        start_latency_s: float = 0.0,
+        runtime: type[HollowRuntime] = HollowRuntime,
+    ) -> None:
+        self.clock = virtual_loop.VirtualClock()
+        self.api = FakeApi(self.clock)
+        names = [f"hollow-{i}" for i in range(nodes)]
+        self.config = FleetConfig(
+            nodes=tuple(NodeIdentity(n, "127.0.0.1") for n in names), quiet=False
+        )
+        self.runtimes = {
+            n: runtime(self.clock, name=n, start_latency_s=start_latency_s) for n in names
+        }
+        self.fleet: HollowFleet
+        self.task: asyncio.Task[None]
+
+    @property
+    def runtime(self) -> HollowRuntime:
+        return self.runtimes["hollow-0"]
+
+    @property
+    def agent(self) -> Agent:
+        return self.fleet.agents["hollow-0"]
+
+    def start(self) -> None:
+        self.fleet = HollowFleet(self.config, self.api, self.clock, Random(1), self.runtimes)
+        self.task = asyncio.get_running_loop().create_task(self.fleet.run())
+
+    async def kill(self) -> None:
+        self.task.cancel()
+        await asyncio.gather(self.task, return_exceptions=True)
+
+    async def create(self, name: str, **spec: Any) -> Json:
+        annotations = spec.pop("annotations", {})
+        body = {
+            "metadata": {"name": name, "annotations": annotations},
+            "spec": {
+                "nodeName": "hollow-0",
+                "containers": [{"name": "c", "image": "nginx"}],
+                **spec,
+            },
+        }
+        created: Json = orjson.loads(await self.api.create(POD, orjson.dumps(body), "default"))
+        return created
+
+    async def pod(self, name: str) -> Json:
+        found: Json = orjson.loads(await self.api.get(POD, name, "default"))
+        return found
+
+    async def until(
+        self, holds: Callable[[Json], bool], name: str = "p", within_s: float = 600
+    ) -> Json:
+        async with asyncio.timeout(within_s):
+            while True:
+                pod = await self.pod(name)
+                if holds(pod):
+                    return pod
+                await asyncio.sleep(0.1)
+
+    def reasons(self) -> list[str]:
+        return [e["reason"] for e in self.api.objects(EVENT)]
+
+
+def play(scenario: Scenario, **options: Any) -> None:
+    async def main() -> None:
+        bench = Bench(**options)
+        bench.start()
+        try:
+            await scenario(bench)
+        finally:
+            await bench.kill()
+
+    virtual_loop.run(main())
+
+
+def container(pod: Json, index: int = 0) -> Json:
+    status: Json = pod["status"]["containerStatuses"][index]
+    return status

@@ -1,0 +1,1 @@
+"""API servers and their parts, and servers that they call."""

@@ -1,0 +1,132 @@
+"""The life of a cluster that holds much: filled, restarted, backed up, restored, given a master.
+
+CI lives it at scale 1 (`aged_client.py`); `scripts/soak aged` at ten times that, with an upgrade.
+"""
+
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from support.clusters.hollow import until
+from support.clusters.master_hosts import Machines
+
+NODES = 20  # for each step of the scale: 100 pods a node
+CLIENT = Path(__file__).with_name("aged_client.py")
+
+
+@dataclass(frozen=True)
+class Cost:
+    """Of one step: its duration, the CPU time of all processes, and one machine's peak memory."""
+
+    seconds: float
+    cpu_s: float
+    memory_mb: float
+
+
+class Life:
+    """Machine m1 is filled and saved, m2 is restored from the archive, and m3 joins m2."""
+
+    def __init__(self, three: Machines, scale: int) -> None:
+        self._machines = three
+        three.patience_s *= scale
+        self._scale = scale
+        self._archive = three.data("backup.tar")
+        self.costs: dict[str, Cost] = {}
+
+    def live(self, filled_by: Path | str = sys.executable) -> None:
+        """Go through all steps; `filled_by` is the Python of the release that begins."""
+        machines = self._machines
+        with self._step("fill", "m1"):
+            self._up("m1", python=filled_by)
+            self._client("fill", "m1")
+            self._client("running", "m1")
+        if filled_by != sys.executable:
+            machines.stop("m1")
+            machines.data("m1").joinpath("logs").rename(machines.data("old-logs"))
+            with self._step("upgrade", "m1"):
+                self._up("m1")
+            with self._step("lists after the upgrade", "m1"):
+                self._client("check", "m1")
+        machines.kill("m1")
+        with self._step("restart", "m1"):
+            self._up("m1")
+        with self._step("lists", "m1"):
+            self._client("check", "m1")
+        with self._step("backup", "m1"):
+            self._command("m1", "backup")
+        self._leaders_work("m1")
+        machines.stop("m1")
+        with self._step("restore", "m2"):
+            self._command("m2", "restore", "--address", machines.address("m2"))
+            self._up("m2")
+        with self._step("new master", "m3"):
+            machines.become_master("m3", "m2")
+        with self._step("lists of the new master", "m3"):
+            self._client("check", "m3")
+        self._leaders_work("m3")
+
+    def complaints(self) -> list[str]:
+        """Return the lines of the logs that tell of a lost Lease, a crash or a refused transfer."""
+        signs = ("stopped leading", "Traceback", "too large")
+        return [
+            f"{name}/{log.name}: {line}"
+            for name in ("m1", "m2", "m3")
+            for log in sorted(self._machines.data(name).glob("logs/*"))
+            for line in log.read_text(errors="replace").splitlines()
+            if any(sign in line for sign in signs)
+        ]
+
+    def _up(self, name: str, python: Path | str = sys.executable) -> None:
+        flags = ("--name", "m1", "--address", self._machines.address(name))
+        self._machines.up(name, *flags, "--nodes", str(NODES * self._scale), python=python)
+        if self.costs:  # hollow nodes start their pods anew, which belongs to this step
+            self._client("quiet", name)
+
+    def _command(self, name: str, verb: str, *flags: str) -> None:
+        directory = str(self._machines.data(name))
+        self._machines.done(name, verb, str(self._archive), "--data-dir", directory, *flags)
+
+    def _client(self, verb: str, name: str) -> None:
+        """Run the client with the first master's credentials: they outlive the restore."""
+        machines = self._machines
+        words = (CLIENT, verb, machines.address(name), machines.data("m1") / "pki", self._scale)
+        argv = [*machines.argv(name)[:-2], *map(str, words)]
+        done = subprocess.run(argv, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, f"{verb} on {name}: {done.stderr[-4000:]}"
+
+    def _leaders_work(self, name: str) -> None:
+        """Wait until controller manager, scheduler and agent have read all and start a new pod."""
+        kubectl = self._machines.kubectl
+        assert kubectl(name, "create", "deployment", name, "--image=app:1")
+        ready = ("get", "deployment", name, "-o", "jsonpath={.status.availableReplicas}")
+        until(lambda: kubectl(name, *ready) == "1", f"a new pod, through {name}", timeout_s=600)
+
+    @contextmanager
+    def _step(self, step: str, name: str) -> Iterator[None]:
+        began, before_s = time.perf_counter(), self._cpu_s()
+        yield
+        peaks = sum(map(_peak_kib, self._machines.processes(name)))
+        self.costs[step] = cost = Cost(
+            time.perf_counter() - began, self._cpu_s() - before_s, peaks * 1024 / 1e6
+        )
+        print(
+            f"scale {self._scale}: {step}: {cost.seconds:.1f} s, {cost.cpu_s:.1f} s of CPU, {cost.memory_mb:.0f} MB",
+            flush=True,
+        )
+
+    def _cpu_s(self) -> float:
+        """Return the CPU time of the commands that have ended, and of the machines that run."""
+        machines, ended = self._machines, os.times()
+        pids = [pid for name in machines.running for pid in machines.processes(name)]
+        stats = (Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split() for pid in pids)
+        ticks = sum(int(stat[11]) + int(stat[12]) for stat in stats)
+        return ticks / os.sysconf("SC_CLK_TCK") + ended.children_user + ended.children_system
+
+
+def _peak_kib(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0])

@@ -1,0 +1,219 @@
+"""Machines that become masters and nodes as a user makes them: `wherry up`, `join`, `token create`.
+
+Each is a network namespace (`store_hosts.Hosts`) with a data directory. All processes are children
+of one `wherry up` a machine; `kill` ends them with SIGKILL, as a power cut would.
+"""
+
+import contextlib
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from support.clusters.hollow import until
+from support.store.real.hosts import Hosts
+
+HERE = Path(__file__)
+UP_S = 180.0
+
+
+class Machines:
+    """Machines m1, m2, ... with the well-known ports."""
+
+    def __init__(self, directory: Path, hosts: Hosts) -> None:
+        self._directory = directory
+        self._hosts = hosts
+        self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self._loads: list[Load] = []
+        self.patience_s = UP_S
+
+    def data(self, name: str) -> Path:
+        return self._directory / name
+
+    def address(self, name: str) -> str:
+        return self._hosts.hosts[name].address
+
+    def server(self, name: str) -> str:
+        return f"https://{self.address(name)}:6443"
+
+    def log(self, name: str) -> str:
+        file = self._directory / f"{name}.log"
+        return file.read_text(errors="replace") if file.exists() else ""
+
+    def argv(self, name: str, *words: str, python: Path | str = sys.executable) -> list[str]:
+        prefix = self._hosts.hosts[name].enter
+        return [*prefix, str(python), "-m", "wherry.cli", *words]
+
+    def run(self, name: str, *words: str) -> "subprocess.CompletedProcess[str]":
+        argv = self.argv(name, *words)
+        return subprocess.run(
+            argv, capture_output=True, text=True, timeout=self.patience_s, check=False
+        )
+
+    def done(self, name: str, *words: str) -> str:
+        """Run a command of Wherry on a machine that must succeed."""
+        done = self.run(name, *words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
+    # -- what a user types
+
+    def up(
+        self, name: str, *flags: str, ready: bool = True, python: Path | str = sys.executable
+    ) -> None:
+        """Start a machine, and wait until all its processes serve."""
+        log = self._directory / f"{name}.log"
+        argv = self.argv(name, "up", "--data-dir", str(self.data(name)), *flags, python=python)
+        with log.open("wb") as output:
+            self.running[name] = process = subprocess.Popen(argv, stdout=output, stderr=output)
+        if ready:
+            until(
+                lambda: "logs are in" in self.log(name) or process.poll() is not None,
+                f"wherry up on {name}",
+                timeout_s=self.patience_s,
+            )
+            assert process.poll() is None, self.log(name)
+
+    def token(self, name: str, *flags: str) -> str:
+        return self.done(name, "token", "create", "--data-dir", str(self.data(name)), *flags)
+
+    def join_words(self, name: str, token: str, through: str, *flags: str) -> list[str]:
+        words = ["join", token, "--server", self.server(through), "--name", name]
+        return [*words, "--dir", str(self.data(name)), *flags]
+
+    def become_master(self, name: str, through: str, *roles: str) -> None:
+        """Join, start, and wait until the machine's store votes."""
+        flags = [word for role in ("master", *roles) for word in ("--role", role)]
+        token = self.token(through, "--role", "master")
+        self.done(name, *self.join_words(name, token, through, *flags))
+        self.up(name, "--runtime", "hollow")
+        until(lambda: self.members(through).get(name) is False, f"{name} votes: {self.log(name)}")
+
+    def members(self, through: str) -> dict[str, bool]:
+        """Return whether each member of the store is a learner."""
+        return {one["name"]: one.get("isLearner", False) for one in self._members(through)}
+
+    def member_id(self, name: str, through: str) -> str:
+        return next(f"{m['ID']:x}" for m in self._members(through) if m["name"] == name)
+
+    def _members(self, through: str) -> list[dict[str, Any]]:
+        done = self.run(through, "store", "member", "list", "-w", "json", *self.socket(through))
+        return json.loads(done.stdout)["members"] if done.returncode == 0 else []
+
+    def socket(self, name: str) -> list[str]:
+        return ["--socket", str(self.data(name) / "store.sock")]
+
+    def kubectl(self, name: str, *words: str) -> str:
+        """Run kubectl as the administrator of a machine's kubeconfig; "" while it is refused."""
+        config = f"--kubeconfig={self.data(name) / 'admin.kubeconfig'}"
+        cache = f"--cache-dir={self._directory / 'cache'}"
+        argv = [*self._hosts.hosts[name].enter, "kubectl", config, cache, *words]
+        done = subprocess.run(argv, capture_output=True, text=True, timeout=180, check=False)
+        return done.stdout.strip() if done.returncode == 0 else ""
+
+    def not_ready(self, name: str) -> list[str]:
+        """Return the nodes that are not Ready, as one master sees them."""
+        raw = self.kubectl(name, "get", "nodes", "-o", "json")
+        return [
+            node["metadata"]["name"]
+            for node in (json.loads(raw)["items"] if raw else [{"metadata": {"name": "?"}}])
+            if not any(
+                c["type"] == "Ready" and c["status"] == "True"
+                for c in node.get("status", {}).get("conditions", ())
+            )
+        ]
+
+    def load(self, name: str) -> "Load":
+        """Write from a machine, as an administrator, until the end at the latest."""
+        identity = self._directory / "admin"
+        shutil.copytree(self.data("m1") / "pki", identity)
+        self._loads.append(Load(self, name, identity))
+        return self._loads[-1]
+
+    # -- what happens to machines
+
+    def processes(self, name: str) -> list[int]:
+        """Return the machine's processes: `wherry up`, whose children have sessions of their own."""
+        first = self.running[name].pid
+        children = Path(f"/proc/{first}/task/{first}/children")
+        return [first, *map(int, children.read_text().split())]
+
+    def kill(self, name: str) -> None:
+        """Kill all processes of a machine at once."""
+        pids = self.processes(name)
+        for pid in pids:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        self.running.pop(name).wait()
+        until(lambda: not any(map(_runs, pids)), f"the end of {name}")
+
+    def stop(self, name: str) -> None:
+        process = self.running.pop(name)
+        process.terminate()
+        assert process.wait(60) == 0, self.log(name)
+
+    def close(self) -> None:
+        for load in self._loads:
+            load.stop()
+        for name in list(self.running):
+            if self.running[name].poll() is None:
+                self.kill(name)
+
+
+def _runs(pid: int) -> bool:
+    """Tell whether a process runs; one that nobody has waited for yet does not."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] not in "ZX"
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
+@contextlib.contextmanager
+def machines(directory: Path, count: int) -> Iterator[Machines]:
+    """Make machines, and remove them whatever happens."""
+    hosts = Hosts(count)
+    made = Machines(directory, hosts)
+    try:
+        hosts.start()
+        yield made
+    finally:
+        made.close()
+        hosts.close()
+
+
+class Load:
+    """Creates ConfigMaps one after another from a machine, and notes which were acknowledged."""
+
+    def __init__(self, machines: Machines, name: str, identity: Path) -> None:
+        servers = machines.data(name) / "apiservers"
+        argv = [*machines.argv(name)[:-2], str(HERE.with_name("master_load.py"))]
+        self._process = subprocess.Popen(
+            [*argv, str(servers), str(identity)], stdout=subprocess.PIPE, text=True
+        )
+        self.acknowledged: list[str] = []
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
+
+    def _read(self) -> None:
+        assert self._process.stdout is not None
+        with self._process.stdout as lines:
+            for line in lines:
+                self.acknowledged.append(line.strip())
+
+    def progress(self, count: int = 20) -> None:
+        """Wait until so many more are acknowledged."""
+        goal = len(self.acknowledged) + count
+        until(lambda: len(self.acknowledged) >= goal, "writes go on")
+
+    def stop(self) -> Sequence[str]:
+        """End it, and return all that was acknowledged."""
+        self._process.terminate()
+        self._process.wait(60)
+        self._reader.join(60)
+        return self.acknowledged

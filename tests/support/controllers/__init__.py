@@ -1,0 +1,1 @@
+"""Controllers on registries and on unreliable APIs."""

@@ -1,0 +1,99 @@
+"""A control plane in the test's event loop, with the default rights, for stories about volumes."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable
+from random import Random
+from typing import Any
+
+import orjson
+
+from support.apiserver import registry_world
+from support.controllers.default_rights import MANAGER, Rights, user_named
+from wherry.api import kinds
+from wherry.api.kinds import Kind
+from wherry.apiserver.access.node_graph import NodeGraph
+from wherry.apiserver.access.tokens import TokenConfig
+from wherry.apiserver.registry.config import RegistryConfig
+from wherry.apiserver.registry.local_api import LocalApi
+from wherry.controllers.catalogue import CONTROLLERS
+from wherry.controllers.component import ControllerManager
+from wherry.controllers.config import ControllerManagerConfig
+from wherry.pki.certificates import create_signing_key
+from wherry.scheduler.component import Scheduler, SchedulerConfig
+
+Json = dict[str, Any]
+CLAIM, VOLUME = kinds.PERSISTENT_VOLUME_CLAIM, kinds.PERSISTENT_VOLUME
+_WORDS = ("volume", "csi", "local-path", "serviceaccount-c", "root-ca", "node-lifecycle")
+
+
+def claim_spec(size: str = "1Gi", **more: Any) -> Json:
+    return {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}, **more}
+
+
+class Masters:
+    """Objects are in the namespace default; `node_api` is that of node n1."""
+
+    def __init__(self, world: registry_world.World) -> None:
+        self.world = world
+        user = "system:node:n1"
+        self.node_api = Rights(LocalApi(world.registry, user_named(user)), user, set())
+        self.node_api.related = NodeGraph(world.registry.caches).related
+
+    async def create(self, kind: Kind, name: str, **fields: Any) -> Json:
+        return await self.world.create(kind, _home(kind), name=name, **fields)
+
+    async def patch(self, kind: Kind, name: str, **fields: Any) -> None:
+        await self.world.api.patch(kind, name, orjson.dumps(fields), _home(kind))
+
+    async def delete(self, kind: Kind, name: str) -> None:
+        await self.world.api.delete(kind, name, _home(kind))
+
+    async def until(self, kind: Kind, holds: Callable[[list[Json]], Any] = bool) -> list[Json]:
+        """Wait until all objects of a kind are so, and return them."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + 120
+        while not holds(found := await self.world.objects(kind)):
+            if loop.time() > deadline:
+                events = [event["message"] for event in await self.world.objects(kinds.EVENT)]
+                raise AssertionError(f"{found}\nevents: {events}")
+            await asyncio.sleep(0.05)
+        return found
+
+    async def none(self, kind: Kind) -> None:
+        await self.until(kind, lambda found: not found)
+
+    async def event(self, text: str) -> None:
+        await self.until(kinds.EVENT, lambda events: any(text in e["message"] for e in events))
+
+
+def _home(kind: Kind) -> str:
+    return "default" if kind.namespaced else ""
+
+
+@contextlib.asynccontextmanager
+async def masters(
+    csi_drivers: dict[str, str] | None = None, now: float = 0.0
+) -> AsyncIterator[Masters]:
+    """Run the registry, the scheduler and the controllers of volumes; `now` sets their clock."""
+    tokens = RegistryConfig(tokens=TokenConfig(create_signing_key()))
+    async with registry_world.world(config=tokens) as w, asyncio.TaskGroup() as tasks:
+        w.clock.skew_s = now - w.clock.now() if now else 0.0
+        for name in ("kube-system", "kube-node-lease"):
+            await w.create(kinds.NAMESPACE, name=name)
+        here, rng = Masters(w), Random(1)
+        names = tuple(row.name for row in CONTROLLERS if any(word in row.name for word in _WORDS))
+        config = ControllerManagerConfig(
+            "m", names, leader_elect=False, root_ca="ca", csi_drivers=csi_drivers or {}
+        )
+        api = Rights(w.api, MANAGER, here.node_api.lacking)
+        manager = ControllerManager(config, api, clock=w.clock, rng=rng, acting_as=api.acting_as)
+        scheduler = Scheduler(SchedulerConfig("s"), w.api, clock=w.clock, rng=rng)
+        running = [tasks.create_task(each.run()) for each in (manager, scheduler)]
+        await here.until(kinds.STORAGE_CLASS)
+        yield here
+        for task in running:
+            task.cancel()
+    # A node asks for its VolumeAttachment before that exists.
+    asks = ("get", kinds.VOLUME_ATTACHMENT.plural)
+    assert not [each for each in api.lacking if (each[1].verb, each[1].resource) != asks]

@@ -1,0 +1,245 @@
+"""The ingress controller with a real HAProxy on loopback, a fake API, and backends that echo."""
+
+import asyncio
+import base64
+import json
+import ssl
+import tempfile
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+
+from support.ports import claim
+from wherry.api import kinds
+from wherry.client.fake import FakeApi
+from wherry.ingress import views
+from wherry.ingress.command import default_certificate
+from wherry.ingress.controller import Controller
+from wherry.ingress.haproxy import Haproxy, HaproxyConfig
+from wherry.pki.certificates import identity
+from wherry.process.clock import SystemClock
+
+CLOCK: Final = SystemClock()
+DEADLINE_S: Final = 120
+_CUSTOM: Final = (views.GATEWAY_CLASS, views.GATEWAY, views.HTTP_ROUTE, views.REFERENCE_GRANT)
+KINDS: Final = {kind.kind: kind for kind in (*kinds.KINDS, *_CUSTOM)}
+Seen = dict[str, str]
+"""Of one request: `status`, the answer's headers, the `certificate`; and the backend it went `to`,
+with the `peer`, the `path` and the headers (`>name`) that arrived there."""
+
+
+async def _read_head(reader: asyncio.StreamReader) -> tuple[list[str], Seen]:
+    first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
+    headers: Seen = {}
+    for name, _, value in (line.partition(": ") for line in lines):
+        headers[name.lower()] = ",".join(filter(None, (headers.get(name.lower()), value)))
+    return first.split(" "), headers
+
+
+async def echo(name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with closing(writer), suppress(OSError, asyncio.IncompleteReadError):
+        while True:
+            (_, path, _), headers = await _read_head(reader)
+            if "upgrade" in headers:
+                writer.write(b"HTTP/1.1 101 Go\r\nconnection: upgrade\r\nupgrade: websocket\r\n")
+                writer.write(b"sec-websocket-accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n")
+                while data := await reader.read(100):
+                    writer.write(data)
+            elif not path.endswith("/silent"):
+                seen = {"to": name, "path": path} | {f">{k}": v for k, v in headers.items()}
+                body = json.dumps(seen | {"peer": writer.get_extra_info("peername")[0]}).encode()
+                writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body))
+
+
+@dataclass
+class Connection:
+    """An HTTP/1.1 client that neither retries nor cleans up paths."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+    def close(self) -> None:
+        self.writer.transport.abort()
+
+    async def ask(
+        self, host: str, path: str = "/", method: str = "GET", headers: Mapping[str, str] = {}
+    ) -> Seen:
+        lines = "".join(f"{name}: {value}\r\n" for name, value in {"host": host, **headers}.items())
+        tls = self.writer.get_extra_info("ssl_object")
+        peer = {"certificate": identity(tls.getpeercert(binary_form=True))[0]} if tls else {}
+        self.writer.write(f"{method} {path} HTTP/1.1\r\n{lines}\r\n".encode())
+        async with asyncio.timeout(DEADLINE_S):
+            (_, status, *_), seen = await _read_head(self.reader)
+            body = await self.reader.readexactly(int(seen.get("content-length", 0)))
+        echoed: Seen = json.loads(body) if body.startswith(b"{") else {}
+        return seen | peer | echoed | {"status": status}
+
+
+class Rig:
+    """`ports` says which free port stands for each port of the table.
+
+    In a pod's network namespace, HAProxy takes the table's own ports on the pod's `addresses`.
+    """
+
+    def __init__(self, directory: Path, stack: AsyncExitStack, addresses: Sequence[str]) -> None:
+        self.api = FakeApi(CLOCK)
+        ports = (80, 443, 6443, 8080, 8443, 10254)
+        self.ports = dict(zip(ports, ports if addresses else claim(6), strict=True))
+        self._stack = stack
+        self._config = HaproxyConfig(
+            directory=directory,
+            addresses=addresses or ["127.0.0.1"],
+            status_port=self.ports[10254],
+            default_pem=default_certificate(CLOCK.now()),
+            moved=self.ports,
+        )
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[Haproxy]:
+        haproxy, state = Haproxy(self._config), self._config.directory / "table.json"
+        controller = Controller(self.api, haproxy, state, identity="a", clock=CLOCK, rng=Random(1))
+        task = asyncio.ensure_future(controller.run())
+        try:
+            await until(lambda: haproxy.running or task.done())
+            if task.done():
+                task.result()
+            yield haproxy
+        finally:
+            task.cancel()
+            with suppress(asyncio.CancelledError):
+                await task
+
+    async def put(self, kind: str, key: str, **fields: Any) -> None:
+        """Create or change `NAMESPACE/NAME`, or `NAME` in the namespace shop."""
+        namespace, name = _place(kind, key)
+        body = fields | {"metadata": {"name": name, **fields.get("metadata", {})}}
+        await self.api.apply(KINDS[kind], name, json.dumps(body).encode(), namespace, manager="t")
+
+    def get(self, kind: str, key: str) -> Any:
+        namespace, name = _place(kind, key)
+        return next(
+            o for o in self.api.objects(KINDS[kind], namespace) if o["metadata"]["name"] == name
+        )
+
+    async def secret(self, key: str, data: Mapping[str, bytes]) -> None:
+        await self.put(
+            "Secret", key, data={k: base64.b64encode(v).decode() for k, v in data.items()}
+        )
+
+    async def backend(
+        self, key: str, service: str = "", *, tls: bool = False, **conditions: bool
+    ) -> None:
+        """Start a server, as an endpoint of the Service of its name or of `service`."""
+        context = None
+        if tls:
+            context, pem = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), self._config.directory / "pem"
+            pem.write_text(self._config.default_pem)
+            context.load_cert_chain(pem)
+        server = await asyncio.start_server(partial(echo, key), "127.0.0.1", 0, ssl=context)
+        self._stack.callback(server.close)
+        await self.put("Service", service or key, spec={"ports": [{"name": "web", "port": 80}]})
+        await self.put(
+            "EndpointSlice",
+            key,
+            metadata={"labels": {"kubernetes.io/service-name": service or key.split("/")[-1]}},
+            ports=[{"name": "web", "port": server.sockets[0].getsockname()[1]}],
+            endpoints=[{"addresses": ["127.0.0.1"], "conditions": conditions}],
+        )
+
+    async def connect(self, port: int = 80, sni: str | None = None) -> Connection:
+        tls = None
+        if sni is not None:
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+        opening = asyncio.open_connection(
+            "127.0.0.1", self.ports[port], ssl=tls, server_hostname=sni
+        )
+        return Connection(*await opening)
+
+    async def ask(self, url: str, method: str = "GET", headers: Mapping[str, str] = {}) -> Seen:
+        """Ask HAProxy for `[https://]HOST[:PORT]/PATH`, on a new connection."""
+        tls = url.startswith("https://")
+        host, _, path = url.removeprefix("https://").partition("/")
+        name, _, port = host.partition(":")
+        number = int(port or (443 if tls else 80))
+        with closing(await self.connect(number, name if tls else None)) as connection:
+            return await connection.ask(host, f"/{path}", method, headers)
+
+    async def switch(self, backend: str) -> None:
+        """Point the Ingress `switch` at a backend, and wait until requests get there."""
+        to = {"service": {"name": backend, "port": {"number": 80}}}
+        rule = {
+            "host": "switch",
+            "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": to}]},
+        }
+        await self.put("Ingress", "switch", spec={"rules": [rule]})
+        async with asyncio.timeout(DEADLINE_S):
+            while (await self.ask("switch/")).get("to") != backend:
+                await asyncio.sleep(0.02)
+
+
+def _place(kind: str, key: str) -> tuple[str, str]:
+    namespace, _, name = key.rpartition("/")
+    return (namespace or "shop") if KINDS[kind].namespaced else "", name
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async with asyncio.timeout(DEADLINE_S):
+        while not condition():
+            await asyncio.sleep(0.02)
+
+
+@asynccontextmanager
+async def ingress_rig(*addresses: str) -> AsyncIterator[Rig]:
+    """A rig with both classes `wherry`, and the backends a, b and c."""
+    async with AsyncExitStack() as stack:
+        rig = Rig(Path(stack.enter_context(tempfile.TemporaryDirectory())), stack, addresses)
+        default = {"annotations": {"ingressclass.kubernetes.io/is-default-class": "true"}}
+        await rig.put(
+            "IngressClass", "wherry", metadata=default, spec={"controller": views.CONTROLLER}
+        )
+        await rig.put("GatewayClass", "wherry", spec={"controllerName": views.CONTROLLER})
+        for name in "abc":
+            await rig.backend(name)
+        yield rig
+
+
+async def change_under_load(rig: Rig, changes: int, per_s: float) -> tuple[Counter[str], float]:
+    """Switch an Ingress between two backends under load; return the outcomes and the seconds.
+
+    Of 20 clients, 12 keep their connections until HAProxy says `close`, 4 of them with TLS; the
+    others connect for each request.
+    """
+    outcomes: Counter[str] = Counter()
+    done = asyncio.Event()
+
+    async def client(number: int) -> None:
+        due_s = began_s + number / per_s
+        while not done.is_set():
+            try:
+                opening = rig.connect(443, "switch") if number < 4 else rig.connect()
+                with closing(await opening) as connection:
+                    while not done.is_set():
+                        await asyncio.sleep(due_s - CLOCK.monotonic())
+                        due_s += 20 / per_s
+                        seen = await connection.ask("switch", method="POST")
+                        outcomes[seen.get("to", seen["status"])] += 1
+                        if number >= 12 or seen.get("connection") == "close":
+                            break
+            except (OSError, asyncio.IncompleteReadError) as error:
+                outcomes[type(error).__name__] += 1
+
+    await rig.switch("a")
+    began_s = CLOCK.monotonic()
+    async with asyncio.TaskGroup() as tasks:
+        for number in range(20):
+            tasks.create_task(client(number))
+        for change in range(changes):
+            await rig.switch("ba"[change % 2])
+        done.set()
+    return outcomes, CLOCK.monotonic() - began_s

@@ -1,0 +1,1 @@
+"""Simulated and real stores, their faults, and the judges of their histories."""

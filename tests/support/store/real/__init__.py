@@ -1,0 +1,1 @@
+"""Stores and etcd as real processes, on real disks and links."""

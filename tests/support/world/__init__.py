@@ -1,0 +1,1 @@
+"""The whole cluster in one event loop, under virtual time."""
