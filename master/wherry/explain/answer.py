@@ -8,6 +8,8 @@ import json
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 
+from wherry.process.text_table import format_columns
+
 
 @dataclass(frozen=True, slots=True)
 class Table:
@@ -61,10 +63,7 @@ def _lines(answer: Answer, *, verbose: bool, indent: str = "") -> Iterator[str]:
 def _table(table: Table) -> Iterator[str]:
     yield table.title
     rows = [table.head, *([plain(str(cell)) for cell in row] for row in table.rows)]
-    widths = [max(len(row[column]) for row in rows) for column in range(len(table.head))]
-    for row in rows:
-        cells = (cell.ljust(width) for cell, width in zip(row, widths, strict=True))
-        yield f"  {'   '.join(cells)}".rstrip()
+    yield from (f"  {line}".rstrip() for line in format_columns(rows, gap=3))
 
 
 def sentence(text: str) -> str:

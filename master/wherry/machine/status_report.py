@@ -10,6 +10,7 @@ from enum import IntEnum
 from typing import Final
 
 from wherry.api.times import format_time
+from wherry.process.text_table import format_columns
 
 _DAY_S: Final = 86_400
 _QUOTA_WARNING: Final = 0.8
@@ -122,9 +123,11 @@ def format_report(directory: str, rows: Sequence[Row]) -> str:
     """Return the screen; monitoring systems show its first line."""
     wrong = dict.fromkeys(row.topic for row in rows if row.level)
     head = f"{worst(rows).name}: {directory}" + (f": {', '.join(wrong)}" if wrong else "")
-    width = max(len(row.topic) for row in rows)
-    lines = (f"{r.level.name if r.level else 'ok':8}  {r.topic:{width}}  {r.text}" for r in rows)
-    return "\n".join([head, *lines])
+    level_width = len(Level.CRITICAL.name)  # the same columns whatever is wrong
+    cells = [
+        ((r.level.name if r.level else "ok").ljust(level_width), r.topic, r.text) for r in rows
+    ]
+    return "\n".join([head, *format_columns(cells)])
 
 
 def format_bytes(count: int) -> str:

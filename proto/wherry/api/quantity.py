@@ -69,5 +69,14 @@ def whole(text: str) -> int:
     return _ceil(parse_quantity(text))
 
 
+def format_bytes(count: int) -> str:
+    """Format bytes with the largest binary suffix that leaves a whole number: `1536Mi`, `1000`."""
+    for suffix in ("Ei", "Pi", "Ti", "Gi", "Mi", "Ki"):
+        number, rest = divmod(count, _SUFFIX[suffix].numerator)
+        if number and not rest:
+            return f"{number}{suffix}"
+    return str(count)
+
+
 def _ceil(value: Fraction) -> int:
     return -(-value.numerator // value.denominator)

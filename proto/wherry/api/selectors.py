@@ -6,6 +6,7 @@ Both are parsed once and matched many times. An empty selector matches everythin
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from wherry.api import label_grammar
 from wherry.api.errors import InvalidSelectorError
@@ -117,6 +118,39 @@ def selector_from(
         for key, op, values in match_expressions
     ]
     return LabelSelector((*equal, *rest))
+
+
+_FORMS = {
+    "Equals": "{key}={values}",
+    "In": "{key} in ({values})",
+    "NotIn": "{key} notin ({values})",
+    "DoesNotExist": "!{key}",
+    "Gt": "{key}>{values}",
+    "Lt": "{key}<{values}",
+}
+
+
+def format_requirement(key: str, operator: str, values: Iterable[str], separator: str = ",") -> str:
+    """Format one requirement as `kubectl get -l` takes it, such as `tier in (db,web)`.
+
+    `operator` is one of `matchExpressions`, or Equals. Exists is written as the bare key.
+    """
+    return _FORMS.get(operator, "{key}").format(key=key, values=separator.join(values))
+
+
+def format_selector(selector: Mapping[str, Any], *, by_key: bool = True) -> str:
+    """Format the JSON of a `metav1.LabelSelector` as text that `parse_labels` reads.
+
+    The requirements are sorted by key; without `by_key`, the expressions follow the labels.
+    """
+    labels = selector.get("matchLabels") or {}
+    terms = [(key, "Equals", [value]) for key, value in sorted(labels.items())]
+    terms += [
+        (each.get("key", ""), each.get("operator", ""), sorted(each.get("values") or ()))
+        for each in selector.get("matchExpressions") or ()
+    ]
+    parts = [(term[0], format_requirement(*term)) for term in terms]
+    return ",".join(text for _, text in (sorted(parts) if by_key else parts))
 
 
 @dataclass(frozen=True, slots=True)

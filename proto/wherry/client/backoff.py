@@ -3,12 +3,20 @@
 from random import Random
 
 
+def exponential_s(failures: int, *, first_s: float, most_s: float) -> float:
+    """Return `first_s`, doubled for each earlier failure and capped at `most_s`."""
+    return min(first_s * 2.0 ** min(failures, 64), most_s)  # a larger power could overflow
+
+
 class Backoff:
-    """Delays of `first_s`, doubling to `most_s`, each stretched by up to `jitter` of itself."""
+    """Delays of `first_s`, doubling to `most_s`, each stretched by up to `jitter` of itself.
+
+    Without a random source the delays are exact.
+    """
 
     def __init__(
         self,
-        rng: Random,
+        rng: Random | None,
         *,
         first_s: float,
         most_s: float,
@@ -24,7 +32,8 @@ class Backoff:
 
     def next_s(self) -> float:
         """Return how long to wait now, and lengthen the next wait."""
-        delay_s = self._delay_s * (1 + self._jitter * self._rng.random())
+        stretch = 0.0 if self._rng is None else self._jitter * self._rng.random()
+        delay_s = self._delay_s * (1 + stretch)
         self._delay_s = min(self._delay_s * self._factor, self._most_s)
         return delay_s
 

@@ -13,6 +13,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final
 
+from wherry.client.backoff import exponential_s
+
 FIRST_DELAY_S: Final = 0.005
 MOST_DELAY_S: Final = 1000.0
 _KEYS_PER_TURN: Final = 32
@@ -79,7 +81,7 @@ class WorkQueue:
         """Add `key` after a delay that grows with its failures; return the delay."""
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
-        delay_s = min(FIRST_DELAY_S * 2.0 ** min(failures, 40), self._most_delay_s)
+        delay_s = exponential_s(failures, first_s=FIRST_DELAY_S, most_s=self._most_delay_s)
         delay_s *= 1 + 0.1 * self._rng.random()
         self.add_after(key, delay_s)
         return delay_s

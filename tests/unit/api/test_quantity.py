@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wherry.api.errors import InvalidQuantityError
-from wherry.api.quantity import cpu_millicores, parse_quantity, whole
+from wherry.api.quantity import cpu_millicores, format_bytes, parse_quantity, whole
 
 
 @pytest.mark.parametrize(
@@ -97,3 +97,8 @@ def test_a_number_survives_being_written_in_any_suffix_that_divides_it(number: i
     for suffix, factor in FACTORS.items():
         if number % factor == 0:
             assert whole(f"{int(number / factor)}{suffix}") == number
+
+
+@pytest.mark.parametrize("text", ["0", "1000", "1025", "1Ki", "1536Mi", "3Gi", "2Pi"])
+def test_bytes_are_formatted_with_the_largest_exact_suffix(text):
+    assert format_bytes(whole(text)) == text

@@ -7,7 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wherry.api.errors import InvalidSelectorError
-from wherry.api.selectors import LabelSelector, parse_fields, parse_labels, selector_from
+from wherry.api.selectors import (
+    LabelSelector,
+    format_selector,
+    parse_fields,
+    parse_labels,
+    selector_from,
+)
 
 LABELS = {"app": "web", "tier": "front", "n": "5", "empty": ""}
 
@@ -244,3 +250,20 @@ def test_field_selectors_mean_all_of_their_terms_whatever_stands_in_values(
         (values.get(path, "") == value) is (operator != "!=") for path, operator, value in chosen
     )
     assert parse_fields(text).matches(lambda path: values.get(path, "")) is expected
+
+
+def test_a_selector_as_text():
+    selector = {
+        "matchLabels": {"tier": "db", "app": "shop"},
+        "matchExpressions": [
+            {"key": "zone", "operator": "In", "values": ["b", "a"]},
+            {"key": "env", "operator": "NotIn", "values": ["test"]},
+            {"key": "beta", "operator": "DoesNotExist"},
+            {"key": "gpu", "operator": "Exists"},
+        ],
+    }
+    assert format_selector(selector) == "app=shop,!beta,env notin (test),gpu,tier=db,zone in (a,b)"
+    in_order = "app=shop,tier=db,zone in (a,b),env notin (test),!beta,gpu"
+    assert format_selector(selector, by_key=False) == in_order
+    assert len(parse_labels(in_order).requirements) == 6
+    assert format_selector({}) == ""

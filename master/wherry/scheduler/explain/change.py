@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from wherry.api.objects import LabelSelectorRequirement, ResourceRequirements, Taint, Toleration
+from wherry.api.selectors import format_requirement
 from wherry.scheduler.cache.resource import CPU, EPHEMERAL, MEMORY, amount
 from wherry.scheduler.views import Affinity, Node, Pod, TopologySpreadConstraint
 
@@ -175,22 +176,11 @@ def unrequire(requirement: LabelSelectorRequirement) -> Change:
     return Change(f"no required node label {text}", RELAX, pod=change)
 
 
-_REQUIREMENTS: Final = {
-    "In": "{key} in ({values})",
-    "NotIn": "{key} notin ({values})",
-    "Exists": "{key}",
-    "DoesNotExist": "!{key}",
-    "Gt": "{key}>{values}",
-    "Lt": "{key}<{values}",
-}
-
-
 def requirement_text(requirement: LabelSelectorRequirement) -> str:
     """Return a requirement in the words of `kubectl get -l`."""
-    key, values = requirement.key, ", ".join(requirement.values)
-    if requirement.operator == "In" and len(requirement.values) == 1:
-        return f"{key}={values}"
-    return _REQUIREMENTS[requirement.operator].format(key=key, values=values)
+    single = requirement.operator == "In" and len(requirement.values) == 1
+    operator = "Equals" if single else requirement.operator
+    return format_requirement(requirement.key, operator, requirement.values, ", ")
 
 
 def spread_softly(constraint: TopologySpreadConstraint) -> Change:

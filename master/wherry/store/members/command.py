@@ -14,6 +14,7 @@ import click
 import orjson
 
 from wherry.api.errors import WherryError
+from wherry.process.text_table import format_grid
 from wherry.store.members.membership import (
     AddMember,
     Change,
@@ -196,19 +197,7 @@ def rows(members: tuple[MemberInfo, ...]) -> list[tuple[str, ...]]:
 
 def table(members: tuple[MemberInfo, ...]) -> str:
     """Return what `-w table` shows."""
-    head = ("ID", "STATUS", "NAME", "PEER ADDRS", "IS LEARNER")
-    body = rows(members)
-    widths = [max(len(row[i]) for row in (head, *body)) for i in range(len(head))]
-    line = "+".join(["", *("-" * (width + 2) for width in widths), ""])
-
-    def show(row: tuple[str, ...], *, middle: bool = False) -> str:
-        cells = (
-            f" {text.center(width) if middle else text.rjust(width)} "
-            for text, width in zip(row, widths, strict=True)
-        )
-        return "|".join(["", *cells, ""])
-
-    return "\n".join([line, show(head, middle=True), line, *map(show, body), line])
+    return format_grid(("ID", "STATUS", "NAME", "PEER ADDRS", "IS LEARNER"), rows(members))
 
 
 def _json(status: messages.Member, members: tuple[MemberInfo, ...]) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 import click
 import orjson
 
+from wherry.process.text_table import format_grid
 from wherry.store.members.command import member
 from wherry.store.rpc.net import Sockets
 from wherry.store.tools import archive
@@ -175,7 +176,8 @@ def status(file: Path, write_out: str) -> None:
     if write_out == "simple":
         click.echo(", ".join(row))
     else:
-        click.echo(_table(["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE"], row))
+        head = ["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE"]
+        click.echo(format_grid(head, [row], align_head=str.rjust))
 
 
 def _size(count: int) -> str:
@@ -185,16 +187,6 @@ def _size(count: int) -> str:
             return f"{size:.{0 if unit == 'B' else 1}f} {unit}"
         size /= 1000
     return f"{size:.1f} GB"
-
-
-def _table(head: list[str], row: list[str]) -> str:
-    widths = [max(len(a), len(b)) for a, b in zip(head, row, strict=True)]
-    rule = "+" + "+".join("-" * (width + 2) for width in widths) + "+"
-
-    def line(cells: list[str]) -> str:
-        return "|" + "|".join(f" {c:>{w}} " for c, w in zip(cells, widths, strict=True)) + "|"
-
-    return "\n".join([rule, line(head), rule, line(row), rule])
 
 
 snapshot.add_command(restore_command)

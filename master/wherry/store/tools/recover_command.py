@@ -12,6 +12,7 @@ import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
+from wherry.process.text_table import format_columns
 from wherry.store.members.membership import cluster_id
 from wherry.store.rpc.net import parse_cluster
 from wherry.store.tools import recovery
@@ -165,9 +166,7 @@ def _show(survivors: Sequence[Survivor], output: str) -> None:
             click.echo(msgspec.json.encode(one))
         return
     rows = [_COLUMNS, *(_row(one) for one in survivors if not one.damage)]
-    widths = [max(len(row[i]) for row in rows) for i in range(len(_COLUMNS))]
-    for row in rows:
-        click.echo("  ".join(f"{cell:<{w}}" for cell, w in zip(row, widths, strict=True)).rstrip())
+    click.echo("\n".join(format_columns(rows)))
     for one in survivors:
         for why in one.damage:
             click.echo(f"{one.directory} cannot be used: {why}")
