@@ -20,7 +20,7 @@ from wherry.machine.backup.last_backup import LastBackup, write_last_backup
 from wherry.machine.directory import default_directory
 from wherry.machine.last_start import known_start, read_last_start
 from wherry.machine.masters.lists import read_masters
-from wherry.machine.status_report import format_bytes
+from wherry.machine.status.report import format_bytes
 from wherry.pki.request import belongs
 from wherry.process.clock import SystemClock
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags

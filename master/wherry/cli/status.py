@@ -22,7 +22,7 @@ from wherry.machine.directory import default_directory
 from wherry.machine.last_start import known_start
 from wherry.machine.masters import lists
 from wherry.machine.masters.stores import RemoteStores
-from wherry.machine.status_report import (
+from wherry.machine.status.report import (
     Certificate,
     Facts,
     Level,

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from wherry.machine.status_report import (
+from wherry.machine.status.report import (
     Certificate,
     Facts,
     Level,

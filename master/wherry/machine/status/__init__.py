@@ -1,0 +1,1 @@
+"""What `wherry status` finds on a machine, and its report."""
