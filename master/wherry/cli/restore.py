@@ -1,48 +1,15 @@
-"""`wherry restore`: makes a data directory that of a lone master, from a backup.
+"""`wherry restore`: makes this machine a lone master, from a backup."""
 
-    1  read and check the whole archive; nothing has changed yet
-    2  DIR/restore.unfinished: from here on `wherry up` refuses the directory
-    3  the new store, beside the old one
-    4  what is replaced goes to DIR/before-restore-N, the old store to DIR/store.before-restore-N
-    5  keys, tokens, settings; machine.yaml with the saved flags; the new store gets its name
-    6  DIR/restore.unfinished is removed
-
-A run that was killed is completed by the next one. Nothing else in the directory is touched.
-"""
-
-import errno
-import itertools
-import os
-import socket
-from collections.abc import Mapping
-from contextlib import ExitStack
 from dataclasses import dataclass
-from pathlib import Path, PurePath
-from random import SystemRandom
-from typing import Annotated, Final
+from pathlib import Path
+from typing import Annotated
 
 import click
 
-from wherry.api.errors import ConfigError
 from wherry.api.times import format_time
-from wherry.machine import lock
-from wherry.machine.backup.archive import LOG, SNAPSHOT, Archive, open_archive
-from wherry.machine.backup.contents import UNFINISHED
-from wherry.machine.backup.restore_plan import Restored, first_revision, is_outside, restored
+from wherry.machine.backup.restore import restore
 from wherry.machine.directory import default_directory
-from wherry.machine.init import PRIVATE, parse_host
-from wherry.machine.layout import Host
-from wherry.machine.plan import at
-from wherry.process.clock import SystemClock
-from wherry.process.files import atomic_write, sync_directory
 from wherry.process.flags import DIRECTORY, FILE, with_flags
-from wherry.store.members import membership
-from wherry.store.tools import rebuild, stopped
-from wherry.store.tools.files import held
-from wherry.store.tools.inspection import load
-
-_WHOLE: Final = ("pki", "manifests")
-"""Replaced as a whole: a certificate of another authority, or a later manifest, must not stay."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,132 +36,13 @@ def command(flags: Flags) -> None:
     """
     file = Path(click.get_current_context().params["file"])
     directory = (flags.data_dir or default_directory()).absolute()
-    if (other := lock.holder(directory)) is not None and other.pid:
-        raise ConfigError(lock.in_use(directory, other))  # before a large store is read
-    with open_archive(file) as archive:
-        saved = archive.contents
-        host = parse_host(f"{flags.name or saved.name}={flags.address or saved.address}")
-        plan = restored(saved, archive.files, host, directory, in_place=_is_in_place(archive))
-        header, state = load(archive.store, SNAPSHOT)
-        if LOG in archive.store.names():
-            header = stopped.replay(state, header.cluster, archive.store, LOG)
-    origin = rebuild.Origin(state, header.index, header.term)
-    with lock.locked(directory, "wherry restore"):
-        try:
-            kept = _restore(directory, plan, origin, host)
-        except OSError as error:
-            why = os.strerror(error.errno) if error.errno else error
-            raise ConfigError(
-                f"cannot restore to {directory}: {why}; nothing that was there is lost: see to "
-                "the disk, and run 'wherry restore' again"
-            ) from error
+    done = restore(file, directory, name=flags.name, address=flags.address)
     click.echo(
-        f"Restored master {host.name} ({host.address}) to {directory}: {state.live_count} keys, "
-        f"saved at {format_time(saved.saved_at)}. A backup holds no volumes."
+        f"Restored master {done.host.name} ({done.host.address}) to {directory}: {done.keys} keys, "
+        f"saved at {format_time(done.saved_at)}. A backup holds no volumes."
     )
-    for note in (*plan.notes, *_about_address(host)):
+    for note in done.notes:
         click.echo(note)
-    if kept:
-        click.echo(f"What it replaces is kept in {' and '.join(map(str, kept))}.")
+    if done.kept:
+        click.echo(f"What it replaces is kept in {' and '.join(map(str, done.kept))}.")
     click.echo(f"Start it with the saved flags: wherry up --data-dir {directory}")
-
-
-def _is_in_place(archive: Archive) -> bool:
-    """Tell whether this machine has the files from outside the data directory, unchanged."""
-    outside = {n: data for n, data in archive.files.items() if is_outside(archive.contents, n)}
-    return all(_holds(Path("/", *PurePath(n).parts[1:]), data) for n, data in outside.items())
-
-
-def _holds(path: Path, data: bytes) -> bool:
-    try:
-        return path.is_file() and path.stat().st_size == len(data) and path.read_bytes() == data
-    except OSError:
-        return False
-
-
-def _restore(directory: Path, plan: Restored, origin: rebuild.Origin, host: Host) -> list[Path]:
-    """Do steps 2 to 6; return where replaced files are."""
-    store, marker = directory / "store", directory / UNFINISHED
-    for path in (store, *(directory / name for name in _WHOLE)):
-        if path.is_mount():
-            raise ConfigError(
-                f"{path} is a mount point and cannot be moved aside: mount that disk at "
-                f"{directory}, or choose another --data-dir"
-            )
-    with ExitStack() as stack:
-        if store.is_dir():
-            stack.enter_context(held(store))
-        intact = store.exists() and not marker.exists()
-        marker.touch()
-        sync_directory(directory)
-        building = directory / "store.restoring"
-        try:
-            _build(building, origin, host, plan.peer_port)
-        except BaseException:
-            rebuild.clear(building)
-            if intact:  # a directory without a store stays marked: `up` would begin a cluster
-                marker.unlink()
-            raise
-        aside, old_store = _free_names(directory)
-        _put_files(directory, plan.files, aside)
-        rebuild.exchange(building, store, old_store)
-    marker.unlink()
-    sync_directory(directory)
-    return [path for path in (aside, old_store) if path.exists()]
-
-
-def _build(path: Path, origin: rebuild.Origin, host: Host, peer_port: int) -> None:
-    cluster = f"{SystemRandom().getrandbits(64):016x}"  # the old members refuse it, and it them
-    members = membership.initial(cluster, [host.name], [at(host.address, peer_port)])
-    revision = origin.state.revision
-    bump = first_revision(revision, SystemClock().now()) - revision
-    rebuild.build(
-        path, origin, host.name, rebuild.Founding(cluster, members), bump=bump, fresh=False
-    )
-
-
-def _free_names(directory: Path) -> tuple[Path, Path]:
-    """Return places for old files and the old store; `secrets-encrypt` searches every `store*`."""
-    pairs = (
-        (directory / f"before-restore-{number}", directory / f"store.before-restore-{number}")
-        for number in itertools.count(1)
-    )
-    return next(pair for pair in pairs if not any(path.exists() for path in pair))
-
-
-def _put_files(directory: Path, files: Mapping[str, bytes], aside: Path) -> None:
-    for name in _WHOLE:
-        if (directory / name).exists():
-            _make(aside)
-            (directory / name).rename(aside / name)
-            sync_directory(aside)
-    for name, data in files.items():
-        path = directory / name
-        if _holds(path, data):
-            continue
-        if path.exists():  # copied: agent/ may be on another disk
-            _make((aside / name).parent)
-            atomic_write(aside / name, path.read_bytes(), mode=PRIVATE)
-        _make(path.parent)
-        atomic_write(path, data, mode=0o644 if name.endswith(".crt") else PRIVATE)
-
-
-def _make(path: Path) -> None:
-    """Make a directory and its parents, durably and for their owner alone."""
-    if not path.is_dir():
-        _make(path.parent)
-        path.mkdir(mode=0o700)
-        sync_directory(path.parent)
-
-
-def _about_address(host: Host) -> list[str]:
-    with socket.socket(socket.AF_INET6 if ":" in host.address else socket.AF_INET) as attempt:
-        try:
-            attempt.bind((host.address, 0))
-        except OSError as error:
-            if error.errno == errno.EADDRNOTAVAIL:
-                return [
-                    f"This machine does not have the address {host.address}: give it that "
-                    "address, or restore again with --address."
-                ]
-    return []

@@ -1,0 +1,119 @@
+"""Finds values on a master's disk that are in clear or have an old key, and encrypts them again."""
+
+import mmap
+import os
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from random import SystemRandom
+
+from wherry.api.errors import ConfigError
+from wherry.apiserver.encryption.config import REGISTRY, Encryption
+from wherry.apiserver.encryption.providers import prefix_of
+from wherry.apiserver.encryption.rewrite import rewrite, stale_in_file, stale_values
+from wherry.client.grpc_api import GrpcApi
+from wherry.machine.masters.cluster_file import FILE_NAME, parse_cluster_file
+from wherry.machine.plan import at
+from wherry.process.text import read_text
+from wherry.store.kv import CompactedError, Range
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
+
+Say = Callable[[str], None]
+"""Reports a step that is done."""
+
+
+@dataclass(frozen=True, slots=True)
+class Objects:
+    """The current objects in a master's store.
+
+    Attributes:
+        stale: The number of values that the configuration would store otherwise, by their prefix.
+        other_masters: Names of the store's other members, which have files of their own.
+    """
+
+    stale: Counter[bytes]
+    other_masters: Sequence[str]
+
+
+async def check_objects(
+    directory: Path, encryption: Encryption, say: Say, *, reencrypt: bool
+) -> Objects:
+    """Count the stale values in the running store of the master in `directory`.
+
+    With `reencrypt`, first rewrite the objects, compact the history and replace the store's files.
+
+    Raises:
+        ConfigError: no store of this user runs in `directory`.
+    """
+    socket = directory / "store.sock"
+    if not os.access(socket, os.W_OK):
+        raise ConfigError(
+            f"cannot use {socket}: run this on a master, with the user and --data-dir of 'wherry up'"
+        )
+    store = StoreClient([f"unix://{socket}"], Sockets(), SystemRandom())
+    try:
+        member = await store.status()
+        if reencrypt:
+            await _reencrypt(directory, member.name, store, encryption, say)
+        current = Counter([prefix_of(kv.value) async for kv in stale_values(store, encryption)])
+    finally:
+        await store.close()
+    return Objects(current, [name for name in member.members if name != member.name])
+
+
+async def _reencrypt(
+    directory: Path, name: str, store: StoreClient, encryption: Encryption, say: Say
+) -> None:
+    cluster, pki = parse_cluster_file(read_text(directory / FILE_NAME).encode()), directory / "pki"
+    own = [master for master in cluster.masters if master.name == name] if cluster else []
+    if cluster is None or not own:
+        raise ConfigError(f"{directory / FILE_NAME} does not list the master {name}")
+    api = GrpcApi(
+        [at(own[0].address, cluster.ports["grpc"])],
+        ca=pki / "ca.crt",
+        cert=pki / "admin.crt",
+        key=pki / "admin.key",
+        rng=SystemRandom(),
+    )
+    try:
+        say(f"Objects rewritten: {await rewrite(store, api, encryption)}.")
+    finally:
+        await api.close()
+    revision = (await store.range(Range(REGISTRY))).revision
+    with suppress(CompactedError):
+        await store.compact(revision)
+    say(f"History compacted to revision {revision}.")
+    await store.purge()
+    say(f"Log and snapshots of the store on {name} replaced.")
+
+
+def check_files(
+    directory: Path, snapshots: Path, encryption: Encryption, say: Say, *, delete: bool
+) -> Iterator[tuple[str, Counter[bytes]]]:
+    """Yield each file's path and the number of its stale values, by their prefix.
+
+    The files are the store's, the copies that a recovery has set aside, and saved snapshots. With
+    `delete`, saved snapshots with stale values are deleted instead.
+    """
+    stores = {path.resolve() for path in directory.glob("store*")}
+    saved = {snapshots.resolve(), (directory / "snapshots").resolve()} - stores
+    try:
+        for path in sorted(f for d in stores | saved if d.is_dir() for f in d.iterdir()):
+            counts = _search(path, encryption)
+            if counts and delete and path.parent in saved and ".snap" in path.suffixes:
+                path.unlink()
+                say(f"Deleted {path}.")
+            else:
+                yield str(path), counts
+    except OSError as error:
+        raise ConfigError(f"cannot check {error.filename}: {error.strerror}") from error
+
+
+def _search(path: Path, encryption: Encryption) -> Counter[bytes]:
+    if path.is_dir() or not path.stat().st_size:
+        return Counter()
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as data:
+        return stale_in_file(data, encryption)
