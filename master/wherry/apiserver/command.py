@@ -17,6 +17,7 @@ import click
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
 from wherry.api.families import DNS_OFFSET, parse_ranges
+from wherry.api.text import read_text
 from wherry.apiserver.access.setup import AccessFlags, set_up
 from wherry.apiserver.access.tokens import DEFAULT_ISSUER, TokenConfig
 from wherry.apiserver.admission.config import AdmissionFlags
@@ -39,7 +40,6 @@ from wherry.process.flags import FILE, PORT, Flag, with_flags
 from wherry.process.memory import keep_freed
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.supervisor import Child, Supervisor
-from wherry.process.text import read_text
 
 log = logging.getLogger(__name__)
 

@@ -15,10 +15,10 @@ from typing import Final
 import click
 
 from wherry.api.errors import ConfigError
+from wherry.api.text import read_text
 from wherry.machine.directory import default_directory
 from wherry.machine.kubeconfig import Kubeconfig, merge, owner, remove
 from wherry.process.files import atomic_write
-from wherry.process.text import read_text
 
 LOCK_S: Final = 10.0
 _RETRY_S: Final = 0.1

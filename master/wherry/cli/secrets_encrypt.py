@@ -15,6 +15,7 @@ import click
 
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import SECRET
+from wherry.api.text import read_text
 from wherry.apiserver.encryption.config import REGISTRY, Encryption
 from wherry.apiserver.encryption.providers import describe, prefix_of
 from wherry.apiserver.encryption.rewrite import rewrite, stale_in_file, stale_values
@@ -24,7 +25,6 @@ from wherry.machine.directory import default_directory
 from wherry.machine.masters.cluster_file import FILE_NAME, parse_cluster_file
 from wherry.machine.plan import at
 from wherry.process.flags import DIRECTORY, FILE, with_flags
-from wherry.process.text import read_text
 from wherry.store.kv import CompactedError, Range
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets

@@ -8,6 +8,7 @@ from typing import Annotated, Final
 
 import click
 
+from wherry.api.text import decode
 from wherry.controllers.autoscaler.controller import AutoscalerConfig
 from wherry.controllers.autoscaler.replica_calculator import StartUp
 from wherry.controllers.catalogue import CONTROLLERS, choose
@@ -20,7 +21,6 @@ from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
 from wherry.process.memory import collect_regularly
 from wherry.process.run import ProcessOptions, Runtime, run
-from wherry.process.text import decode
 
 _UNIT_S: Final = {"h": 3600.0, "m": 60.0, "s": 1.0}
 

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from wherry.api.errors import ConfigError
 from wherry.api.families import parse_ranges
+from wherry.api.text import read_text
 from wherry.machine.certificates.dates import mismatch
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.join import token_files
@@ -36,7 +37,6 @@ from wherry.pki.request import belongs
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.trust import Authorities, read
 from wherry.process.files import atomic_write
-from wherry.process.text import read_text
 
 PRIVATE = 0o600
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")

@@ -9,11 +9,11 @@ from typing import Annotated, Any, Final
 import click
 
 from wherry.api.errors import ConfigError
+from wherry.api.text import read_text
 from wherry.process.client import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command, read_flags
 from wherry.process.flags import with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
-from wherry.process.text import read_text
 from wherry.scheduler.component import Scheduler, SchedulerConfig
 from wherry.scheduler.config.configuration import decode, flags_of, published, read_document
 from wherry.scheduler.config.profiles import profiles_of

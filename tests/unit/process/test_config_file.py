@@ -10,13 +10,13 @@ import yaml
 
 from wherry.agent.registries.config import Registries
 from wherry.api.errors import ConfigError
+from wherry.api.text import read_text
 from wherry.apiserver.admission.config import AdmissionFlags
 from wherry.apiserver.audit.policy import Policy
 from wherry.apiserver.encryption.config import Encryption
 from wherry.machine.machine_file import parse_machine, with_flag
 from wherry.machine.masters.cluster_file import parse_cluster_file
 from wherry.process.config_file import parse_config, read_config
-from wherry.process.text import read_text
 from wherry.scheduler.config.configuration import decode, published, read_document
 from wherry.scheduler.config.profiles import profiles_of
 

@@ -15,6 +15,7 @@ from typing import Any, Final
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
+from wherry.api.name import new_uid
 from wherry.api.times import format_time
 from wherry.apiserver.access.authz import RBAC_KINDS
 from wherry.apiserver.access.default_roles import (
@@ -29,7 +30,6 @@ from wherry.apiserver.cache.storage import Entry, decode, encode
 from wherry.apiserver.registry.registry import Registry
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.process.name import new_uid
 from wherry.store.kv import Compare, Put, Store, Target
 
 log = logging.getLogger(__name__)

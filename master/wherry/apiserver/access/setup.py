@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
+from wherry.api.text import read_text
 from wherry.apiserver.access.access import Access
 from wherry.apiserver.access.authn import Authenticator, read_token_file
 from wherry.apiserver.access.bootstrap_roles import BootstrapRoles
@@ -18,7 +19,6 @@ from wherry.apiserver.registry.registry import Registry
 from wherry.pki.trust import Authorities
 from wherry.process.flags import FILE, Flag
 from wherry.process.reload import Reload
-from wherry.process.text import read_text
 from wherry.store.kv import Store
 
 

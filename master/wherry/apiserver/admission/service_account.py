@@ -8,12 +8,12 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
+from wherry.api.name import generate_name
 from wherry.api.namespace_content import CA_KEY, DEFAULT_ACCOUNT, ROOT_CA
 from wherry.apiserver.access.references import used_resources
 from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod import MIRROR
-from wherry.process.name import generate_name
 
 _ACCOUNT = BUILT_IN[kinds.SERVICE_ACCOUNT]
 _ATTEMPTS = 10

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from wherry.api import kinds
 from wherry.api.errors import AlreadyExistsError
+from wherry.api.name import generate_name, new_uid
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Operation, Request
 from wherry.apiserver.admission.quota import is_counted
@@ -21,7 +22,6 @@ from wherry.apiserver.registry.parts import Parts, conformed, written
 from wherry.apiserver.registry.plan import Plan
 from wherry.apiserver.verbs import Action, Context, Written
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.process.name import generate_name, new_uid
 
 Object = dict[str, Any]
 _WEBHOOKS = BUILT_IN[kinds.VALIDATING_WEBHOOK_CONFIGURATION]

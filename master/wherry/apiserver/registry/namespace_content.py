@@ -8,6 +8,7 @@ Wherry's controller only restores them when they were deleted.
 from collections.abc import Sequence
 
 from wherry.api import kinds
+from wherry.api.name import new_uid
 from wherry.api.namespace_content import default_account, root_ca
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.registry import prepare
@@ -15,7 +16,6 @@ from wherry.apiserver.registry.parts import Parts
 from wherry.apiserver.registry.plan import Guard
 from wherry.apiserver.verbs import Action
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.process.name import new_uid
 from wherry.store.kv import Compare, Op, Put, Target
 
 
