@@ -11,6 +11,7 @@ from msgspec.structs import asdict
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from wherry.client.api import Api
 from wherry.client.informer import Informer, Listener
+from wherry.control.framework import Index
 from wherry.controllers.custom_kinds import (
     EVERY_CUSTOM_KIND,
     GROUP_KIND,
@@ -19,7 +20,6 @@ from wherry.controllers.custom_kinds import (
     Unserved,
     group_kind_index,
 )
-from wherry.controllers.framework import Index
 from wherry.controllers.views import view_of
 
 _CUSTOM_SYNC_S: Final = 5.0

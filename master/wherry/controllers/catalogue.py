@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.api.clock import Clock
+from wherry.control.framework import Controller
 from wherry.controllers.accounts.role_aggregation import ClusterRoleAggregationController
 from wherry.controllers.accounts.serviceaccount import RootCAPublisher, ServiceAccountController
 from wherry.controllers.accounts.serviceaccount_token import ServiceAccountTokenController
@@ -23,7 +24,6 @@ from wherry.controllers.devices.taint_eviction import DeviceTaintEvictionControl
 from wherry.controllers.endpoints.legacy import EndpointsController
 from wherry.controllers.endpoints.mirroring import EndpointSliceMirroringController
 from wherry.controllers.endpoints.slices import EndpointSliceController
-from wherry.controllers.framework import Controller
 from wherry.controllers.garbage.collector import GarbageCollector
 from wherry.controllers.garbage.namespace import NamespaceController
 from wherry.controllers.garbage.podgc import PodGC

@@ -21,11 +21,11 @@ from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION
 from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.events import GATHER_S, EventRecorder
+from wherry.control.driver import Driver
 from wherry.controllers.caches import InformerSet
 from wherry.controllers.catalogue import choose
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.custom_kinds import referenced_kind
-from wherry.controllers.driver import Driver
 from wherry.controllers.manifests.applier import NAME, Manifests
 
 LEASE_NAME: Final = "kube-controller-manager"

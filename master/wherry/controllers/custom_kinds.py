@@ -5,7 +5,7 @@ from typing import Final
 
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from wherry.api.objects import Condition, ObjectMeta, View
-from wherry.controllers.framework import Caches
+from wherry.control.framework import Caches
 from wherry.kinds.catalogue import BUILT_IN
 
 EVERY_CUSTOM_KIND: Final = Kind("*", "*", "*", "*")

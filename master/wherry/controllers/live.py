@@ -13,8 +13,8 @@ import msgspec
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, NODE, Kind
 from wherry.api.objects import Node, ObjectMeta
+from wherry.control.framework import Delete, Environment, Result
 from wherry.controllers.custom_kinds import custom_kinds
-from wherry.controllers.framework import Delete, Environment, Result
 
 BEHIND: Final = Result(again_s=0.5)
 """The result of a pass that found its caches out of date."""

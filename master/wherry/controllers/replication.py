@@ -18,8 +18,7 @@ from wherry.api.kinds import POD, REPLICA_SET, REPLICATION_CONTROLLER, Kind
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.selectors import LabelSelector, selector_from
 from wherry.api.times import parse_time
-from wherry.controllers.conditions import condition, find, to_json, with_condition, without
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     CONTROLLER_UID,
     ORPHANS,
     Action,
@@ -40,6 +39,7 @@ from wherry.controllers.framework import (
     own_key,
     reference,
 )
+from wherry.controllers.conditions import condition, find, to_json, with_condition, without
 from wherry.controllers.live import confirmed
 from wherry.controllers.views import ReplicaSet, ReplicaSetStatus, ReplicationController
 from wherry.controllers.workload.ownership import claim

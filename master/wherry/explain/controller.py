@@ -1,6 +1,6 @@
 """What a controller does next about an object: its own `reconcile`, asked without acting. Pure.
 
-A controller decides with caches, a date and few other inputs (`wherry.controllers.framework`).
+A controller decides with caches, a date and few other inputs (`wherry.control.framework`).
 Here the caches hold what was read for the answer. `reconcile` then never waits, so that its
 coroutine ends at the first step.
 """
@@ -24,9 +24,7 @@ from wherry.api.kinds import (
 )
 from wherry.api.objects import Meta, ObjectMeta
 from wherry.api.selectors import parse_labels
-from wherry.controllers.daemon_set.controller import DaemonSetController
-from wherry.controllers.deployment.controller import DeploymentController
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     Action,
     Controller,
     Create,
@@ -35,6 +33,8 @@ from wherry.controllers.framework import (
     Patch,
     Result,
 )
+from wherry.controllers.daemon_set.controller import DaemonSetController
+from wherry.controllers.deployment.controller import DeploymentController
 from wherry.controllers.job.controller import JobController
 from wherry.controllers.job.cron_job import CronJobController
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController

@@ -14,7 +14,7 @@ import orjson
 from support.objects.workloads import NOW, Json, meta, view
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
-from wherry.controllers.framework import Action, Create, Delete, Emit, Patch
+from wherry.control.framework import Action, Create, Delete, Emit, Patch
 from wherry.controllers.job.controller import reconcile
 from wherry.controllers.job.pod import TRACKING
 from wherry.controllers.job.views import Job

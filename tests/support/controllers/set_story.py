@@ -22,10 +22,10 @@ from wherry.api.objects import Pod
 from wherry.api.times import format_time
 from wherry.client.events import EventRecorder
 from wherry.client.fake import FakeApi
+from wherry.control.driver import Driver
+from wherry.control.framework import Controller
 from wherry.controllers.caches import InformerSet
 from wherry.controllers.daemon_set.pod import target_node
-from wherry.controllers.driver import Driver
-from wherry.controllers.framework import Controller
 
 NODES = ("n1", "n2", "n3", "n4")
 

@@ -8,7 +8,7 @@ import orjson
 from support.objects.workloads import Json, meta, owner, pod, template, view
 from wherry.api.kinds import Kind
 from wherry.api.objects import Node, ObjectMeta, Pod
-from wherry.controllers.framework import Action, Create, Delete, Emit, Patch
+from wherry.control.framework import Action, Create, Delete, Emit, Patch
 from wherry.controllers.views import ControllerRevision
 from wherry.controllers.workload.history import POD_REVISION, History, record
 

@@ -15,11 +15,11 @@ from wherry.api.kinds import CONFIG_MAP
 from wherry.api.times import format_time
 from wherry.client.events import EventRecorder
 from wherry.client.fake import FakeApi
+from wherry.control.driver import Driver
 from wherry.controllers.caches import InformerSet
 from wherry.controllers.catalogue import CONTROLLERS, choose
 from wherry.controllers.command import command
 from wherry.controllers.config import ControllerManagerConfig
-from wherry.controllers.driver import Driver
 from wherry.pki.subject import KeyPair
 from wherry.process.clock import SystemClock
 

@@ -12,7 +12,7 @@ from support.apiserver.widgets import CRD, define, make, patch
 from support.controllers.late_cluster import LateApi, with_late_caches
 from support.objects.workloads import template
 from wherry.api import kinds
-from wherry.controllers.expectations import TIMEOUT_S
+from wherry.control.expectations import TIMEOUT_S
 from wherry.scheduler.component import Scheduler, SchedulerConfig
 
 _MODULES = (

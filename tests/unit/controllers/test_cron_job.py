@@ -9,7 +9,7 @@ import pytest
 from support.objects.workloads import Json, meta, owner, view
 from wherry.api.kinds import CRON_JOB
 from wherry.api.times import format_time, parse_time
-from wherry.controllers.framework import Action, Create, Delete, Emit, Patch, Result
+from wherry.control.framework import Action, Create, Delete, Emit, Patch, Result
 from wherry.controllers.job.cron_job import SCHEDULED, reconcile
 from wherry.controllers.job.ttl_after_finished import reconcile as expire
 from wherry.controllers.job.views import CronJob, Job

@@ -10,9 +10,9 @@ from support.objects.workloads import NOW, Json, meta, pod, template, view
 from wherry.api.kinds import DAEMON_SET
 from wherry.api.objects import Node, Pod
 from wherry.api.times import format_time
+from wherry.control.framework import Action, Create
 from wherry.controllers.daemon_set.controller import Backoff, hash_of, reconcile
 from wherry.controllers.daemon_set.pod import Fit, daemon_pod, fitting, target_node
-from wherry.controllers.framework import Action, Create
 from wherry.controllers.views import DaemonSet
 
 OLD, NEW = revision(DAEMON_SET, 1, "nginx:1"), revision(DAEMON_SET, 2, "nginx:2")

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from support.objects.workloads import NOW, Json, meta, owner, pod, template, view
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
+from wherry.control.framework import Action, Create, Delete, Patch, Result
 from wherry.controllers import replication
 from wherry.controllers.deployment import rollout
 from wherry.controllers.deployment.controller import reconcile
@@ -25,7 +26,6 @@ from wherry.controllers.deployment.revision import (
     normalized,
     template_hash,
 )
-from wherry.controllers.framework import Action, Create, Delete, Patch, Result
 from wherry.controllers.views import Deployment, ReplicaSet
 from wherry.kinds.rules.names import dns1123_subdomain
 

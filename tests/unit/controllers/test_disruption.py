@@ -7,7 +7,7 @@ import pytest
 from support.objects.workloads import NOW, Json, meta, owner, pod, view
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
-from wherry.controllers.framework import Emit, Patch, Result
+from wherry.control.framework import Emit, Patch, Result
 from wherry.controllers.policy.disruption import DELETION_TIMEOUT_S, Scale, reconcile
 from wherry.controllers.views import DisruptionBudget
 from wherry.controllers.workload import pod_disruption

@@ -17,10 +17,9 @@ from wherry.api.kinds import CONFIG_MAP, NAMESPACE, POD, Kind
 from wherry.api.objects import Meta
 from wherry.client.events import EventRecorder
 from wherry.client.fake import FakeApi
-from wherry.controllers.caches import InformerSet
-from wherry.controllers.driver import Driver
-from wherry.controllers.expectations import TIMEOUT_S, Expectations, Expected, Seen, is_met
-from wherry.controllers.framework import (
+from wherry.control.driver import Driver
+from wherry.control.expectations import TIMEOUT_S, Expectations, Expected, Seen, is_met
+from wherry.control.framework import (
     Action,
     Create,
     Delete,
@@ -33,6 +32,7 @@ from wherry.controllers.framework import (
     Telling,
     own_key,
 )
+from wherry.controllers.caches import InformerSet
 
 
 def seen(uid: str = "", revision: str = "1", *, read_to: int = 1, deleting: bool = False) -> Seen:

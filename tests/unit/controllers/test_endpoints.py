@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from support.objects.workloads import NOW, Json, meta, pod, view
 from wherry.api.objects import Node, Pod, Service
 from wherry.api.times import format_time
+from wherry.control.framework import Action, Create, Delete, Patch
 from wherry.controllers.endpoints import legacy
 from wherry.controllers.endpoints import slices as endpoints
 from wherry.controllers.endpoints.pod_memo import PodMemo
 from wherry.controllers.endpoints.slices import HEADLESS, MANAGED_BY, MANAGER, SERVICE_NAME
-from wherry.controllers.framework import Action, Create, Delete, Patch
 from wherry.controllers.views import Endpoints, EndpointSlice
 
 

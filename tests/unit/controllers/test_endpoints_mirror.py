@@ -10,8 +10,8 @@ import orjson
 from support.apiserver.registry_world import World, in_world
 from wherry.api.kinds import ENDPOINT_SLICE, ENDPOINTS, EVENT, SERVICE
 from wherry.client.events import EventRecorder
+from wherry.control.driver import Driver
 from wherry.controllers.caches import InformerSet
-from wherry.controllers.driver import Driver
 from wherry.controllers.endpoints.mirroring import EndpointSliceMirroringController
 
 Json = dict[str, Any]

@@ -25,9 +25,9 @@ from wherry.api.kinds import (
 from wherry.api.objects import Meta, ObjectMeta
 from wherry.api.times import format_time
 from wherry.client.events import EventRecorder
+from wherry.control.driver import Driver
+from wherry.control.framework import Action, Delete, Emit, Patch
 from wherry.controllers.caches import InformerSet
-from wherry.controllers.driver import Driver
-from wherry.controllers.framework import Action, Delete, Emit, Patch
 from wherry.controllers.garbage.collector import (
     FOREGROUND,
     ORPHAN,

@@ -7,7 +7,7 @@ import orjson
 from support.objects.workloads import Json, meta, owner, template, view
 from wherry.api.kinds import DAEMON_SET
 from wherry.api.objects import ObjectMeta
-from wherry.controllers.framework import Action, Create, Delete, Patch
+from wherry.control.framework import Action, Create, Delete, Patch
 from wherry.controllers.views import ControllerRevision
 from wherry.controllers.workload.history import read, record, revision_name, surplus, template_of
 

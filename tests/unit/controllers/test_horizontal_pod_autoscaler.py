@@ -23,6 +23,8 @@ from wherry.api.times import format_time
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.client.api import ObjectList
 from wherry.client.events import EventRecorder
+from wherry.control.driver import Driver
+from wherry.control.framework import Emit, Patch, Result
 from wherry.controllers.autoscaler.controller import (
     AutoscalerConfig,
     HorizontalPodAutoscalerController,
@@ -33,8 +35,6 @@ from wherry.controllers.autoscaler.controller import (
 from wherry.controllers.autoscaler.scaling_rules import Recommendation
 from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler, PodMetrics, Scale
 from wherry.controllers.caches import InformerSet
-from wherry.controllers.driver import Driver
-from wherry.controllers.framework import Emit, Patch, Result
 from wherry.controllers.replication import ReplicaSetController
 from wherry.kinds.metrics import POD_METRICS
 

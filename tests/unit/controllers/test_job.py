@@ -11,7 +11,7 @@ from support.controllers.job_story import JobStory, pod_status
 from support.objects.workloads import NOW, Json, meta, owner, view
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
-from wherry.controllers.framework import Action, Create, Delete, Emit, Patch
+from wherry.control.framework import Action, Create, Delete, Emit, Patch
 from wherry.controllers.job.controller import reconcile
 from wherry.controllers.job.orphans import is_abandoned
 from wherry.controllers.job.pod import INDEX, INDEX_FAILURES, INDEX_IGNORED, TRACKING, new_pod

@@ -14,8 +14,8 @@ from wherry.api.kinds import CONFIG_MAP, ENDPOINT_SLICE, NAMESPACE, NODE, POD, S
 from wherry.api.load_balancer import EXCLUDE_LABEL, addresses_of, condition_of
 from wherry.api.objects import Decoder, Service
 from wherry.client.events import EventRecorder
+from wherry.control.driver import Driver
 from wherry.controllers.caches import InformerSet
-from wherry.controllers.driver import Driver
 from wherry.controllers.load_balancer.allocation import HOST_PORTS
 from wherry.controllers.load_balancer.controller import LoadBalancerController
 from wherry.controllers.load_balancer.settings import parse_settings

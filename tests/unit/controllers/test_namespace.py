@@ -6,7 +6,7 @@ from support.objects.workloads import NOW, meta, view
 from wherry.api.kinds import CONFIG_MAP, EVENT, POD, SECRET, Kind
 from wherry.api.objects import Meta
 from wherry.api.times import format_time
-from wherry.controllers.framework import Delete, Finalize, Patch, Result
+from wherry.control.framework import Delete, Finalize, Patch, Result
 from wherry.controllers.garbage.namespace import reconcile
 from wherry.controllers.views import Namespace
 

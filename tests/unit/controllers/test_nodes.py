@@ -9,7 +9,7 @@ from support import virtual_loop
 from support.objects.workloads import NOW, Json, meta, pod, view
 from wherry.api.objects import Lease, Node, Pod, Taint
 from wherry.api.times import format_micro_time, format_time
-from wherry.controllers.framework import Delete, Emit, Patch, Result
+from wherry.control.framework import Delete, Emit, Patch, Result
 from wherry.controllers.garbage import podgc
 from wherry.controllers.node import taint_eviction
 from wherry.controllers.node.lifecycle import (

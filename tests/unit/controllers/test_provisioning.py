@@ -29,7 +29,7 @@ from wherry.api.objects.storage import (
     SecretReference,
     StorageClass,
 )
-from wherry.controllers.driver import Pass
+from wherry.control.driver import Pass
 from wherry.controllers.provisioning import csi_parameters
 from wherry.controllers.provisioning.backend import BackendError, Order
 from wherry.controllers.provisioning.csi import CSIBackend

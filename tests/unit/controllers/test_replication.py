@@ -14,7 +14,7 @@ from support.objects.workloads import NOW, meta, owner, pod, template, view
 from wherry.api.kinds import POD, REPLICA_SET
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
-from wherry.controllers.framework import Action, Create, Delete, Patch
+from wherry.control.framework import Action, Create, Delete, Patch
 from wherry.controllers.replication import (
     BURST_REPLICAS,
     DELETION_COST,

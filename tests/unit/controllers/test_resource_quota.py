@@ -22,8 +22,8 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.client.events import EventRecorder
+from wherry.control.driver import Driver
 from wherry.controllers.caches import InformerSet
-from wherry.controllers.driver import Driver
 from wherry.controllers.policy.resource_quota import ResourceQuotaController
 
 Json = dict[str, Any]

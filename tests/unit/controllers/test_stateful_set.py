@@ -10,7 +10,7 @@ from support.objects.workloads import NOW, Json, meta, owner, template, view
 from wherry.api.kinds import STATEFUL_SET
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.times import format_time
-from wherry.controllers.framework import Action, Create, Patch, Result
+from wherry.control.framework import Action, Create, Patch, Result
 from wherry.controllers.stateful_set.controller import HASH_LABEL, reconcile
 from wherry.controllers.views import StatefulSet
 

@@ -7,6 +7,7 @@ import pytest
 
 from support.objects.workloads import Json, meta, pod, view
 from wherry.api.objects import Node, Service
+from wherry.control.framework import Create, Emit, Patch
 from wherry.controllers.endpoints import slices as endpoints
 from wherry.controllers.endpoints.topology_hints import (
     Allocation,
@@ -14,7 +15,6 @@ from wherry.controllers.endpoints.topology_hints import (
     allocate,
     zone_shares,
 )
-from wherry.controllers.framework import Create, Emit, Patch
 from wherry.controllers.views import EndpointSlice
 
 ZONE = "topology.kubernetes.io/zone"

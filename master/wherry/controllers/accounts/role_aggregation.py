@@ -9,7 +9,7 @@ from typing import Any
 import orjson
 
 from wherry.api.kinds import CLUSTER_ROLE
-from wherry.controllers.framework import NOTHING, Caches, Environment, Index, Patch, Result, Source
+from wherry.control.framework import NOTHING, Caches, Environment, Index, Patch, Result, Source
 from wherry.controllers.views import ClusterRole
 
 _AGGREGATED = "aggregated"

@@ -8,7 +8,7 @@ from typing import Any
 
 from wherry.api.kinds import CONFIG_MAP, NAMESPACE, SERVICE_ACCOUNT
 from wherry.api.namespace_content import CA_KEY, DEFAULT_ACCOUNT, ROOT_CA, default_account, root_ca
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     Caches,
     Create,
     Environment,

@@ -12,7 +12,7 @@ import msgspec
 from wherry.api.kinds import SECRET, SERVICE_ACCOUNT
 from wherry.api.objects import ObjectMeta
 from wherry.api.secret_token import SecretClaims
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Caches,
     Environment,
@@ -21,7 +21,7 @@ from wherry.controllers.framework import (
     Result,
     Source,
 )
-from wherry.controllers.guarded import delete
+from wherry.control.guarded import delete
 from wherry.controllers.views import Secret
 
 _TYPE: Final = "kubernetes.io/service-account-token"

@@ -10,7 +10,7 @@ from typing import Final
 
 from wherry.api.kinds import SECRET
 from wherry.api.times import parse_time
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Environment,
     Index,
@@ -18,7 +18,7 @@ from wherry.controllers.framework import (
     Source,
     own_key,
 )
-from wherry.controllers.guarded import delete
+from wherry.control.guarded import delete
 from wherry.controllers.views import Secret
 
 TOKEN: Final = "bootstrap.kubernetes.io/token"  # noqa: S105  # a type

@@ -10,9 +10,9 @@ import msgspec
 
 from wherry.api.errors import InvalidQuantityError, StatusError, UnavailableError
 from wherry.api.kinds import NAMESPACE, Kind
+from wherry.control.framework import Environment
 from wherry.controllers.autoscaler.replica_calculator import thousandths
 from wherry.controllers.autoscaler.views import Metric, MetricValue, OtherMetric
-from wherry.controllers.framework import Environment
 from wherry.kinds.columns import selector_text
 from wherry.kinds.metrics import CUSTOM_GROUP, EXTERNAL_GROUP
 

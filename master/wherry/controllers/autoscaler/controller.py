@@ -26,6 +26,20 @@ from wherry.api.kinds import HORIZONTAL_POD_AUTOSCALER, POD, Kind
 from wherry.api.objects import LabelSelector, Pod
 from wherry.api.selectors import parse_labels
 from wherry.api.times import format_time, parse_time
+from wherry.control.framework import (
+    NAMESPACE_INDEX,
+    Caches,
+    Emit,
+    Environment,
+    Index,
+    Json,
+    Patch,
+    Result,
+    Source,
+    Telling,
+    namespace_index,
+    reference,
+)
 from wherry.controllers.autoscaler.adapters import Reading, read
 from wherry.controllers.autoscaler.metrics import ask
 from wherry.controllers.autoscaler.replica_calculator import (
@@ -44,20 +58,6 @@ from wherry.controllers.autoscaler.views import (
 )
 from wherry.controllers.certificates.on_demand import nobody
 from wherry.controllers.custom_kinds import referenced_kind
-from wherry.controllers.framework import (
-    NAMESPACE_INDEX,
-    Caches,
-    Emit,
-    Environment,
-    Index,
-    Json,
-    Patch,
-    Result,
-    Source,
-    Telling,
-    namespace_index,
-    reference,
-)
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.metrics import POD_METRICS
 

@@ -9,10 +9,7 @@ from wherry.api.errors import NotFoundError
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, ENDPOINTS, NODE, SERVICE
 from wherry.api.objects import Condition
 from wherry.api.times import format_time
-from wherry.controllers.certificates.on_demand import CSR_SOURCES
-from wherry.controllers.certificates.policy import APPROVED, DENIED, asking_node, has, judge
-from wherry.controllers.conditions import to_json
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Caches,
     Environment,
@@ -20,6 +17,9 @@ from wherry.controllers.framework import (
     Patch,
     Result,
 )
+from wherry.controllers.certificates.on_demand import CSR_SOURCES
+from wherry.controllers.certificates.policy import APPROVED, DENIED, asking_node, has, judge
+from wherry.controllers.conditions import to_json
 from wherry.controllers.views import SigningRequest
 from wherry.pki.node import SIGNER
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE, canonical_host

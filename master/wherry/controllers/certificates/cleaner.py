@@ -8,8 +8,7 @@ from typing import Final
 
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST
 from wherry.api.times import parse_time
-from wherry.controllers.certificates.policy import DENIED, FAILED, has
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Environment,
     Index,
@@ -17,7 +16,8 @@ from wherry.controllers.framework import (
     Source,
     own_key,
 )
-from wherry.controllers.guarded import delete
+from wherry.control.guarded import delete
+from wherry.controllers.certificates.policy import DENIED, FAILED, has
 from wherry.controllers.views import SigningRequest
 
 SETTLED_S: Final = 3600.0

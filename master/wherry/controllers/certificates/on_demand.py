@@ -10,7 +10,7 @@ from types import ModuleType
 from typing import Any
 
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, ENDPOINTS, SERVICE
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     Caches,
     Controller,
     Environment,

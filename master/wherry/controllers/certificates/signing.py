@@ -10,6 +10,13 @@ import logging
 from typing import Final
 
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST
+from wherry.control.framework import (
+    NOTHING,
+    Environment,
+    Index,
+    Patch,
+    Result,
+)
 from wherry.controllers.certificates.approving import (
     add_condition,
     condition,
@@ -25,13 +32,6 @@ from wherry.controllers.certificates.policy import (
     has,
     lifetime_s,
     order,
-)
-from wherry.controllers.framework import (
-    NOTHING,
-    Environment,
-    Index,
-    Patch,
-    Result,
 )
 from wherry.controllers.views import SigningRequest
 from wherry.pki.certificates import sign

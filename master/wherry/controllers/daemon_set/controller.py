@@ -23,9 +23,7 @@ from msgspec.structs import replace
 
 from wherry.api.kinds import CONTROLLER_REVISION, DAEMON_SET, NODE, POD
 from wherry.api.objects import Node, Pod
-from wherry.controllers.daemon_set.pod import Fit, daemon_pod, fitting, target_node
-from wherry.controllers.deployment.rollout import ROLLING_UPDATE, Bounds, resolve
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Action,
     Caches,
@@ -41,6 +39,8 @@ from wherry.controllers.framework import (
     own_key,
     reference,
 )
+from wherry.controllers.daemon_set.pod import Fit, daemon_pod, fitting, target_node
+from wherry.controllers.deployment.rollout import ROLLING_UPDATE, Bounds, resolve
 from wherry.controllers.live import confirmed
 from wherry.controllers.replication import count_available
 from wherry.controllers.views import (

@@ -20,7 +20,7 @@ from wherry.api.objects import (
     Taint,
     Toleration,
 )
-from wherry.controllers.framework import Json
+from wherry.control.framework import Json
 from wherry.controllers.replication import new_pod
 from wherry.controllers.views import DaemonSet
 from wherry.controllers.workload.history import POD_REVISION

@@ -19,6 +19,25 @@ from msgspec.structs import replace
 
 from wherry.api.kinds import DEPLOYMENT, POD, REPLICA_SET
 from wherry.api.objects import Condition, Pod
+from wherry.control.framework import (
+    CONTROLLER_UID,
+    ORPHANS,
+    Action,
+    Caches,
+    Create,
+    Environment,
+    Index,
+    Patch,
+    Result,
+    Source,
+    Telling,
+    controller_keys,
+    controller_uid_index,
+    orphan_index,
+    own_key,
+    reference,
+)
+from wherry.control.guarded import delete
 from wherry.controllers.deployment import rollout
 from wherry.controllers.deployment.revision import (
     REVISION,
@@ -38,25 +57,6 @@ from wherry.controllers.deployment.status import (
     status_patch,
     with_progress,
 )
-from wherry.controllers.framework import (
-    CONTROLLER_UID,
-    ORPHANS,
-    Action,
-    Caches,
-    Create,
-    Environment,
-    Index,
-    Patch,
-    Result,
-    Source,
-    Telling,
-    controller_keys,
-    controller_uid_index,
-    orphan_index,
-    own_key,
-    reference,
-)
-from wherry.controllers.guarded import delete
 from wherry.controllers.live import confirmed
 from wherry.controllers.replication import still_there
 from wherry.controllers.views import Deployment, ReplicaSet

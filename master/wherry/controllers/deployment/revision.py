@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from wherry.api.kinds import DEPLOYMENT, REPLICA_SET
-from wherry.controllers.framework import Json, controller_reference
+from wherry.control.framework import Json, controller_reference
 from wherry.controllers.views import Deployment, ReplicaSet, to_dict
 
 HASH_LABEL: Final = "pod-template-hash"

@@ -14,8 +14,7 @@ from wherry.api.kinds import POD
 from wherry.api.kinds import RESOURCE_CLAIM as CLAIM
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.objects.resource_claim import DELETE_PROTECTION, ResourceClaim, resource_claim_keys
-from wherry.controllers.devices.pod_claims import POD_CLAIM_NAME
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Caches,
     Environment,
@@ -23,7 +22,8 @@ from wherry.controllers.framework import (
     Source,
     own_key,
 )
-from wherry.controllers.guarded import delete, patch_status, remove_finalizer
+from wherry.control.guarded import delete, patch_status, remove_finalizer
+from wherry.controllers.devices.pod_claims import POD_CLAIM_NAME
 
 _RECHECK_S: Final = 300.0
 """A consumer may come and go without ever appearing in the cache."""

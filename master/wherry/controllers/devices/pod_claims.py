@@ -11,7 +11,7 @@ from wherry.api.kinds import POD, RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE
 from wherry.api.objects import Pod
 from wherry.api.objects.pod import PodResourceClaim
 from wherry.api.objects.resource_claim import MOST_CONSUMERS, claim_name, resource_claim_keys
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     CONTROLLER_UID,
     NOTHING,
     Action,
@@ -27,7 +27,7 @@ from wherry.controllers.framework import (
     controller_uid_index,
     reference,
 )
-from wherry.controllers.guarded import patch_status, warning
+from wherry.control.guarded import patch_status, warning
 from wherry.controllers.views import to_dict
 
 POD_CLAIM_NAME: Final = "resource.kubernetes.io/pod-claim-name"

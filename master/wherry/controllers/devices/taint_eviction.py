@@ -12,7 +12,7 @@ from wherry.api.kinds import RESOURCE_SLICE as SLICE
 from wherry.api.objects import Pod, Taint
 from wherry.api.objects.resource_claim import DeviceResult, ResourceClaim, resource_claim_keys
 from wherry.api.objects.resource_slice import ResourceSlice, current_slices
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Action,
     Caches,
@@ -23,7 +23,7 @@ from wherry.controllers.framework import (
     Source,
     own_key,
 )
-from wherry.controllers.guarded import normal
+from wherry.control.guarded import normal
 from wherry.controllers.live import BEHIND, same_spec
 from wherry.controllers.node.taint_eviction import NO_EXECUTE, TaintId, taint_id, tolerated_until
 from wherry.controllers.workload.pod_disruption import mark

@@ -13,6 +13,18 @@ import msgspec
 from wherry.api.families import family_of
 from wherry.api.kinds import ENDPOINTS, POD, SERVICE
 from wherry.api.objects import Pod, Service
+from wherry.control.framework import (
+    Action,
+    Create,
+    Environment,
+    Json,
+    Patch,
+    Result,
+    Source,
+    own_key,
+    split_key,
+)
+from wherry.control.guarded import delete
 from wherry.controllers.endpoints.pod_memo import FEWEST_PODS, PodMemo
 from wherry.controllers.endpoints.slices import (
     HEADLESS,
@@ -29,18 +41,6 @@ from wherry.controllers.endpoints.slices import (
     ports_to_json,
     selected_pods,
 )
-from wherry.controllers.framework import (
-    Action,
-    Create,
-    Environment,
-    Json,
-    Patch,
-    Result,
-    Source,
-    own_key,
-    split_key,
-)
-from wherry.controllers.guarded import delete
 from wherry.controllers.live import BEHIND
 from wherry.controllers.views import Endpoints, EndpointSubset
 

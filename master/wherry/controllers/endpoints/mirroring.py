@@ -14,8 +14,7 @@ import msgspec
 
 from wherry.api.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE
 from wherry.api.objects import Service
-from wherry.controllers.endpoints.slices import MANAGED_BY, MAX_ENDPOINTS, SERVICE_NAME
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     Action,
     Caches,
     Create,
@@ -31,6 +30,7 @@ from wherry.controllers.framework import (
     own_key,
     reference,
 )
+from wherry.controllers.endpoints.slices import MANAGED_BY, MAX_ENDPOINTS, SERVICE_NAME
 from wherry.controllers.views import (
     EndpointAddress,
     Endpoints,

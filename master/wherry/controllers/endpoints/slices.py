@@ -18,15 +18,7 @@ import msgspec
 from wherry.api.families import IPV4, family_of
 from wherry.api.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
 from wherry.api.objects import Node, Pod, Service
-from wherry.controllers.endpoints.pod_memo import FEWEST_PODS, PodMemo
-from wherry.controllers.endpoints.topology_hints import (
-    ZONE,
-    add_by_cpu,
-    add_near,
-    is_auto,
-    zone_shares,
-)
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NAMESPACE_INDEX,
     Action,
     Caches,
@@ -45,7 +37,15 @@ from wherry.controllers.framework import (
     reference,
     split_key,
 )
-from wherry.controllers.guarded import delete
+from wherry.control.guarded import delete
+from wherry.controllers.endpoints.pod_memo import FEWEST_PODS, PodMemo
+from wherry.controllers.endpoints.topology_hints import (
+    ZONE,
+    add_by_cpu,
+    add_near,
+    is_auto,
+    zone_shares,
+)
 from wherry.controllers.live import BEHIND
 from wherry.controllers.node.lifecycle import NODE_INDEX, node_name_index
 from wherry.controllers.node.zones import node_ready

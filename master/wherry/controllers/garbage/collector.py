@@ -31,8 +31,7 @@ from typing import Any, Final
 
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, Kind
 from wherry.api.objects import ObjectMeta, OwnerReference
-from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     Action,
     Caches,
     Delete,
@@ -45,6 +44,7 @@ from wherry.controllers.framework import (
     Source,
     reference,
 )
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds
 from wherry.controllers.garbage.owner_graph import OwnerGraph, owner_uids
 from wherry.controllers.live import BEHIND, live_custom_kinds
 from wherry.controllers.workload.ownership import without_owners

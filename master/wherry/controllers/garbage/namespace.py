@@ -23,9 +23,7 @@ from msgspec.structs import replace
 
 from wherry.api.kinds import EVENT, NAMESPACE, POD, Kind
 from wherry.api.objects import Condition, Meta
-from wherry.controllers.conditions import condition, find, to_json, without
-from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     Action,
     Caches,
     Delete,
@@ -37,6 +35,8 @@ from wherry.controllers.framework import (
     Source,
     own_key,
 )
+from wherry.controllers.conditions import condition, find, to_json, without
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND
 from wherry.controllers.live import BEHIND, live_custom_kinds, same_spec
 from wherry.controllers.views import Namespace
 from wherry.kinds.catalogue import KINDS

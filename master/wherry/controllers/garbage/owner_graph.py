@@ -9,8 +9,8 @@ from typing import Any
 
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta, OwnerReference
+from wherry.control.framework import Caches, Kinds
 from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, Unserved, custom_kind, group_kind
-from wherry.controllers.framework import Caches, Kinds
 
 
 def owner_uids(obj: Any) -> set[str]:

@@ -11,7 +11,7 @@ from typing import Final
 
 from wherry.api.kinds import NODE, POD
 from wherry.api.objects import Node, Pod
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     Action,
     Caches,
     Delete,

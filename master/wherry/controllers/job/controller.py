@@ -18,8 +18,7 @@ from msgspec.structs import replace
 from wherry.api.kinds import JOB, POD
 from wherry.api.objects import Condition, Pod
 from wherry.api.times import format_time, parse_time
-from wherry.controllers.conditions import find, to_json
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     CONTROLLER_UID,
     ORPHANS,
     Action,
@@ -38,6 +37,7 @@ from wherry.controllers.framework import (
     own_key,
     reference,
 )
+from wherry.controllers.conditions import find, to_json
 from wherry.controllers.job.indexes import Indexes, indexes
 from wherry.controllers.job.pod import (
     failures_before,

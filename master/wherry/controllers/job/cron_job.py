@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from wherry.api.kinds import CRON_JOB, JOB
 from wherry.api.objects import ObjectReference
 from wherry.api.times import format_time, parse_time
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     CONTROLLER_UID,
     Action,
     Create,

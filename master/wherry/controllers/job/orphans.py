@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from wherry.api.kinds import JOB, POD
 from wherry.api.objects import Pod
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     CONTROLLER_UID,
     Caches,
     Environment,

@@ -5,7 +5,7 @@ Source: kubernetes `pkg/controller/ttlafterfinished`.
 
 from wherry.api.kinds import JOB
 from wherry.api.times import parse_time
-from wherry.controllers.framework import Delete, Environment, Result, Source, own_key
+from wherry.control.framework import Delete, Environment, Result, Source, own_key
 from wherry.controllers.job.views import Job
 
 

@@ -23,9 +23,7 @@ from wherry.api.load_balancer import (
 from wherry.api.objects import Condition, Node, Pod, Service
 from wherry.api.objects.service import PortStatus
 from wherry.api.objects.view import null_free
-from wherry.controllers import conditions
-from wherry.controllers.endpoints.slices import SERVICE_NAME
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     Action,
     Caches,
     Emit,
@@ -38,6 +36,8 @@ from wherry.controllers.framework import (
     Source,
     reference,
 )
+from wherry.controllers import conditions
+from wherry.controllers.endpoints.slices import SERVICE_NAME
 from wherry.controllers.load_balancer.allocation import Allocator, Decision, families_of, is_ready
 from wherry.controllers.load_balancer.settings import (
     CONFIG_MAP_KEY,

@@ -37,7 +37,7 @@ from wherry.api.kinds import CONFIG_MAP
 from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
-from wherry.controllers.framework import Json, reference
+from wherry.control.framework import Json, reference
 from wherry.controllers.manifests.file import (
     CustomKinds,
     Identity,

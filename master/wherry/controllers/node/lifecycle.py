@@ -31,8 +31,7 @@ from msgspec.structs import replace
 from wherry.api.kinds import LEASE, NODE, POD
 from wherry.api.objects import Condition, Lease, Node, Pod, Taint
 from wherry.api.times import format_time
-from wherry.controllers.conditions import find, to_json
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     Action,
     Caches,
     Emit,
@@ -45,6 +44,7 @@ from wherry.controllers.framework import (
     own_key,
     reference,
 )
+from wherry.controllers.conditions import find, to_json
 from wherry.controllers.node.zones import (
     EvictionRates,
     Zone,

@@ -13,8 +13,7 @@ from typing import Final
 from wherry.api.kinds import NODE, POD
 from wherry.api.objects import Node, Pod, Taint, Toleration
 from wherry.api.times import parse_time
-from wherry.controllers.conditions import find
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     Action,
     Caches,
     Delete,
@@ -25,6 +24,7 @@ from wherry.controllers.framework import (
     Source,
     reference,
 )
+from wherry.controllers.conditions import find
 from wherry.controllers.live import BEHIND, deletes, live_node
 from wherry.controllers.node.lifecycle import NODE_INDEX, node_name_index
 from wherry.controllers.workload.pod_disruption import mark

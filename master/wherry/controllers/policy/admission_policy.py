@@ -9,7 +9,7 @@ from typing import Final
 
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, VALIDATING_ADMISSION_POLICY
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Environment,
     Index,

@@ -24,10 +24,7 @@ from wherry.api.kinds import (
 )
 from wherry.api.objects import Condition, OwnerReference, Pod
 from wherry.api.times import format_time, parse_time
-from wherry.controllers.conditions import find
-from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, CustomObject, referenced_kind
-from wherry.controllers.deployment.rollout import resolve
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NAMESPACE_INDEX,
     Action,
     Caches,
@@ -43,6 +40,9 @@ from wherry.controllers.framework import (
     reference,
     split_key,
 )
+from wherry.controllers.conditions import find
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, CustomObject, referenced_kind
+from wherry.controllers.deployment.rollout import resolve
 from wherry.controllers.views import (
     Deployment,
     DisruptionBudget,

@@ -21,8 +21,7 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.objects import Pod
-from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NAMESPACE_INDEX,
     Caches,
     Environment,
@@ -34,6 +33,7 @@ from wherry.controllers.framework import (
     namespace_index,
     split_key,
 )
+from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, custom_kinds
 from wherry.controllers.views import ResourceQuota
 from wherry.kinds.catalogue import KINDS
 from wherry.kinds.usage import add, in_scope, tracked, usage_of

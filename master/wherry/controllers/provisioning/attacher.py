@@ -13,7 +13,7 @@ from wherry.api.kinds import VOLUME_ATTACHMENT as ATTACHMENT
 from wherry.api.objects.csi import VolumeAttachment
 from wherry.api.objects.storage import PersistentVolume
 from wherry.api.times import format_time
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Action,
     Controller,
@@ -22,7 +22,7 @@ from wherry.controllers.framework import (
     Source,
     own_key,
 )
-from wherry.controllers.guarded import patch, patch_status, remove_finalizer
+from wherry.control.guarded import patch, patch_status, remove_finalizer
 from wherry.controllers.provisioning.backend import BackendError
 from wherry.controllers.provisioning.csi import BY_VOLUME, CSIBackend, attached_volume
 from wherry.controllers.provisioning.lifecycle import lifecycle

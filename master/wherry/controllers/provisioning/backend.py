@@ -7,7 +7,7 @@ from typing import Protocol
 from wherry.api.errors import WherryError
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim, StorageClass
-from wherry.controllers.framework import Environment, Index, Json, Result, Source
+from wherry.control.framework import Environment, Index, Json, Result, Source
 
 
 class BackendError(WherryError):

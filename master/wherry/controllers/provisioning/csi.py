@@ -10,8 +10,8 @@ from wherry.api.kinds import CSI_NODE, NODE, SECRET, VOLUME_ATTACHMENT
 from wherry.api.objects.storage import CSISource, PersistentVolume, SecretReference
 from wherry.client.csi import CALL_TIMEOUT_S, capability, credentials
 from wherry.client.plugin import PluginError, connect
+from wherry.control.framework import NOTHING, Caches, Environment, Index, Json, Result, Source
 from wherry.controllers.certificates.on_demand import nobody
-from wherry.controllers.framework import NOTHING, Caches, Environment, Index, Json, Result, Source
 from wherry.controllers.provisioning import csi_parameters as parameters
 from wherry.controllers.provisioning.backend import BackendError, Created, Order, WrongNodeError
 from wherry.wire.csi import csi_pb2 as pb

@@ -10,7 +10,7 @@ from typing import Final
 from wherry.api.kinds import CSI_NODE, NODE
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import SecretReference, StorageClass
-from wherry.controllers.framework import Caches
+from wherry.control.framework import Caches
 from wherry.controllers.provisioning.backend import BackendError, Order, WrongNodeError
 
 _PREFIX: Final = "csi.storage.k8s.io/"

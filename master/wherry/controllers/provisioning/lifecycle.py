@@ -23,7 +23,7 @@ from wherry.api.objects.storage import (
     storage_bytes,
 )
 from wherry.api.times import format_time
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Action,
     Caches,
@@ -38,7 +38,7 @@ from wherry.controllers.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.guarded import normal, patch, patch_status, remove_finalizer, warning
+from wherry.control.guarded import normal, patch, patch_status, remove_finalizer, warning
 from wherry.controllers.provisioning.backend import (
     Backend,
     BackendError,

@@ -11,7 +11,7 @@ from wherry.api import local_path
 from wherry.api.kinds import NAMESPACE, NODE, STORAGE_CLASS
 from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
 from wherry.api.objects.storage import IS_DEFAULT_CLASS, PersistentVolume, default_class
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Caches,
     Controller,
@@ -21,7 +21,7 @@ from wherry.controllers.framework import (
     Result,
     Source,
 )
-from wherry.controllers.guarded import warning
+from wherry.control.guarded import warning
 from wherry.controllers.provisioning.backend import BackendError, Created, Order, WrongNodeError
 from wherry.controllers.provisioning.lifecycle import RETRY_S, lifecycle
 

@@ -22,8 +22,7 @@ from msgspec.structs import replace
 
 from wherry.api.kinds import CONTROLLER_REVISION, PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
 from wherry.api.objects import Meta, ObjectMeta, Pod
-from wherry.controllers.deployment.rollout import ROLLING_UPDATE, resolve
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Action,
     Caches,
@@ -39,6 +38,7 @@ from wherry.controllers.framework import (
     own_key,
     reference,
 )
+from wherry.controllers.deployment.rollout import ROLLING_UPDATE, resolve
 from wherry.controllers.live import BEHIND, deletes, same_spec
 from wherry.controllers.replication import count_available
 from wherry.controllers.stateful_set.pod import (

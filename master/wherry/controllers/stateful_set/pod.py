@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
 from wherry.api.objects import ObjectMeta, OwnerReference, Pod
-from wherry.controllers.framework import Action, Json, controller_reference
+from wherry.control.framework import Action, Json, controller_reference
 from wherry.controllers.replication import new_pod
 from wherry.controllers.views import ControllerRevision, StatefulSet, to_dict
 from wherry.controllers.workload.history import POD_REVISION, template_of

@@ -22,7 +22,7 @@ from wherry.api.kinds import VOLUME_ATTACHMENT as ATTACHMENT
 from wherry.api.objects import Node, Pod
 from wherry.api.objects.csi import CSIDriver, VolumeAttachment, attachment_name
 from wherry.api.objects.storage import CSISource, PersistentVolume
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Action,
     Caches,
@@ -33,7 +33,7 @@ from wherry.controllers.framework import (
     Result,
     Source,
 )
-from wherry.controllers.guarded import normal, patch_status, warning
+from wherry.control.guarded import normal, patch_status, warning
 from wherry.controllers.live import live_node
 from wherry.controllers.volume.indices import (
     PODS_BY_CLAIM,

@@ -30,7 +30,7 @@ from wherry.api.objects.storage import (
     default_class,
 )
 from wherry.api.volume_match import candidates, claim_ref_patch, is_free, mismatch
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Action,
     Caches,
@@ -41,7 +41,7 @@ from wherry.controllers.framework import (
     Source,
     own_key,
 )
-from wherry.controllers.guarded import normal, patch, patch_status, warning
+from wherry.control.guarded import normal, patch, patch_status, warning
 from wherry.controllers.volume.indices import (
     PODS_BY_CLAIM,
     VOLUMES_BY_CLAIM,

@@ -10,7 +10,7 @@ from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
 from wherry.api.kinds import POD
 from wherry.api.objects import Pod
 from wherry.api.objects.pod import not_made_for
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     NOTHING,
     Action,
     Caches,
@@ -22,7 +22,7 @@ from wherry.controllers.framework import (
     controller_reference,
     reference,
 )
-from wherry.controllers.guarded import warning
+from wherry.control.guarded import warning
 from wherry.controllers.volume.indices import PODS_BY_CLAIM, pods_of
 
 

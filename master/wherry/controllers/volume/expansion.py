@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
 from wherry.api.objects.storage import PersistentVolumeClaim as Claim
 from wherry.api.objects.storage import storage_bytes
-from wherry.controllers.framework import NOTHING, Caches, Environment, Result, Source
-from wherry.controllers.guarded import normal
+from wherry.control.framework import NOTHING, Caches, Environment, Result, Source
+from wherry.control.guarded import normal
 
 
 def _grown(_caches: Caches, old: Claim | None, new: Claim | None) -> Iterable[str]:

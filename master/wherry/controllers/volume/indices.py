@@ -6,7 +6,7 @@ from typing import Final
 from wherry.api.kinds import PERSISTENT_VOLUME, POD
 from wherry.api.objects import Pod
 from wherry.api.objects.storage import PersistentVolume
-from wherry.controllers.framework import Caches, Index
+from wherry.control.framework import Caches, Index
 
 PODS_BY_CLAIM: Final = Index(POD, "claim", lambda pod: pod.claim_keys)
 VOLUMES_BY_CLAIM: Final = Index(PERSISTENT_VOLUME, "claim", lambda volume: (volume.claim_key,))

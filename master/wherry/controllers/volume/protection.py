@@ -27,8 +27,8 @@ from wherry.api.objects.storage import (
     PersistentVolume,
     PersistentVolumeClaim,
 )
-from wherry.controllers.framework import NOTHING, Caches, Environment, Result, Source, own_key
-from wherry.controllers.guarded import patch, remove_finalizer
+from wherry.control.framework import NOTHING, Caches, Environment, Result, Source, own_key
+from wherry.control.guarded import patch, remove_finalizer
 from wherry.controllers.volume.indices import PODS_BY_CLAIM, claims_of_pod, pods_of
 
 _RECHECK_S = 60.0

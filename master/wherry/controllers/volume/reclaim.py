@@ -22,7 +22,7 @@ from wherry.api.objects.storage import (
     PersistentVolumeClaim,
 )
 from wherry.api.volume_match import mismatch
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     CONTROLLER_UID,
     NOTHING,
     Action,
@@ -40,7 +40,7 @@ from wherry.controllers.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.guarded import normal, patch, patch_status, warning
+from wherry.control.guarded import normal, patch, patch_status, warning
 from wherry.controllers.views import to_dict
 from wherry.controllers.volume.indices import PODS_BY_CLAIM, VOLUMES_BY_CLAIM, pods_of, volumes_of
 

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from wherry.api.kinds import CONTROLLER_REVISION, POD, Kind
 from wherry.api.objects import Pod
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     CONTROLLER_UID,
     NOTHING,
     ORPHANS,

@@ -17,9 +17,9 @@ import orjson
 
 from wherry.api.kinds import CONTROLLER_REVISION, Kind
 from wherry.api.objects import ObjectMeta
+from wherry.control.framework import Action, Create, Json, Patch, controller_reference
+from wherry.control.guarded import delete
 from wherry.controllers.deployment.revision import normalized, template_hash
-from wherry.controllers.framework import Action, Create, Json, Patch, controller_reference
-from wherry.controllers.guarded import delete
 from wherry.controllers.views import ControllerRevision
 
 POD_REVISION: Final = "controller-revision-hash"

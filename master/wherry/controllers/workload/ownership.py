@@ -13,7 +13,7 @@ from typing import Any
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
 from wherry.api.selectors import LabelSelector
-from wherry.controllers.framework import (
+from wherry.control.framework import (
     Action,
     Caches,
     Keys,

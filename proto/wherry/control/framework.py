@@ -2,7 +2,7 @@
 
 A controller names the kinds that it looks at (`Source`), which keys a change of them
 wakes, and a `reconcile` that turns a key into the `Action`s to do next. It never calls the
-API to change anything: `wherry.controllers.driver` performs the actions, remembers what
+API to change anything: `wherry.control.driver` performs the actions, remembers what
 the caches have not shown yet, and calls again.
 
     cache event -> Source.keys -> work queue -> reconcile(key, env) -> Result -> driver -> Api

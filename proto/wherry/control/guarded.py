@@ -2,7 +2,7 @@
 
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
-from wherry.controllers.framework import Delete, Emit, Json, Patch, reference
+from wherry.control.framework import Delete, Emit, Json, Patch, reference
 
 
 def patch(kind: Kind, meta: ObjectMeta, body: Json, subresource: str = "") -> Patch:

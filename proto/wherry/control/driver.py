@@ -33,9 +33,8 @@ from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.client.workqueue import WorkQueue
-from wherry.controllers.caches import InformerSet
-from wherry.controllers.expectations import Expectations, Seen
-from wherry.controllers.framework import (
+from wherry.control.expectations import Expectations, Seen
+from wherry.control.framework import (
     Action,
     Caches,
     Controller,
@@ -48,6 +47,7 @@ from wherry.controllers.framework import (
     Source,
     Telling,
 )
+from wherry.controllers.caches import InformerSet
 
 log = logging.getLogger(__name__)
 WORKERS: Final = 5
