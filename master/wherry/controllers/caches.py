@@ -1,7 +1,6 @@
-"""The informers that all controllers share, one for each kind."""
+"""The controller manager's informers: its views of built-in kinds, and every custom kind."""
 
 import asyncio
-from collections.abc import Iterator
 from contextlib import suppress
 from random import Random
 from typing import Any, Final
@@ -11,7 +10,7 @@ from msgspec.structs import asdict
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from wherry.client.api import Api
 from wherry.client.informer import Informer, Listener
-from wherry.control.framework import Index
+from wherry.control.caches import InformerSet
 from wherry.controllers.custom_kinds import (
     EVERY_CUSTOM_KIND,
     GROUP_KIND,
@@ -20,7 +19,7 @@ from wherry.controllers.custom_kinds import (
     Unserved,
     group_kind_index,
 )
-from wherry.controllers.views import view_of
+from wherry.controllers.views import VIEWS
 
 _CUSTOM_SYNC_S: Final = 5.0
 """How long controllers wait for custom kinds. A conversion webhook may need them to start, and
@@ -29,28 +28,23 @@ _DRAIN_S: Final = 30.0
 """How long the informer of a kind that is no longer served waits for the last events."""
 
 
-class InformerSet:
-    """Informers by kind; made on demand before `run`, those of custom kinds as these come and go."""
+class SharedInformers(InformerSet):
+    """Starts and stops the informers of custom kinds as their definitions come and go."""
 
     def __init__(self, api: Api, rng: Random) -> None:
-        self._api = api
-        self._rng = rng
-        self._informers: dict[Kind, Informer[Any]] = {}
-        self._indices: set[tuple[Kind, str]] = set()
+        super().__init__(api, rng, VIEWS)
         self._custom: dict[Kind, asyncio.Task[None]] = {}
         self._draining: dict[str, tuple[Kind, asyncio.Task[None]]] = {}
         """By the name of the definition."""
         self._custom_listeners: list[Listener[Any]] = []
-        self._tasks = asyncio.TaskGroup()
 
     def want(self, kind: Kind) -> Informer[Any]:
-        """Return the informer of `kind`, making it if nobody asked before."""
-        if kind not in self._informers:
-            self._informers[kind] = Informer(self._api, kind, view_of(kind), rng=self._rng)
-            if kind == CUSTOM_RESOURCE_DEFINITION:
-                self._informers[kind].add_index(GROUP_KIND, group_kind_index)
-                self._informers[kind].add_listener(self._follow_definition)
-        return self._informers[kind]
+        """Return the informer of `kind`; that of the definitions is followed."""
+        if kind == CUSTOM_RESOURCE_DEFINITION and kind not in self:
+            definitions = super().want(kind)
+            definitions.add_index(GROUP_KIND, group_kind_index)
+            definitions.add_listener(self._follow_definition)
+        return super().want(kind)
 
     def listen(self, kind: Kind, listener: Listener[Any]) -> None:
         """Call `listener(old, new)` at every change of a kind, or of `EVERY_CUSTOM_KIND`."""
@@ -58,7 +52,7 @@ class InformerSet:
             self.want(CUSTOM_RESOURCE_DEFINITION)
             self._custom_listeners.append(listener)
         else:
-            self.want(kind).add_listener(listener)
+            super().listen(kind, listener)
 
     def _follow_definition(self, old: Definition | None, new: Definition | None) -> None:
         """Start, replace or stop the informer of a custom kind."""
@@ -105,45 +99,15 @@ class InformerSet:
         for listener in self._custom_listeners:
             listener(old, new)
 
-    def want_index(self, index: Index) -> None:
-        """Keep an index; asking twice is harmless."""
-        if (index.kind, index.name) not in self._indices:
-            self._indices.add((index.kind, index.name))
-            self.want(index.kind).add_index(index.name, index.keys_of)
-
-    def __getitem__(self, kind: Kind) -> Informer[Any]:
-        return self._informers[kind]
-
-    def __contains__(self, kind: object) -> bool:
-        return kind in self._informers
-
-    def __iter__(self) -> Iterator[Kind]:
-        return iter(self._informers)
-
     @property
     def _required(self) -> list[Informer[Any]]:
         optional = {CUSTOM_RESOURCE_DEFINITION, *self._custom}
         return [informer for kind, informer in self._informers.items() if kind not in optional]
 
-    @property
-    def synced(self) -> bool:
-        """Tell whether every built-in kind has been listed once."""
-        return all(informer.synced.is_set() for informer in self._required)
-
     async def wait_synced(self) -> None:
         """Wait until every kind has been listed once; for custom kinds, not for long."""
-        for informer in self._required:
-            await informer.synced.wait()
+        await super().wait_synced()
         with suppress(TimeoutError):
             async with asyncio.timeout(_CUSTOM_SYNC_S):
                 while late := [i for i in self._informers.values() if not i.synced.is_set()]:
                     await late[0].synced.wait()
-
-    async def run(self) -> None:
-        """Keep all copies current until cancelled."""
-        async with self._tasks:
-            for informer in self._informers.values():
-                self._start(informer)
-
-    def _start(self, informer: Informer[Any]) -> asyncio.Task[None]:
-        return self._tasks.create_task(informer.run(), name=f"informer {informer.kind.qualified}")

@@ -22,7 +22,7 @@ from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.events import GATHER_S, EventRecorder
 from wherry.control.driver import Driver
-from wherry.controllers.caches import InformerSet
+from wherry.controllers.caches import SharedInformers
 from wherry.controllers.catalogue import choose
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.custom_kinds import referenced_kind
@@ -57,7 +57,7 @@ class ControllerManager:
         self._acting_as = acting_as
         self._clock = clock
         self._rng = rng
-        self._caches: InformerSet | None = None
+        self._caches: SharedInformers | None = None
         self._elector: LeaderElector | None = None
 
     def not_ready(self) -> str | None:
@@ -88,7 +88,7 @@ class ControllerManager:
 
     async def _lead(self) -> None:
         """Run every controller, on caches that begin now."""
-        caches = InformerSet(self._api, self._rng)
+        caches = SharedInformers(self._api, self._rng)
         drivers = []
         recorders = []
         for row in choose(self._config.controllers):
@@ -129,7 +129,7 @@ class ControllerManager:
             return self._api
         return self._acting_as(f"system:serviceaccount:kube-system:{account}")
 
-    async def _deploy(self, directory: Path, caches: InformerSet) -> None:
+    async def _deploy(self, directory: Path, caches: SharedInformers) -> None:
         events = EventRecorder(self._api, self._clock, NAME, rng=self._rng)
         api = self._api_of("deploy-controller")
         custom = partial(referenced_kind, caches)

@@ -33,6 +33,7 @@ from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.client.workqueue import WorkQueue
+from wherry.control.caches import InformerSet
 from wherry.control.expectations import Expectations, Seen
 from wherry.control.framework import (
     Action,
@@ -47,7 +48,6 @@ from wherry.control.framework import (
     Source,
     Telling,
 )
-from wherry.controllers.caches import InformerSet
 
 log = logging.getLogger(__name__)
 WORKERS: Final = 5

@@ -8,13 +8,12 @@ the caches have not shown yet, and calls again.
     cache event -> Source.keys -> work queue -> reconcile(key, env) -> Result -> driver -> Api
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 from wherry.api.kinds import Kind
 from wherry.api.objects import Meta, ObjectMeta
-from wherry.kinds.catalogue import BUILT_IN, KINDS
 
 Json = dict[str, Any]
 
@@ -331,21 +330,3 @@ def controller_reference(kind: Kind, meta: ObjectMeta) -> Json:
         "controller": True,
         "blockOwnerDeletion": True,
     }
-
-
-def _served_kinds() -> dict[tuple[str, str], Kind]:
-    """Return the stored kind of each apiVersion and kind; one may be served in several versions."""
-    stored = {kind: kind for kind in KINDS}
-    stored |= {r.kind: r.conversion.stored for r in BUILT_IN.values() if r.conversion is not None}
-    return {(shown.api_version, shown.kind): kind for shown, kind in stored.items()}
-
-
-@dataclass(frozen=True, slots=True)
-class Kinds:
-    """Finds the `Kind` that an ownerReference means."""
-
-    by_address: Mapping[tuple[str, str], Kind] = field(default_factory=_served_kinds)
-
-    def find(self, api_version: str, kind: str) -> Kind | None:
-        """Return the kind as it is stored, None if it is not one of ours."""
-        return self.by_address.get((api_version, kind))

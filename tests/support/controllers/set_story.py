@@ -24,7 +24,7 @@ from wherry.client.events import EventRecorder
 from wherry.client.fake import FakeApi
 from wherry.control.driver import Driver
 from wherry.control.framework import Controller
-from wherry.controllers.caches import InformerSet
+from wherry.controllers.caches import SharedInformers
 from wherry.controllers.daemon_set.pod import target_node
 
 NODES = ("n1", "n2", "n3", "n4")
@@ -111,7 +111,7 @@ class SetStory:
 
     async def _live(self, api: UnsteadyApi) -> None:
         rng = Random(self.rng.random())
-        caches = InformerSet(api, rng)  # type: ignore[arg-type]  # the rest is FakeApi's
+        caches = SharedInformers(api, rng)  # type: ignore[arg-type]  # the rest is FakeApi's
         events = EventRecorder(self.api, self.clock, "test", rng=rng)
         driver = Driver(self._controller(), api, caches, clock=self.clock, rng=rng, events=events)  # type: ignore[arg-type]
         async with asyncio.TaskGroup() as group:

@@ -16,7 +16,7 @@ from wherry.api.times import format_time
 from wherry.client.events import EventRecorder
 from wherry.client.fake import FakeApi
 from wherry.control.driver import Driver
-from wherry.controllers.caches import InformerSet
+from wherry.controllers.caches import SharedInformers
 from wherry.controllers.catalogue import CONTROLLERS, choose
 from wherry.controllers.command import command
 from wherry.controllers.config import ControllerManagerConfig
@@ -82,7 +82,7 @@ def test_the_example_of_the_documentation_works(tmp_path: Path) -> None:
         for name, notes in (("a", {"example.com/expires": format_time(EPOCH_S + 60)}), ("b", {})):
             body = {"metadata": {"name": name, "annotations": notes}}
             await api.create(CONFIG_MAP, orjson.dumps(body), "default")
-        caches = InformerSet(api, rng)
+        caches = SharedInformers(api, rng)
         events = EventRecorder(api, clock, "test", rng=rng)
         controller = module.ExpiryController()
         driver = Driver(controller, api, caches, clock=clock, rng=rng, events=events)

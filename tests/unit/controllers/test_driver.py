@@ -32,7 +32,7 @@ from wherry.control.framework import (
     Telling,
     own_key,
 )
-from wherry.controllers.caches import InformerSet
+from wherry.controllers.caches import SharedInformers
 
 
 def seen(uid: str = "", revision: str = "1", *, read_to: int = 1, deleting: bool = False) -> Seen:
@@ -116,7 +116,7 @@ def play(
     async def main() -> None:
         clock = VirtualClock()
         server, rng = api(clock), Random(1)
-        controller, caches = Scripted(decide), InformerSet(server, rng)
+        controller, caches = Scripted(decide), SharedInformers(server, rng)
         events = EventRecorder(server, clock, "test", rng=rng)
         driver = Driver(controller, server, caches, clock=clock, rng=rng, events=events)
         async with asyncio.TaskGroup() as group:
@@ -350,7 +350,7 @@ def test_a_leader_that_stops_waits_for_what_it_has_sent(answer_s: float, made: i
         api, rng = Slow(clock), Random(1)
         await api.create(POD, b'{"metadata":{"name":"first"}}', "default")
         await put(api)
-        controller, caches = Scripted(lambda *_: [a_pod(5)]), InformerSet(api, rng)
+        controller, caches = Scripted(lambda *_: [a_pod(5)]), SharedInformers(api, rng)
         events = EventRecorder(api, clock, "test", rng=rng)
         driver = Driver(controller, api, caches, clock=clock, rng=rng, events=events)
         async with asyncio.TaskGroup() as group:
@@ -385,7 +385,7 @@ def test_fetching_asks_the_server() -> None:
     async def main() -> None:
         clock = VirtualClock()
         api, rng = Refusing(clock), Random(1)
-        caches = InformerSet(api, rng)
+        caches = SharedInformers(api, rng)
         events = EventRecorder(api, clock, "test", rng=rng)
         controller = Asking(lambda *_: ())
         driver = Driver(controller, api, caches, clock=clock, rng=rng, events=events)

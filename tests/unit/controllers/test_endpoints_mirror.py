@@ -11,7 +11,7 @@ from support.apiserver.registry_world import World, in_world
 from wherry.api.kinds import ENDPOINT_SLICE, ENDPOINTS, EVENT, SERVICE
 from wherry.client.events import EventRecorder
 from wherry.control.driver import Driver
-from wherry.controllers.caches import InformerSet
+from wherry.controllers.caches import SharedInformers
 from wherry.controllers.endpoints.mirroring import EndpointSliceMirroringController
 
 Json = dict[str, Any]
@@ -22,7 +22,7 @@ def mirroring(story: Callable[[World], Awaitable[None]]) -> None:
 
     async def main(w: World) -> None:
         rng = Random(1)
-        caches = InformerSet(w.api, rng)
+        caches = SharedInformers(w.api, rng)
         events = EventRecorder(w.api, w.clock, "test", rng=rng)
         controller = EndpointSliceMirroringController()
         driver = Driver(controller, w.api, caches, clock=w.clock, rng=rng, events=events)

@@ -27,7 +27,7 @@ from wherry.api.times import format_time
 from wherry.client.events import EventRecorder
 from wherry.control.driver import Driver
 from wherry.control.framework import Action, Delete, Emit, Patch
-from wherry.controllers.caches import InformerSet
+from wherry.controllers.caches import SharedInformers
 from wherry.controllers.garbage.collector import (
     FOREGROUND,
     ORPHAN,
@@ -182,7 +182,7 @@ def collecting(story: Callable[[World], Awaitable[None]]) -> None:
 
     async def main(w: World) -> None:
         rng = Random(1)
-        caches = InformerSet(Late(w.api), rng)
+        caches = SharedInformers(Late(w.api), rng)
         events = EventRecorder(w.api, w.clock, "test", rng=rng)
         driver = Driver(GarbageCollector(), w.api, caches, clock=w.clock, rng=rng, events=events)
         async with asyncio.TaskGroup() as group:

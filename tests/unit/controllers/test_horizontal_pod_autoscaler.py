@@ -34,7 +34,7 @@ from wherry.controllers.autoscaler.controller import (
 )
 from wherry.controllers.autoscaler.scaling_rules import Recommendation
 from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler, PodMetrics, Scale
-from wherry.controllers.caches import InformerSet
+from wherry.controllers.caches import SharedInformers
 from wherry.controllers.replication import ReplicaSetController
 from wherry.kinds.metrics import POD_METRICS
 
@@ -317,7 +317,7 @@ def scaling(story: Callable[[World, Metered, Callable[[], None]], Awaitable[None
         api = Metered(w.registry, ADMIN)
 
         async def lead() -> None:
-            caches = InformerSet(api, rng)
+            caches = SharedInformers(api, rng)
             events = EventRecorder(api, w.clock, "test", rng=rng)
             controllers = (
                 ReplicaSetController(),

@@ -15,7 +15,7 @@ from wherry.api.load_balancer import EXCLUDE_LABEL, addresses_of, condition_of
 from wherry.api.objects import Decoder, Service
 from wherry.client.events import EventRecorder
 from wherry.control.driver import Driver
-from wherry.controllers.caches import InformerSet
+from wherry.controllers.caches import SharedInformers
 from wherry.controllers.load_balancer.allocation import HOST_PORTS
 from wherry.controllers.load_balancer.controller import LoadBalancerController
 from wherry.controllers.load_balancer.settings import parse_settings
@@ -70,7 +70,7 @@ def story(tell: Callable[[Cluster], Awaitable[None]]) -> Callable[[], None]:
             await c.create(NODE, f"n{n}", status={"addresses": addresses})
             await c.ready(f"n{n}", "True")
         api: Any = Rights(w.api, "system:serviceaccount:kube-system:service-controller", set())
-        caches, events = InformerSet(w.api, rng), EventRecorder(api, w.clock, "test", rng=rng)
+        caches, events = SharedInformers(w.api, rng), EventRecorder(api, w.clock, "test", rng=rng)
         controller = LoadBalancerController([7000])
         driver = Driver(controller, api, caches, clock=w.clock, rng=rng, events=events)
         async with asyncio.TaskGroup() as group:

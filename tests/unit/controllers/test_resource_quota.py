@@ -23,7 +23,7 @@ from wherry.api.kinds import (
 )
 from wherry.client.events import EventRecorder
 from wherry.control.driver import Driver
-from wherry.controllers.caches import InformerSet
+from wherry.controllers.caches import SharedInformers
 from wherry.controllers.policy.resource_quota import ResourceQuotaController
 
 Json = dict[str, Any]
@@ -37,7 +37,7 @@ def counting(story: Story, *, slow: bool = False, before: Story | None = None) -
         if before is not None:
             await before(w)
         rng = Random(1)
-        caches = InformerSet(w.api, rng)
+        caches = SharedInformers(w.api, rng)
         events = EventRecorder(w.api, w.clock, "test", rng=rng)
         controller = ResourceQuotaController()
         driver = Driver(controller, w.api, caches, clock=w.clock, rng=rng, events=events)

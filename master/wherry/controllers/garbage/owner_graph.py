@@ -9,8 +9,16 @@ from typing import Any
 
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta, OwnerReference
-from wherry.control.framework import Caches, Kinds
+from wherry.control.framework import Caches
 from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, Unserved, custom_kind, group_kind
+from wherry.kinds.catalogue import BUILT_IN, KINDS
+
+
+def _served_kinds() -> dict[tuple[str, str], Kind]:
+    """Return the stored kind of each apiVersion and kind; one may be served in several versions."""
+    stored = {kind: kind for kind in KINDS}
+    stored |= {r.kind: r.conversion.stored for r in BUILT_IN.values() if r.conversion is not None}
+    return {(shown.api_version, shown.kind): kind for shown, kind in stored.items()}
 
 
 def owner_uids(obj: Any) -> set[str]:
@@ -23,7 +31,7 @@ class OwnerGraph:
 
     def __init__(self, kinds: Iterable[Kind]) -> None:
         self._by_name = {kind.qualified: kind for kind in kinds}
-        self._built_in = Kinds()
+        self._built_in = _served_kinds()
         self._dependents: dict[str, dict[str, None]] = {}
         self.deleted: set[str] = set()
         """Uids of custom objects whose deletion was seen, while they have dependents. The server
@@ -69,4 +77,4 @@ class OwnerGraph:
     def kind_of(self, caches: Caches, ref: OwnerReference) -> Kind | None:
         """Return the kind of an owner, None if it is not served."""
         address = ref.api_version, ref.kind
-        return self._built_in.find(*address) or custom_kind(caches, group_kind(*address))
+        return self._built_in.get(address) or custom_kind(caches, group_kind(*address))
