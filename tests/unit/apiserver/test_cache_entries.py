@@ -10,7 +10,7 @@ KEYS = st.binary(min_size=1, max_size=2)
 
 
 def entry(key: bytes, revision: int = 1) -> Entry:
-    return Entry(key, revision, b"{}", Index())
+    return Entry(key, revision, b" " * revision, Index())
 
 
 @given(
@@ -37,6 +37,7 @@ def test_entries_are_a_sorted_dictionary(
         else:
             assert entries.pop(key) is model.pop(key, None)
     assert entries.between(b"", b"\xff" * 3) == [model[key] for key in sorted(model)]
+    assert entries.size_bytes == sum(len(each.object) for each in model.values())
     for key in {*loaded, *(key for _, key in steps)}:
         assert entries.get(key) is model.get(key)
     wanted = [model[key] for key in sorted(model) if start <= key < end]

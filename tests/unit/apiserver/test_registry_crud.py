@@ -306,8 +306,7 @@ def test_pages_are_all_of_one_revision() -> None:
             seen += page.items
         names = [orjson.loads(raw)["metadata"]["name"] for raw in seen]
         assert names == [f"c{index}" for index in range(10)]
-        await asyncio.sleep(1)  # the caches move on, so only the store knows the old state
-        await w.store.compact(w.store.state.revision)
+        await asyncio.sleep(3 * w.registry.config.compact_s)
         options = ListOptions(limit=4, continue_token=first.continue_token)
         with pytest.raises(ExpiredError):
             await w.registry.list(Context(ADMIN), Action("list", CONFIG_MAP), options)

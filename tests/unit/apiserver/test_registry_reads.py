@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, ExpiredError, NotFoundError, TimeoutStatusError
+from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.verbs import Action, Context, ListOptions, Page, WatchOptions
 from wherry.client.api import EventType, PatchType
 from wherry.kinds.catalogue import BUILT_IN
@@ -21,6 +22,8 @@ from wherry.store.kv import Put
 CONFIG_MAPS = BUILT_IN[kinds.CONFIG_MAP]
 CTX = Context(ADMIN)
 State = dict[str, str]
+NO_HISTORY = RegistryConfig(ring_events=0)
+"""Every past state is then read from the store."""
 
 
 async def page(w: World, **options: Any) -> Page:
@@ -56,6 +59,7 @@ writes = st.lists(a_write, max_size=8)
 some_writes = st.lists(a_write, min_size=4, max_size=12)
 
 
+@pytest.mark.parametrize("ring_events", [0, 10_000])
 @settings(max_examples=25)
 @given(
     some_writes,
@@ -64,6 +68,7 @@ some_writes = st.lists(a_write, min_size=4, max_size=12)
     st.sampled_from(["", "odd=yes"]),
 )
 def test_pages_under_writes_are_one_revision(
+    ring_events: int,
     before: list[tuple[int, str]],
     between: list[tuple[bool, list[tuple[int, str]]]],
     limit: int,
@@ -86,14 +91,36 @@ def test_pages_under_writes_are_one_revision(
             token = part.continue_token
             if not token:
                 break
+            assert part.remaining == (None if labels else len(whole.items) - len(found))
             for number, name in some:
                 await write(w, number, name)
             if in_cache:
                 await page(w)
         assert not token
-        assert state(found) == expected
+        assert list(state(found).items()) == list(expected.items())
 
-    in_world(run)
+    in_world(run, config=RegistryConfig(ring_events=ring_events))
+
+
+def test_a_list_and_its_watch_outlast_the_rewriting_of_a_third_of_a_large_kind() -> None:
+    """The store has compacted the list's revision, and the changes exceed `ring_bytes`."""
+
+    async def run(w: World) -> None:
+        names = [f"c{number:02}" for number in range(30)]
+        for name in names:
+            await w.create(kinds.CONFIG_MAP, "default", name=name, data={"k": "x" * 10_000})
+        whole, first = await page(w), await page(w, limit=10)
+        for name in names[::3]:
+            await write(w, 1, name)
+        now = (await page(w)).revision
+        await w.store.compact(now)
+        rest = await page(w, continue_token=first.continue_token)
+        assert [*first.items, *rest.items] == list(whole.items)
+        options = WatchOptions(revision=str(rest.revision))
+        events = w.registry.watch(CTX, Action("watch", CONFIG_MAPS, "default"), options)
+        assert list(state([e.object async for e in _until(w, events, now)])) == names[::3]
+
+    in_world(run, config=RegistryConfig(ring_bytes=20_000))
 
 
 def test_a_page_of_a_few_among_many_is_read_on_where_the_store_stopped() -> None:
@@ -107,7 +134,7 @@ def test_a_page_of_a_few_among_many_is_read_on_where_the_store_stopped() -> None
         rest = await page(w, labels="found", limit=3, continue_token=first.continue_token)
         assert [*state(first.items), *state(rest.items)] == [*"abceh"]
 
-    in_world(run)
+    in_world(run, config=NO_HISTORY)
 
 
 @settings(max_examples=25)
@@ -184,7 +211,7 @@ def test_a_token_of_a_compacted_revision_comes_back_with_one_that_goes_on() -> N
         with pytest.raises(BadRequestError, match="incorrect encoded start resourceVersion"):
             await page(w, continue_token="eyJydiI6MCwic3RhcnQiOiIvIn0")
 
-    in_world(run)
+    in_world(run, config=NO_HISTORY)
 
 
 def test_a_token_expires_with_its_revision_although_nothing_of_its_kind_has_changed() -> None:
@@ -348,17 +375,17 @@ def test_the_state_at_a_future_revision_cannot_be_told() -> None:
     in_world(run)
 
 
-@pytest.mark.parametrize("changed", [False, True], ids=["from the cache", "from the store"])
+@pytest.mark.parametrize("source", ["cache", "history", "store"])
 @pytest.mark.parametrize(
     ("limit", "sizes"), [(0, [3] * 6 + [2]), (500, [3] * 6 + [2]), (2, [2] * 10)]
 )
-def test_a_page_ends_at_its_bytes(changed: bool, limit: int, sizes: list[int]) -> None:
+def test_a_page_ends_at_its_bytes(source: str, limit: int, sizes: list[int]) -> None:
     async def test(w: World) -> None:
         names = [f"c{number:02}" for number in range(20)]
         for name in names:
             await w.create(kinds.CONFIG_MAP, "default", name=name, data={"k": "x" * 10_000})
         pages = [await page(w, limit=limit, most_bytes=25_000)]
-        if changed:
+        if source != "cache":
             await w.api.delete(kinds.CONFIG_MAP, names[-1], "default")
             await page(w)  # waits for the cache
         while token := pages[-1].continue_token:
@@ -367,4 +394,4 @@ def test_a_page_ends_at_its_bytes(changed: bool, limit: int, sizes: list[int]) -
         assert [len(each.items) for each in pages] == sizes
         assert list(state([raw for each in pages for raw in each.items])) == names
 
-    in_world(test)
+    in_world(test, config=NO_HISTORY if source == "store" else None)

@@ -6,10 +6,14 @@ watch is in `wherry.client.informer`.
 The cache holds, at revision `revision`:
 
 * `entries`: each object's bytes and index, ordered by key, exactly the store's state;
-* a ring of the latest changes (old and new entry of each), so that a watch can begin in the
-  past: at any revision not older than `floor`;
+* a ring of the latest changes (old and new entry of each), so that a watch can begin, and a list
+  can be read, at any revision not older than `floor`;
 * the watchers, grouped by equal selection. A change is matched once for each group, its
   event is built once for all, and a watcher's share of the work is one list append.
+
+The ring of a large kind may hold half as many bytes as the kind. The time that a client needs for a
+list grows with the kind, and the ring must last until the watch that follows the list. With a fixed
+bound, an informer of a large and busy kind would get 410 after every list and never catch up.
 
 Nothing here waits or does I/O: `wherry.apiserver.cache.feed` brings the changes.
 
@@ -17,6 +21,7 @@ Selector transitions (a pod that gets a label a watcher selects) become ADDED an
 the latter with the object's last selected state, as kube-apiserver's cacher does.
 """
 
+import heapq
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
@@ -51,6 +56,7 @@ class Entries:
         self._sorted = sorted(entries, key=_key_of)
         self._keys = [entry.key for entry in self._sorted]
         self._by_key = dict(zip(self._keys, self._sorted, strict=True))
+        self.size_bytes = sum(len(entry.object) for entry in self._sorted)
 
     def get(self, key: bytes) -> Entry | None:
         """Return the entry at `key`."""
@@ -69,6 +75,8 @@ class Entries:
             self._sorted.insert(at, entry)
         else:
             self._sorted[at] = entry
+            self.size_bytes -= len(old.object)
+        self.size_bytes += len(entry.object)
         self._by_key[entry.key] = entry
         return old
 
@@ -78,6 +86,7 @@ class Entries:
         if old is not None:
             at = bisect_left(self._keys, key)
             del self._keys[at], self._sorted[at]
+            self.size_bytes -= len(old.object)
         return old
 
     def between(self, start: bytes, end: bytes, most: int | None = None) -> list[Entry]:
@@ -98,9 +107,10 @@ class Entries:
 class Change:
     """One object's step from `old` to `new` (None: absent); its events are shared by all watchers."""
 
-    __slots__ = ("_added", "_deleted", "_modified", "new", "old", "revision")
+    __slots__ = ("_added", "_deleted", "_modified", "key", "new", "old", "revision")
 
-    def __init__(self, revision: int, old: Entry | None, new: Entry | None) -> None:
+    def __init__(self, key: bytes, revision: int, old: Entry | None, new: Entry | None) -> None:
+        self.key = key
         self.revision = revision
         self.old = old
         self.new = new
@@ -208,7 +218,7 @@ class WatchCache:
             old = self.entries.pop(key) if new is None else self.entries.put(new)
             if new is None and old is None:
                 continue
-            change = Change(at, old, new)
+            change = Change(key, at, old, new)
             self._remember(change)
             for group in self._candidates(change):
                 event = change.event(group.selection)
@@ -229,7 +239,8 @@ class WatchCache:
         self._ring.append(change)
         self._ring_bytes += change.size
         self.changed = change.revision
-        while len(self._ring) > self._ring_events or self._ring_bytes > self._ring_bytes_limit:
+        most_bytes = max(self._ring_bytes_limit, self.entries.size_bytes // 2)
+        while len(self._ring) > self._ring_events or self._ring_bytes > most_bytes:
             self._forget_oldest()
 
     def forget(self, compacted: int) -> None:
@@ -273,6 +284,20 @@ class WatchCache:
     def count(self, namespace: str = "", start: bytes = b"") -> int:
         """Return how many objects `scan` finds."""
         return self.entries.count(*self._range(namespace, start))
+
+    def scan_at(self, revision: int, namespace: str, start: bytes) -> tuple[Iterator[Entry], int]:
+        """Return `scan` and `count` as of a revision not below `floor`, by undoing later changes."""
+        first, end = self._range(namespace, start)
+        then: dict[bytes, Entry | None] = {}
+        for change in self.changes_after(revision):
+            if first <= change.key < end:
+                then.setdefault(change.key, change.old)
+        current = self.entries.between(first, end)
+        deleted = [old for key, old in then.items() if old is not None and self.get(key) is None]
+        created = sum(old is None and self.get(key) is not None for key, old in then.items())
+        kept = (old for entry in current if (old := then.get(entry.key, entry)) is not None)
+        entries = heapq.merge(kept, sorted(deleted, key=_key_of), key=_key_of)
+        return iter(entries), len(current) - created + len(deleted)
 
     def _range(self, namespace: str, start: bytes) -> tuple[bytes, bytes]:
         prefix = self.resource.prefix(namespace)

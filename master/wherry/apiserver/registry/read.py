@@ -6,11 +6,11 @@ Which revision a list is of, after Kubernetes' table for `resourceVersion`:
     ""               -                the cache, once it has reached the store's revision
     "0"              - NotOlderThan   the cache as it is, all of it (a limit is ignored)
     "N"              NotOlderThan, -  the cache, once it has reached N
-    "N"              Exact            the store, at N (also: "N" without match, with a limit)
-    continue token   -                the state of the first page: the cache while nothing has
-                                      changed since, the store at that revision otherwise;
-                                      410 when it is compacted, with a token that goes on
-                                      with what is there by then
+    "N"              Exact            the state at N (also: "N" without match, with a limit)
+    continue token   -                the state of the first page; 410 when that is compacted,
+                                      with a token that continues in the current state
+
+A past state comes from the cache as far as its history reaches, and from the store beyond that.
 
 A get knows no match: "" is the object as it is now, "0" and "N" are served from the cache as above.
 A watch from "N" sends what changed after N, however late that is; only one that begins with the
@@ -230,7 +230,7 @@ class Reader:
         start: bytes,
         options: ListOptions,
     ) -> Page:
-        oldest = max(cache.changed, self._compacted.revision)
+        oldest = max(cache.floor, self._compacted.revision)
         if oldest <= revision <= cache.revision and self._feed.synced.is_set():
             return _cached(cache, selection, revision, options, start)
         end = prefix_end(cache.resource.prefix(selection.namespace))
@@ -323,8 +323,11 @@ def _time_is_up(cache: WatchCache, watcher: Watcher) -> None:
 def _cached(
     cache: WatchCache, selection: Selection, revision: int, options: ListOptions, start: bytes = b""
 ) -> Page:
-    """Cut a page out of what the cache has from `start` on."""
+    """Cut a page out of the cache's state at `revision`, from `start` on."""
     namespace = selection.namespace
+    if revision < cache.changed:
+        past, count = cache.scan_at(revision, namespace, start)
+        return _page(past, selection, revision, options, count)
     most = options.limit + 1 if options.limit and selection.everything else None
     entries = cache.scan(namespace, start, most)
     return _page(entries, selection, revision, options, cache.count(namespace, start))
