@@ -95,6 +95,23 @@ def test_masters_come_and_go() -> None:
     in_world(run)
 
 
+def test_a_master_is_published_only_once_it_is_ready() -> None:
+    async def run(w: World) -> None:
+        ready = asyncio.Event()
+        async with asyncio.TaskGroup() as tasks:
+            one = tasks.create_task(bootstrap(w, "192.168.0.1").run())
+            joining = tasks.create_task(bootstrap(w, "192.168.0.2").run(ready))
+            await asyncio.sleep(60)
+            assert await published(w) == ["192.168.0.1:6443"]
+            ready.set()
+            await asyncio.sleep(1)
+            assert await published(w) == ["192.168.0.1:6443", "192.168.0.2:6443"]
+            one.cancel()
+            joining.cancel()
+
+    in_world(run)
+
+
 def test_a_master_that_dies_without_a_word_is_taken_out_when_its_lease_ends() -> None:
     async def run(w: World) -> None:
         dying = bootstrap(w, "192.168.0.2")

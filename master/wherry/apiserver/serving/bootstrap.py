@@ -7,7 +7,8 @@ servers may do it at the same time.
 The masters' addresses are kept as upstream's lease endpoint reconciler does: each API server
 holds a key `/registry/masterleases/ADDRESS:PORT` on a store lease of 15 s, and each writes the
 set of keys that there are into the Endpoints and EndpointSlice of Service default/kubernetes.
-A master that dies vanishes with its lease, and the others take it out.
+An API server writes its key only once it is ready, because clients connect to every address in the
+set. A master that dies vanishes with its lease, and the others take it out.
 """
 
 import asyncio
@@ -231,8 +232,8 @@ class Bootstrap:
         self._published = not ipaddress.ip_address(config.advertise_address).is_loopback
         self._lease = 0
 
-    async def run(self) -> None:
-        """Run until cancelled; then take this master's address out."""
+    async def run(self, ready: asyncio.Event | None = None) -> None:
+        """Run until cancelled; this master's address is published from `ready` until then."""
         me = self._me
         try:
             await self._until_done(self._create_missing)
@@ -240,6 +241,8 @@ class Bootstrap:
                 # Apart, so that a webhook that holds up ConfigMaps costs no master its lease.
                 names = keep_names(self._verbs, me.address, me.port, self._config.certificate)
                 tasks.create_task(names)
+                if ready is not None:
+                    await ready.wait()
                 while True:
                     await self._until_done(self.reconcile)
                     await asyncio.sleep(RENEW_S)
