@@ -25,6 +25,7 @@ from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.verbs import Action, Context
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import Catalogue
+from wherry.kinds.custom import status
 from wherry.store.kv import Range, prefix_end
 
 SIZED = "{type: object, properties: {size: {type: integer, maximum: %d}, colour: {type: string}}}"
@@ -118,6 +119,17 @@ def test_of_two_definitions_one_gets_a_name_and_the_other_when_it_is_free() -> N
             running.cancel()
 
     in_world(run, slow=True)
+
+
+def test_accepted_names_are_not_compared_with_the_groups_others_again() -> None:
+    """Every change of a definition reconciles all: among 1,000, the comparisons took seconds."""
+
+    async def run(w: World) -> None:
+        crd, taken = await define(w), iter([{"plural": "gadgets", "kind": "Gadget"}])
+        assert status.reconcile(crd, taken, now=w.clock.now()) == crd["status"]
+        assert list(taken)
+
+    in_world(run)
 
 
 def test_a_definition_cannot_replace_a_built_in_kind() -> None:

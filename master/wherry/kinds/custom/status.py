@@ -6,7 +6,7 @@ keeps the names that it had.
 """
 
 import base64
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from wherry.api.times import format_time
@@ -33,8 +33,11 @@ def is_established(crd: Object) -> bool:
     return has_condition(crd, "Established")
 
 
-def reconcile(crd: Object, taken: Sequence[Object], *, now: float) -> Object:
-    """Return the status that a definition should have; `taken`: the names of the group's others."""
+def reconcile(crd: Object, taken: Iterable[Object], *, now: float) -> Object:
+    """Return the status that a definition should have; `taken`: the names of the group's others.
+
+    `taken` is read only if the definition asks for a new name, so a pass over all definitions is linear.
+    """
     accepted, verdict = _names(crd, taken)
     verdicts = {"NamesAccepted": verdict, "Established": _established(crd, named=verdict[0])}
     if (approved := approval(crd)) is not None:
@@ -50,11 +53,12 @@ def reconcile(crd: Object, taken: Sequence[Object], *, now: float) -> Object:
     return {**status, "acceptedNames": accepted, "conditions": conditions}
 
 
-def _names(crd: Object, taken: Sequence[Object]) -> tuple[Object, Verdict]:
+def _names(crd: Object, taken: Iterable[Object]) -> tuple[Object, Verdict]:
     wanted, had = crd["spec"]["names"], crd.get("status", {}).get("acceptedNames", {})
     accepted, verdict = dict(wanted), (True, "NoConflicts", "no conflicts found")
+    others = () if wanted == had else tuple(taken)
     for rivals in _RIVALS:
-        used = {name for other in taken for field in rivals for name in _listed(other, field)}
+        used = {name for other in others for field in rivals for name in _listed(other, field)}
         for field in rivals:
             if conflicts := (_listed(wanted, field) - _listed(had, field)) & used:
                 accepted[field] = had.get(field)
