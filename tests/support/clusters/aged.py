@@ -14,6 +14,8 @@ from pathlib import Path
 
 from support.clusters.hollow import until
 from support.clusters.master_hosts import Machines
+from wherry.api.times import format_time
+from wherry.process.clock import SystemClock
 
 NODES = 20  # for each step of the scale: 100 pods a node
 CLIENT = Path(__file__).with_name("aged_client.py")
@@ -59,7 +61,6 @@ class Life:
             self._client("check", "m1")
         with self._step("backup", "m1"):
             self._command("m1", "backup")
-        self._leaders_work("m1")
         machines.stop("m1")
         with self._step("restore", "m2"):
             self._command("m2", "restore", "--address", machines.address("m2"))
@@ -83,28 +84,30 @@ class Life:
 
     def _up(self, name: str, python: Path | str = sys.executable) -> None:
         flags = ("--name", "m1", "--address", self._machines.address(name))
+        began = format_time(SystemClock().now())
         self._machines.up(name, *flags, "--nodes", str(NODES * self._scale), python=python)
-        if self.costs:  # hollow nodes start their pods anew, which belongs to this step
-            self._client("quiet", name)
+        if self.costs:  # hollow nodes start their pods anew, and new leaders fill their caches
+            self._client("restarted", name, began)
+            self._leaders_work(name)
 
     def _command(self, name: str, verb: str, *flags: str) -> None:
         directory = str(self._machines.data(name))
         self._machines.done(name, verb, str(self._archive), "--data-dir", directory, *flags)
 
-    def _client(self, verb: str, name: str) -> None:
+    def _client(self, verb: str, name: str, *more: str) -> None:
         """Run the client with the first master's credentials: they outlive the restore."""
         machines = self._machines
         words = (CLIENT, verb, machines.address(name), machines.data("m1") / "pki", self._scale)
-        argv = [*machines.argv(name)[:-2], *map(str, words)]
+        argv = [*machines.argv(name)[:-2], *map(str, words), *more]
         done = subprocess.run(argv, capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{verb} on {name}: {done.stderr[-4000:]}"
 
     def _leaders_work(self, name: str) -> None:
         """Wait until controller manager, scheduler and agent have read all and start a new pod."""
-        kubectl = self._machines.kubectl
-        assert kubectl(name, "create", "deployment", name, "--image=app:1")
-        ready = ("get", "deployment", name, "-o", "jsonpath={.status.availableReplicas}")
-        until(lambda: kubectl(name, *ready) == "1", f"a new pod, through {name}", timeout_s=600)
+        kubectl, app = self._machines.kubectl, f"app{len(self.costs)}"
+        assert kubectl(name, "create", "deployment", app, "--image=app:1")
+        rolled_out = ("rollout", "status", f"deployment/{app}", "--timeout=60s")
+        until(lambda: kubectl(name, *rolled_out), f"a new pod, through {name}", timeout_s=600)
 
     @contextmanager
     def _step(self, step: str, name: str) -> Iterator[None]:

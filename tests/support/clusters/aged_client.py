@@ -1,6 +1,6 @@
 """The user of an aged cluster; `aged.py` runs it on a master's machine.
 
-python aged_client.py fill|check|running|quiet ADDRESS PKI-DIRECTORY SCALE
+python aged_client.py fill|check|running|restarted ADDRESS PKI-DIRECTORY SCALE [TIME]
 
 Scale 1 is 30 MB in each of Secrets, pods and a custom kind, and 100 definitions. Every object follows
 from its number, so `check` needs no record of what `fill` wrote.
@@ -8,7 +8,6 @@ from its number, so `check` needs no record of what `fill` wrote.
 
 import asyncio
 import base64
-import contextlib
 import http.client
 import ssl
 import sys
@@ -20,16 +19,19 @@ from random import Random
 from typing import Any
 from urllib.parse import urlencode
 
+import msgspec
 import orjson
 
 from wherry.api import kinds
-from wherry.api.errors import ExpiredError, NotFoundError
-from wherry.client.api import EventType
+from wherry.api.errors import NotFoundError
+from wherry.api.objects import ObjectMeta
 from wherry.client.grpc_api import GrpcApi
+from wherry.client.informer import Informer
 
 NAMESPACE = "aged"
 REPORT = kinds.Kind("aged.example", "v1", "Report0", "report0s")
 WRITERS = 8
+PODS = 2_000
 Object = dict[str, Any]
 
 
@@ -89,7 +91,7 @@ def heaps(scale: int) -> list[Heap]:
         Heap(crd, 100 * scale, definition, lambda obj: obj["spec"]["versions"]),
         Heap(kinds.SECRET, 1_000 * scale, secret, lambda obj: obj["data"]),
         Heap(REPORT, 100 * scale, report, lambda obj: obj["spec"]),
-        Heap(kinds.POD, 2_000 * scale, pod, lambda obj: obj["spec"]["containers"][0]["env"]),
+        Heap(kinds.POD, PODS * scale, pod, lambda obj: obj["spec"]["containers"][0]["env"]),
     ]
 
 
@@ -126,19 +128,34 @@ async def running(api: GrpcApi) -> None:
             await asyncio.sleep(0.5)
 
 
-async def quiet(api: GrpcApi) -> None:
-    """Wait until no pod has changed for five seconds."""
-    while True:
-        revision = (await api.list(kinds.POD, NAMESPACE, limit=1)).revision
-        await asyncio.sleep(5)
-        with contextlib.suppress(ExpiredError):
-            try:
-                async with asyncio.timeout(2):
-                    async for batch in api.watch(kinds.POD, NAMESPACE, revision=revision):
-                        if any(event.type is not EventType.BOOKMARK for event in batch):
-                            break
-            except TimeoutError:
-                return
+class Container(msgspec.Struct):
+    ready: bool = False
+    state: dict[str, Object] = {}
+
+
+class PodStatus(msgspec.Struct, rename="camel"):
+    container_statuses: tuple[Container, ...] = ()
+
+
+class Pod(msgspec.Struct):
+    metadata: ObjectMeta
+    status: PodStatus
+
+    def runs_since(self, time: str) -> bool:
+        return any(
+            each.ready and each.state.get("running", {}).get("startedAt", "") >= time
+            for each in self.status.container_statuses
+        )
+
+
+async def restarted(api: GrpcApi, scale: int, since: str) -> None:
+    """Follow the pods, as a controller does, until each has a container started after `since`."""
+    pods = Informer(api, kinds.POD, Pod, namespace=NAMESPACE, rng=Random())
+    async with asyncio.timeout(300 * scale), asyncio.TaskGroup() as tasks:
+        following = tasks.create_task(pods.run())
+        while sum(each.runs_since(since) for each in pods.values()) < PODS * scale:
+            await asyncio.sleep(0.2 * scale)
+        following.cancel()
 
 
 async def check(api: GrpcApi, rest: http.client.HTTPSConnection, scale: int) -> None:
@@ -163,13 +180,14 @@ async def check(api: GrpcApi, rest: http.client.HTTPSConnection, scale: int) -> 
             label = {"metadata": {"labels": {"touched": str(time.time_ns())}}}
             await api.patch(heap.kind, first, orjson.dumps(label), heap.namespace)
         assert paged == sorted(wanted.items()), heap.kind
+        rest.close()  # the server may close a connection that is idle while the next kind is read
 
 
 def digest(heap: Heap, obj: Object) -> bytes:
     return orjson.dumps(heap.content(obj), option=orjson.OPT_SORT_KEYS)
 
 
-async def main(verb: str, address: str, pki: Path, scale: int) -> None:
+async def main(verb: str, address: str, pki: Path, scale: int, *more: str) -> None:
     ca, cert, key = pki / "ca.crt", pki / "admin.crt", pki / "admin.key"
     api = GrpcApi([f"{address}:6444"], ca=ca, cert=cert, key=key, rng=Random(), timeout_s=120)
     tls = ssl.create_default_context(cafile=ca)
@@ -179,8 +197,8 @@ async def main(verb: str, address: str, pki: Path, scale: int) -> None:
             await fill(api, scale)
         elif verb == "running":
             await running(api)
-        elif verb == "quiet":
-            await quiet(api)
+        elif verb == "restarted":
+            await restarted(api, scale, *more)
         else:
             await check(api, http.client.HTTPSConnection(address, 6443, context=tls), scale)
     finally:
@@ -188,4 +206,4 @@ async def main(verb: str, address: str, pki: Path, scale: int) -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(main(sys.argv[1], sys.argv[2], Path(sys.argv[3]), int(sys.argv[4])))
+    asyncio.run(main(sys.argv[1], sys.argv[2], Path(sys.argv[3]), int(sys.argv[4]), *sys.argv[5:]))

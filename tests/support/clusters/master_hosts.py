@@ -156,7 +156,7 @@ class Machines:
     def stop(self, name: str) -> None:
         process = self.running.pop(name)
         process.terminate()
-        assert process.wait(60) == 0, self.log(name)
+        assert process.wait(self.patience_s) == 0, self.log(name)
 
     def close(self) -> None:
         for load in self._loads:
