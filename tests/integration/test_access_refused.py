@@ -41,10 +41,10 @@ from wherry.api.kinds import (
     SUBNET_LEASE,
     Kind,
 )
-from wherry.apiserver.access.setup import AccessFlags, set_up
-from wherry.apiserver.access.tokens import TokenConfig, TokenIssuer
+from wherry.apiserver.access.authentication.tokens import TokenConfig, TokenIssuer
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.local_api import LocalApi
+from wherry.apiserver.serving.access_flags import AccessFlags, set_up
 from wherry.apiserver.verbs import User
 from wherry.client.grpc_api import GrpcApi
 from wherry.http import HttpServer

@@ -23,9 +23,9 @@ from wherry.agent.node_object import LEASE_NAMESPACE, NodeIdentity
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import CONFIG_MAP, LEASE, NAMESPACE, POD, Kind
 from wherry.apiserver.access.access import Access
-from wherry.apiserver.access.authn import Authenticator, read_token_file
-from wherry.apiserver.access.bootstrap_roles import BootstrapRoles
+from wherry.apiserver.access.authentication.authenticator import Authenticator, read_token_file
 from wherry.apiserver.registry.registry import Registry
+from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
 from wherry.client.api import ObjectList
 from wherry.client.grpc_api import GrpcApi
 from wherry.pki.certificates import create_ca, issue

@@ -10,7 +10,7 @@ import pytest
 from support.clients.kubectl_session import Session, both_ends
 from support.clusters.hollow import HollowCluster, until
 from support.pki.certificates import TestPki
-from wherry.apiserver.access.tokens import TokenConfig, TokenIssuer
+from wherry.apiserver.access.authentication.tokens import TokenConfig, TokenIssuer
 from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration

@@ -135,7 +135,7 @@ import uvloop
 from pathlib import Path
 from support.pki.certificates import TestPki
 from wherry.apiserver.grpc import ClusterService, GrpcServer
-from wherry.apiserver.serving.metrics import Metrics
+from wherry.apiserver.metrics import Metrics
 from wherry.pki.tls import TlsFiles
 from wherry.process.clock import SystemClock
 from open_gate import OpenGate

@@ -17,8 +17,7 @@ import click
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
 from wherry.api.families import DNS_OFFSET, parse_ranges
-from wherry.apiserver.access.setup import AccessFlags, set_up
-from wherry.apiserver.access.tokens import DEFAULT_ISSUER, TokenConfig
+from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER, TokenConfig
 from wherry.apiserver.admission.config import AdmissionFlags
 from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditFlags, AuditLog, open_audit_log
@@ -27,6 +26,7 @@ from wherry.apiserver.encryption.store import TransformingStore
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.rest.cors import parse_origins
+from wherry.apiserver.serving.access_flags import AccessFlags, set_up
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
 from wherry.apiserver.serving.space import MonitoredStore, SpaceMonitor

@@ -191,7 +191,7 @@ class Written(msgspec.Struct, frozen=True):
 class Verbs(Protocol):
     """What a registry can do; every method raises `StatusError`.
 
-    Authorization has been done by the door (`wherry.apiserver.access.authz`), admission happens inside.
+    Authorization has been done by the door (`wherry.apiserver.access.authorization.authorizer`), admission happens inside.
     """
 
     async def get(self, ctx: Context, action: Action, revision: str = "") -> bytes:

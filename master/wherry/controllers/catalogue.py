@@ -63,7 +63,7 @@ class Row:
         workers: Keys worked on at once.
         source: Its name in events, where that is another.
         account: Its ServiceAccount in kube-system, where that has another name; "": it acts as the
-            manager itself. The roles are in `apiserver/access/default_roles.py`.
+            manager itself. The roles are in `apiserver/access/authorization/default_roles.py`.
     """
 
     name: str

@@ -15,7 +15,7 @@ import orjson
 
 from wherry.api import kinds
 from wherry.apiserver.tunnel.agent import AgentAddress, TcpDialer
-from wherry.apiserver.tunnel.door import relay
+from wherry.apiserver.tunnel.streams import relay
 from wherry.client.api import Api
 from wherry.http import HttpServer, Limits
 from wherry.http.client import Connection

@@ -15,7 +15,7 @@ from support.apiserver.open_gate import OpenGate
 from support.apiserver.verbs_stub import StubVerbs
 from support.pki.certificates import TestPki
 from wherry.apiserver.grpc import ClusterService, GrpcServer
-from wherry.apiserver.serving.metrics import Metrics
+from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.tunnel.agent import TcpDialer
 from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.client.grpc_api import GrpcApi

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from wherry.api.errors import UnauthorizedError
-from wherry.apiserver.access.certified import Certified
+from wherry.apiserver.access.authentication.certified import Certified
 from wherry.apiserver.access.gate import Decision
 from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
 from wherry.pki.certificates import identity

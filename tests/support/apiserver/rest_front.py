@@ -17,10 +17,10 @@ from support.apiserver.http_answer import Answer, parse, refusal
 from support.apiserver.open_gate import OpenGate
 from support.apiserver.verbs_stub import StubVerbs
 from support.pki.certificates import TestPki
+from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.rest.documents import Documents
-from wherry.apiserver.rest.door import RestDoor
+from wherry.apiserver.rest.handler import RestDoor
 from wherry.apiserver.rest.info import is_long_running
-from wherry.apiserver.serving.metrics import Metrics
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
 from wherry.http import HttpServer, Limits
 from wherry.pki.tls import client_context, server_context

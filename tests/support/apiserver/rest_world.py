@@ -10,10 +10,10 @@ from prometheus_client import CollectorRegistry
 from support.apiserver.documents import CATALOGUE, DISCOVERY, OPENAPI
 from support.apiserver.open_gate import OpenGate
 from support.apiserver.verbs_stub import StubVerbs
-from wherry.apiserver.access.tokens import TokenIssuer
+from wherry.apiserver.access.authentication.tokens import TokenIssuer
+from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.rest.documents import Documents
-from wherry.apiserver.rest.door import RestDoor
-from wherry.apiserver.serving.metrics import Metrics
+from wherry.apiserver.rest.handler import RestDoor
 from wherry.apiserver.tunnel.agent import AgentAddress
 from wherry.apiserver.verbs import User
 from wherry.http.client import Connection

@@ -15,9 +15,9 @@ from wherry.api.clock import Clock
 from wherry.apiserver.access.gate import Gate
 from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditLog
+from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.serving.metrics import Metrics
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
 from wherry.http import Limits
 from wherry.pki.tls import TlsFiles

@@ -4,10 +4,10 @@ import inspect
 from functools import cache
 from typing import Any
 
-from wherry.apiserver.access import node
-from wherry.apiserver.access.default_roles import default_objects
+from wherry.apiserver.access.authorization import node
+from wherry.apiserver.access.authorization.default_roles import default_objects
+from wherry.apiserver.access.authorization.rbac import Rbac
 from wherry.apiserver.access.gate import selected
-from wherry.apiserver.access.rbac import Rbac
 from wherry.apiserver.verbs import Attributes, User
 from wherry.client.api import Api
 

@@ -12,8 +12,8 @@ from support.apiserver import registry_world
 from support.controllers.default_rights import MANAGER, Rights, user_named
 from wherry.api import kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver.access.node_graph import NodeGraph
-from wherry.apiserver.access.tokens import TokenConfig
+from wherry.apiserver.access.authentication.tokens import TokenConfig
+from wherry.apiserver.access.authorization.node_graph import NodeGraph
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.controllers.catalogue import CONTROLLERS

@@ -9,7 +9,7 @@ import pytest
 from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, NotFoundError
-from wherry.apiserver.admission.service_account import MOUNT_PATH, mount_token
+from wherry.apiserver.admission.builtin.service_account import MOUNT_PATH, mount_token
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.verbs import Action, Context, DeleteOptions
 from wherry.kinds.catalogue import BUILT_IN

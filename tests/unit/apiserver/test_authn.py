@@ -20,9 +20,9 @@ from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConfigError, InvalidError, NotFoundError, UnauthorizedError
 from wherry.apiserver.access.access import Access
-from wherry.apiserver.access.authn import Authenticator, read_token_file
-from wherry.apiserver.access.authz import Authorizer
-from wherry.apiserver.access.tokens import TokenConfig
+from wherry.apiserver.access.authentication.authenticator import Authenticator, read_token_file
+from wherry.apiserver.access.authentication.tokens import TokenConfig
+from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.verbs import User
 from wherry.pki.certificates import create_ca, create_signing_key, issue

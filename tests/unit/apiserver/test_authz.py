@@ -10,9 +10,9 @@ import pytest
 
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
-from wherry.apiserver.access.authz import Authorizer
-from wherry.apiserver.access.bootstrap_roles import BootstrapRoles
+from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.access.gate import forbidden, selected
+from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
 from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
 
 CONTAINER = {

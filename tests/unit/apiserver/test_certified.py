@@ -4,7 +4,7 @@ import pytest
 
 from support.pki.authority import Authority
 from wherry.api.errors import UnauthorizedError
-from wherry.apiserver.access.certified import Certificates
+from wherry.apiserver.access.authentication.certified import Certificates
 from wherry.pki.trust import Authorities
 
 NOW = 1_790_000_000.0

@@ -19,7 +19,7 @@ from support.objects.claims import (
 from support.objects.strategy_cases import created, cut, refused, status_refused, step_refused
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError
-from wherry.apiserver.access import node
+from wherry.apiserver.access.authorization import node
 from wherry.apiserver.access.gate import selected
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.verbs import Attributes

@@ -10,7 +10,7 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from support.apiserver.widgets import CRD, V1, V2, define, make, patch, version
 from wherry.api.errors import BadRequestError, InvalidError
-from wherry.apiserver.custom.review import converted, review_of
+from wherry.apiserver.registry.custom.review import converted, review_of
 from wherry.store.kv import Range
 
 COLOURED = "{type: object, properties: {colour: {type: string}}}"

@@ -10,11 +10,11 @@ from support.apiserver.registry_world import World, in_world
 from wherry.api.errors import ServiceUnavailableError
 from wherry.api.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, LEASE, NAMESPACE, SERVICE_ACCOUNT
 from wherry.apiserver.access.access import Access
-from wherry.apiserver.access.authn import Authenticator
-from wherry.apiserver.access.authz import RBAC_KINDS, Authorizer
-from wherry.apiserver.access.bootstrap_roles import BootstrapRoles
-from wherry.apiserver.access.default_roles import AUTOUPDATE, default_objects
+from wherry.apiserver.access.authentication.authenticator import Authenticator
+from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS, Authorizer
+from wherry.apiserver.access.authorization.default_roles import AUTOUPDATE, default_objects
 from wherry.apiserver.access.gate import authorize
+from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
 from wherry.apiserver.verbs import Attributes, User
 
 

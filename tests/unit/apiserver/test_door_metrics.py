@@ -7,7 +7,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
-from wherry.apiserver.serving.metrics import Levels, Metrics, address_of
+from wherry.apiserver.metrics import Levels, Metrics, address_of
 from wherry.apiserver.verbs import Attributes
 from wherry.http import Limits
 from wherry.http.bounds import Flight

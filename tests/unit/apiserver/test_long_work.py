@@ -15,7 +15,7 @@ from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError
 from wherry.apiserver.audit.event import Record
-from wherry.apiserver.serving.filters import Filters
+from wherry.apiserver.filters import Filters
 from wherry.apiserver.verbs import Action, Attributes, Context, User
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN

@@ -7,9 +7,9 @@ import pytest
 from support.apiserver.oidc_provider import Provider
 from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import ConfigError
-from wherry.apiserver.access.oidc import Oidc
-from wherry.apiserver.access.setup import AccessFlags, oidc_config
-from wherry.apiserver.access.tokens import InvalidTokenError
+from wherry.apiserver.access.authentication.oidc import Oidc
+from wherry.apiserver.access.authentication.tokens import InvalidTokenError
+from wherry.apiserver.serving.access_flags import AccessFlags, oidc_config
 
 PROVIDER = Provider()
 EMAIL = {"username_claim": "email"}

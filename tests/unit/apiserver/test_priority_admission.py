@@ -9,7 +9,7 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError
-from wherry.apiserver.admission.priority import default_class
+from wherry.apiserver.admission.builtin.priority import default_class
 
 Object = dict[str, Any]
 HIGHEST = "system-node-critical"

@@ -7,9 +7,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from wherry.api import kinds
-from wherry.apiserver.access.authz import RBAC_KINDS, Authorizer
-from wherry.apiserver.access.rbac import Rbac
-from wherry.apiserver.access.rule import Rule, rules_of, uncovered
+from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS, Authorizer
+from wherry.apiserver.access.authorization.rbac import Rbac
+from wherry.apiserver.access.authorization.rule import Rule, rules_of, uncovered
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.verbs import Attributes, User

@@ -3,7 +3,7 @@
 from typing import Any
 
 from wherry.api import kinds
-from wherry.apiserver.registry.scale import scaled
+from wherry.apiserver.registry.subresources.scale import scaled
 from wherry.apiserver.verbs import Action
 from wherry.kinds.catalogue import BUILT_IN
 

@@ -9,8 +9,8 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import StatusError, UnauthorizedError
-from wherry.apiserver.access.authn import Authenticator, read_token_file
-from wherry.apiserver.access.tokens import DEFAULT_ISSUER, EXTENDED_S, TokenConfig
+from wherry.apiserver.access.authentication.authenticator import Authenticator, read_token_file
+from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER, EXTENDED_S, TokenConfig
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.verbs import Action, Context, User
 from wherry.kinds.catalogue import BUILT_IN

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from support.apiserver.rest_world import MAP, NOW, POD, World, answer, content, in_world
 from support.apiserver.verbs_stub import event
 from wherry.api.errors import ExpiredError
-from wherry.apiserver.access.tokens import DEFAULT_ISSUER, TokenConfig, TokenIssuer
+from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER, TokenConfig, TokenIssuer
 from wherry.client.api import EventType
 from wherry.http.message import Peer, Reply, Request, Response, Stream
 from wherry.pki.certificates import create_ca, issue

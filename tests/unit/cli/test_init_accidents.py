@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from wherry.api.errors import ConfigError
-from wherry.apiserver.access.authn import read_token_file
+from wherry.apiserver.access.authentication.authenticator import read_token_file
 from wherry.cli.init import command
 from wherry.machine.init import Cluster, initialise
 from wherry.machine.join.join_token import parse_token, pinned

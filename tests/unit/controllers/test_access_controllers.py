@@ -11,8 +11,8 @@ from support.apiserver.registry_world import World, in_world
 from support.controllers.default_rights import MANAGER, Rights, default_rbac
 from wherry.api.errors import UnauthorizedError
 from wherry.api.kinds import CLUSTER_ROLE, SECRET, SERVICE_ACCOUNT
-from wherry.apiserver.access.authn import Authenticator
-from wherry.apiserver.access.tokens import TokenConfig
+from wherry.apiserver.access.authentication.authenticator import Authenticator
+from wherry.apiserver.access.authentication.tokens import TokenConfig
 from wherry.apiserver.verbs import User
 from wherry.controllers.catalogue import CONTROLLERS
 from wherry.controllers.component import ControllerManager

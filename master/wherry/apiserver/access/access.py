@@ -6,9 +6,9 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
 from wherry.api.errors import UnauthorizedError
-from wherry.apiserver.access.authn import Authenticator
-from wherry.apiserver.access.authz import Authorizer
-from wherry.apiserver.access.certified import Certified
+from wherry.apiserver.access.authentication.authenticator import Authenticator
+from wherry.apiserver.access.authentication.certified import Certified
+from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.access.gate import Decision
 from wherry.apiserver.verbs import Attributes, User
 from wherry.pki.node import MASTERS

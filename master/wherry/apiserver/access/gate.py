@@ -29,7 +29,7 @@ from wherry.api.errors import (
     ServiceUnavailableError,
 )
 from wherry.api.selectors import parse_fields
-from wherry.apiserver.access.certified import Certified
+from wherry.apiserver.access.authentication.certified import Certified
 from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
 
 PROTOCOL_TOKEN: Final = "base64url.bearer.authorization.k8s.io."  # noqa: S105 - a prefix

@@ -13,8 +13,8 @@ from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, Cause, ServiceUnavailableError, UnauthorizedError
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
+from wherry.apiserver.access.authorization.node import node_of
 from wherry.apiserver.access.gate import Gate, selected
-from wherry.apiserver.access.node import node_of
 from wherry.apiserver.verbs import Attributes, User
 from wherry.kinds.rules import fields
 

@@ -18,10 +18,10 @@ import msgspec
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.access.authz import Authorizer
+from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.storage import Entry
-from wherry.apiserver.registry.plan import Guard
+from wherry.apiserver.plan import Guard
 from wherry.apiserver.verbs import Action, Context, DeleteOptions, User
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.resource import Resource

@@ -7,24 +7,24 @@ from typing import Final, Literal
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
-from wherry.apiserver.admission import certificates, defaults, storage
+from wherry.apiserver.admission.builtin import certificates, defaults, storage
+from wherry.apiserver.admission.builtin.device_access import DeviceAdminAccess
+from wherry.apiserver.admission.builtin.escalation import PrivilegeEscalation
+from wherry.apiserver.admission.builtin.event_rate import EventRateLimit
+from wherry.apiserver.admission.builtin.limits import LimitRanger
+from wherry.apiserver.admission.builtin.namespace_lifecycle import NamespaceLifecycle
+from wherry.apiserver.admission.builtin.node_restriction import NodeRestriction
+from wherry.apiserver.admission.builtin.priority import Priority, SystemPriorityClasses
+from wherry.apiserver.admission.builtin.pull_images import AlwaysPullImages
+from wherry.apiserver.admission.builtin.quota import ResourceQuota
+from wherry.apiserver.admission.builtin.runtime_class import RuntimeClass
+from wherry.apiserver.admission.builtin.service_account import ServiceAccount
 from wherry.apiserver.admission.chain import Chain, Object, Plugin
 from wherry.apiserver.admission.config import AdmissionConfig
-from wherry.apiserver.admission.device_access import DeviceAdminAccess
-from wherry.apiserver.admission.escalation import PrivilegeEscalation
-from wherry.apiserver.admission.event_rate import EventRateLimit
-from wherry.apiserver.admission.limits import LimitRanger
-from wherry.apiserver.admission.namespace_lifecycle import NamespaceLifecycle
-from wherry.apiserver.admission.node_restriction import NodeRestriction
 from wherry.apiserver.admission.pod_security.plugin import PodSecurity
 from wherry.apiserver.admission.policy.mutating import MutatingAdmissionPolicy
 from wherry.apiserver.admission.policy.params import ParamAccess
 from wherry.apiserver.admission.policy.validating import ValidatingAdmissionPolicy
-from wherry.apiserver.admission.priority import Priority, SystemPriorityClasses
-from wherry.apiserver.admission.pull_images import AlwaysPullImages
-from wherry.apiserver.admission.quota import ResourceQuota
-from wherry.apiserver.admission.runtime_class import RuntimeClass
-from wherry.apiserver.admission.service_account import ServiceAccount
 from wherry.apiserver.admission.webhook.plugins import (
     MutatingAdmissionWebhook,
     ValidatingAdmissionWebhook,

@@ -20,7 +20,7 @@ from wherry.api.kinds import CONFIG_MAP
 from wherry.apiserver.cache.storage import HEAD
 from wherry.apiserver.encryption.config import Encryption
 from wherry.apiserver.encryption.providers import ENCRYPTED, describe, prefix_of
-from wherry.apiserver.registry.plan import Stale
+from wherry.apiserver.plan import Stale
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import (
     Compare,

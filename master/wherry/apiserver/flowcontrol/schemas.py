@@ -8,7 +8,7 @@ from functools import lru_cache
 
 import msgspec
 
-from wherry.apiserver.access.memo import Memo
+from wherry.apiserver.access.authorization.memo import Memo
 from wherry.apiserver.flowcontrol.defaults import CATCH_ALL, Object
 from wherry.apiserver.verbs import Attributes, User
 

@@ -14,9 +14,9 @@ from wherry.api.errors import InternalError, NotFoundError, StatusError, Timeout
 from wherry.apiserver.access.gate import Gate, bearer, selected
 from wherry.apiserver.aggregation.adapters import ADAPTER, adapter_action
 from wherry.apiserver.audit.event import Record
+from wherry.apiserver.filters import Filters
 from wherry.apiserver.grpc.message import check_asked, manager
-from wherry.apiserver.serving.filters import Filters
-from wherry.apiserver.serving.metrics import NO_RESOURCE, Metrics, address_of
+from wherry.apiserver.metrics import NO_RESOURCE, Metrics, address_of
 from wherry.apiserver.verbs import (
     Action,
     Attributes,

@@ -16,6 +16,7 @@ from wherry.apiserver.access.gate import Gate, authorize
 from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.aggregation.adapters import ADAPTER, list_metric
 from wherry.apiserver.aggregation.aggregator import Aggregator
+from wherry.apiserver.filters import Filters
 from wherry.apiserver.grpc.calls import Call, Caller, Calls, caller_of
 from wherry.apiserver.grpc.message import (
     BATCH_BYTES,
@@ -25,8 +26,7 @@ from wherry.apiserver.grpc.message import (
     patch_type,
     refusal,
 )
-from wherry.apiserver.serving.filters import Filters
-from wherry.apiserver.serving.metrics import Metrics
+from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.apiserver.verbs import (
     Action,

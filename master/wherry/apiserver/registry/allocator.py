@@ -27,7 +27,7 @@ from wherry.api import kinds
 from wherry.api.errors import Cause, StatusError
 from wherry.api.families import IpNetwork, family_of
 from wherry.apiserver import refusal
-from wherry.apiserver.registry.plan import Guard, Lost
+from wherry.apiserver.plan import Guard, Lost
 from wherry.apiserver.registry.read import Reader
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields

@@ -11,20 +11,13 @@ from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Operation, Request
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.long_work import computed, is_large, validated
-from wherry.apiserver.registry import (
-    approval,
-    deletion,
-    ephemeral,
-    managed,
-    prepare,
-    resize,
-    scale,
-)
+from wherry.apiserver.plan import Current, Plan
+from wherry.apiserver.registry import deletion, managed, prepare
 from wherry.apiserver.registry.create import create, create_checked
 from wherry.apiserver.registry.managed import Edited
 from wherry.apiserver.registry.parts import Parts, conformed, written
-from wherry.apiserver.registry.plan import Current, Plan
 from wherry.apiserver.registry.request import apply_patch, check_subresource, refusal_of
+from wherry.apiserver.registry.subresources import approval, ephemeral, resize, scale
 from wherry.apiserver.verbs import Action, Context, Written
 from wherry.client.api import PatchType
 from wherry.kinds.resource import Resource

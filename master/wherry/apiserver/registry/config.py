@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from wherry.apiserver.access.tokens import TokenConfig
+from wherry.apiserver.access.authentication.tokens import TokenConfig
 from wherry.apiserver.admission.config import AdmissionConfig
 
 

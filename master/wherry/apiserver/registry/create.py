@@ -10,15 +10,15 @@ from msgspec.structs import replace
 from wherry.api import kinds
 from wherry.api.errors import AlreadyExistsError
 from wherry.apiserver import refusal
+from wherry.apiserver.admission.builtin.quota import is_counted
 from wherry.apiserver.admission.chain import Operation, Request
-from wherry.apiserver.admission.quota import is_counted
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.long_work import computed, is_large, validated
+from wherry.apiserver.plan import Plan
 from wherry.apiserver.registry import managed, prepare
 from wherry.apiserver.registry.namespace_content import content_of
 from wherry.apiserver.registry.parts import Parts, conformed, written
-from wherry.apiserver.registry.plan import Plan
 from wherry.apiserver.verbs import Action, Context, Written
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.process.name import generate_name, new_uid

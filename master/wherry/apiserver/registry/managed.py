@@ -20,7 +20,8 @@ from wherry.api.errors import (
 from wherry.api.kinds import Kind
 from wherry.api.times import format_time
 from wherry.apiserver.apply import Tracker, problems
-from wherry.apiserver.registry import prepare, scale
+from wherry.apiserver.registry import prepare
+from wherry.apiserver.registry.subresources import scale
 from wherry.apiserver.verbs import Action, Context
 from wherry.kinds.resource import Resource
 from wherry.kinds.scale import SCALE_VIEW

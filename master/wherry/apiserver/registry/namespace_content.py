@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from wherry.api import kinds
 from wherry.api.namespace_content import default_account, root_ca
 from wherry.apiserver.cache.storage import encode
+from wherry.apiserver.plan import Guard
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.registry.parts import Parts
-from wherry.apiserver.registry.plan import Guard
 from wherry.apiserver.verbs import Action
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.process.name import new_uid

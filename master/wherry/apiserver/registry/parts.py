@@ -9,16 +9,16 @@ from typing import Any, TypeVar
 import orjson
 
 from wherry.api.clock import Clock
-from wherry.apiserver.access.authz import Authorizer
+from wherry.apiserver.access.authorization.authorizer import Authorizer
+from wherry.apiserver.admission.builtin.quota import Turns
 from wherry.apiserver.admission.chain import Chain, Object
-from wherry.apiserver.admission.quota import Turns
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.storage import Entry, with_revision
-from wherry.apiserver.custom.conversion import Converter
 from wherry.apiserver.registry.allocator import ServiceAddresses
+from wherry.apiserver.registry.custom.conversion import Converter
 from wherry.apiserver.registry.prepare import check_types
 from wherry.apiserver.registry.read import Reader
-from wherry.apiserver.registry.token_request import TokenRequests
+from wherry.apiserver.registry.subresources.token_request import TokenRequests
 from wherry.apiserver.registry.write import Outcome, Writer
 from wherry.apiserver.verbs import ANONYMOUS, Context, Written
 from wherry.kinds.catalogue import Catalogue

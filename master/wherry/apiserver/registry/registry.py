@@ -12,26 +12,27 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.clock import Clock
-from wherry.apiserver.access.authz import Authorizer
+from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.admission.chain import Operation, Request
 from wherry.apiserver.admission.connect import connect_options
 from wherry.apiserver.admission.plugins import build_chain
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.feed import CacheFollower, Feed, Follower
 from wherry.apiserver.cache.storage import Entry
-from wherry.apiserver.custom.controller import DefinitionController
-from wherry.apiserver.custom.conversion import Converter
-from wherry.apiserver.custom.definitions import Caches, Changes, Definitions
-from wherry.apiserver.custom.storage import ConvertingReader, ConvertingWriter
-from wherry.apiserver.registry import change, remove, scale
-from wherry.apiserver.registry.actions import act
+from wherry.apiserver.registry import change, remove
 from wherry.apiserver.registry.allocator import ServiceAddresses, ServiceAllocator, first_address
 from wherry.apiserver.registry.compaction import Compacted, Compactor
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.create import create
+from wherry.apiserver.registry.custom.controller import DefinitionController
+from wherry.apiserver.registry.custom.conversion import Converter
+from wherry.apiserver.registry.custom.definitions import Caches, Changes, Definitions
+from wherry.apiserver.registry.custom.storage import ConvertingReader, ConvertingWriter
 from wherry.apiserver.registry.parts import EventLease, Parts
 from wherry.apiserver.registry.request import VIEWS, not_served
-from wherry.apiserver.registry.token_request import TokenRequests
+from wherry.apiserver.registry.subresources import scale
+from wherry.apiserver.registry.subresources.actions import act
+from wherry.apiserver.registry.subresources.token_request import TokenRequests
 from wherry.apiserver.tunnel.outbound import Outbound
 from wherry.apiserver.verbs import (
     Action,

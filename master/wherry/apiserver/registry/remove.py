@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from wherry.api.errors import NotFoundError, StatusError
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Operation, Request
+from wherry.apiserver.plan import Current, Plan
 from wherry.apiserver.registry import deletion
 from wherry.apiserver.registry.change import plan_of
 from wherry.apiserver.registry.parts import Parts, written
-from wherry.apiserver.registry.plan import Current, Plan
 from wherry.apiserver.registry.request import check_delete_preconditions
 from wherry.apiserver.verbs import Action, Context, DeleteOptions, ListOptions, Page, Written
 

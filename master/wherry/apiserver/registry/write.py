@@ -21,8 +21,8 @@ from wherry.api.errors import (
 )
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.cache import WatchCache
+from wherry.apiserver.plan import Current, Guard, Plan, Stale, Transform
 from wherry.apiserver.registry.essential import is_essential
-from wherry.apiserver.registry.plan import Current, Guard, Plan, Stale, Transform
 from wherry.apiserver.registry.read import Reader
 from wherry.apiserver.verbs import Action
 from wherry.kinds.resource import Resource

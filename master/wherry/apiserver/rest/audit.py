@@ -4,8 +4,8 @@ from functools import partial
 from ipaddress import ip_address
 
 from wherry.apiserver.audit.event import Record
+from wherry.apiserver.filters import Filters
 from wherry.apiserver.rest.info import PROXY
-from wherry.apiserver.serving.filters import Filters
 from wherry.http.message import JSON, Reply, Request, Response
 
 _MOST_PROXIES = 10

@@ -11,7 +11,7 @@ from prometheus_client import REGISTRY, generate_latest
 from wherry.api import version
 from wherry.api.clock import Clock
 from wherry.api.errors import NotAcceptableError, NotFoundError
-from wherry.apiserver.access.tokens import TokenIssuer
+from wherry.apiserver.access.authentication.tokens import TokenIssuer
 from wherry.apiserver.documents.discovery import Discovery, aggregated_version
 from wherry.apiserver.documents.document import Document
 from wherry.apiserver.documents.openapi import OpenApi

@@ -17,6 +17,7 @@ from wherry.apiserver.access.gate import Gate, authorize
 from wherry.apiserver.bodies.decode import decode_object, decode_options, decode_patch, strictly
 from wherry.apiserver.bodies.patch import operation_of, unknown_members
 from wherry.apiserver.long_work import computed, is_large
+from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.rest.accept import OBJECT, TABLE, YAML, Form, negotiate, patch_type
 from wherry.apiserver.rest.query import (
     check_selectors,
@@ -37,7 +38,6 @@ from wherry.apiserver.rest.render import (
     pieces,
     single,
 )
-from wherry.apiserver.serving.metrics import Metrics
 from wherry.apiserver.verbs import Action, Context, Verbs, Written
 from wherry.client.api import PatchType, WatchEvent
 from wherry.http.message import JSON, NO_CACHE, Query, Reply, Request, Response, Stream

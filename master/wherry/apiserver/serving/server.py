@@ -19,22 +19,22 @@ from typing import Any, Final, Generic, TypeVar
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, WherryError
+from wherry.apiserver.access.authentication.tokens import TokenIssuer
 from wherry.apiserver.access.gate import Gate
-from wherry.apiserver.access.tokens import TokenIssuer
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.aggregation.discovery import MergedDiscovery, MergedOpenApi
 from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditLog
+from wherry.apiserver.filters import Filters
 from wherry.apiserver.flowcontrol.control import FlowControl
 from wherry.apiserver.grpc import ClusterService, GrpcServer
+from wherry.apiserver.metrics import Levels, Metrics
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.registry.versions import Versions
 from wherry.apiserver.rest.cors import Cors
 from wherry.apiserver.rest.documents import Documents
-from wherry.apiserver.rest.door import RestDoor
+from wherry.apiserver.rest.handler import RestDoor
 from wherry.apiserver.rest.info import is_long_running
-from wherry.apiserver.serving.filters import Filters
-from wherry.apiserver.serving.metrics import Levels, Metrics
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
 from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.http import HttpServer, Limits

@@ -21,9 +21,9 @@ from wherry.api.errors import NotFoundError, StatusError
 from wherry.api.kinds import Kind
 from wherry.apiserver.access.gate import Gate, authorize
 from wherry.apiserver.rest.query import list_options
-from wherry.apiserver.serving.metrics_kinds import node_metrics, pod_metrics
 from wherry.apiserver.tunnel.agent import AgentAddress, Dialer, request
 from wherry.apiserver.tunnel.pod import StreamNode, decode_node
+from wherry.apiserver.tunnel.usage_objects import node_metrics, pod_metrics
 from wherry.apiserver.verbs import Action, Context, ListOptions, Page, User, Verbs, not_allowed
 from wherry.http.message import Query
 from wherry.kinds.catalogue import BUILT_IN

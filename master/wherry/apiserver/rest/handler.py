@@ -19,23 +19,23 @@ from wherry.api.errors import (
     TimeoutStatusError,
     UnauthorizedError,
 )
-from wherry.apiserver.access.certified import Certified
+from wherry.apiserver.access.authentication.certified import Certified
 from wherry.apiserver.access.gate import Gate, authorize, bearer, selected, websocket_bearer
 from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.audit.event import Record
 from wherry.apiserver.bodies.decode import decode_object
+from wherry.apiserver.filters import Filters
+from wherry.apiserver.metrics import Metrics, address_of
 from wherry.apiserver.rest.accept import check_plain
 from wherry.apiserver.rest.audit import describe, log_reply
 from wherry.apiserver.rest.documents import HEALTH, PUBLIC, Documents
 from wherry.apiserver.rest.info import PROXY, READS, STREAMS, Paths, action_of, request_info
 from wherry.apiserver.rest.objects import Objects
 from wherry.apiserver.rest.render import indented, is_for_people, warning_headers
-from wherry.apiserver.serving.filters import Filters
-from wherry.apiserver.serving.metrics import Metrics, address_of
 from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
-from wherry.apiserver.tunnel.door import PodStreams
-from wherry.apiserver.tunnel.proxy.door import Proxies
+from wherry.apiserver.tunnel.proxy.handler import Proxies
+from wherry.apiserver.tunnel.streams import PodStreams
 from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.apiserver.verbs import ANONYMOUS, Action, Attributes, Context, User, Verbs, not_allowed
 from wherry.http.connection import OUT_OF_TIME

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 from wherry.api import kinds
 from wherry.apiserver.admission.chain import Operation, Request
 from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.registry import eviction
-from wherry.apiserver.registry.binding import bound
+from wherry.apiserver.plan import Current, Guard, Plan
 from wherry.apiserver.registry.parts import Parts
-from wherry.apiserver.registry.plan import Current, Guard, Plan
 from wherry.apiserver.registry.remove import plan_deletion
 from wherry.apiserver.registry.request import eviction_options, not_served
+from wherry.apiserver.registry.subresources import eviction
+from wherry.apiserver.registry.subresources.binding import bound
 from wherry.apiserver.verbs import Action, Context, Written
 from wherry.kinds.schema import GVK, normalize
 from wherry.store.kv import Compare, Op, Put, Target

@@ -21,11 +21,16 @@ from wherry.api.errors import (
 )
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
-from wherry.apiserver.access.node import node_of
-from wherry.apiserver.access.references import CLAIMS, of_pod, values_at
-from wherry.apiserver.access.tokens import EXTENDED_S, BoundObject, TokenConfig, TokenIssuer
+from wherry.apiserver.access.authentication.tokens import (
+    EXTENDED_S,
+    BoundObject,
+    TokenConfig,
+    TokenIssuer,
+)
+from wherry.apiserver.access.authorization.node import node_of
+from wherry.apiserver.access.authorization.references import CLAIMS, of_pod, values_at
+from wherry.apiserver.admission.builtin.service_account import LIFETIME_S
 from wherry.apiserver.admission.chain import Lookup
-from wherry.apiserver.admission.service_account import LIFETIME_S
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.rules import fields

@@ -13,9 +13,9 @@ import orjson
 
 from wherry.api import kinds
 from wherry.apiserver import refusal
-from wherry.apiserver.access.authz import RBAC_KINDS
-from wherry.apiserver.access.rule import EVERYTHING, Rule, rules_of, uncovered
-from wherry.apiserver.access.tokens import quoted
+from wherry.apiserver.access.authentication.tokens import quoted
+from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS
+from wherry.apiserver.access.authorization.rule import EVERYTHING, Rule, rules_of, uncovered
 from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
 from wherry.apiserver.verbs import Attributes
 from wherry.kinds.catalogue import BUILT_IN

@@ -15,7 +15,7 @@ from typing import Any
 import orjson
 
 from wherry.api import kinds, local_path
-from wherry.apiserver.access.references import CLAIMS, Reference, of_pod, of_volume
+from wherry.apiserver.access.authorization.references import CLAIMS, Reference, of_pod, of_volume
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.cursor import Cursor
 from wherry.apiserver.cache.storage import Entry

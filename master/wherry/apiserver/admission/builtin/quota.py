@@ -29,7 +29,7 @@ from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
 from wherry.apiserver.cache.storage import encode
-from wherry.apiserver.registry.plan import Guard
+from wherry.apiserver.plan import Guard
 from wherry.apiserver.verbs import Action
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.rules.formats import amount_of

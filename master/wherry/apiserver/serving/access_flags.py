@@ -11,10 +11,10 @@ from urllib.parse import urlsplit
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.apiserver.access.access import Access
-from wherry.apiserver.access.authn import Authenticator, read_token_file
-from wherry.apiserver.access.bootstrap_roles import BootstrapRoles
-from wherry.apiserver.access.oidc import ALGORITHMS, Oidc, OidcConfig, fetch
+from wherry.apiserver.access.authentication.authenticator import Authenticator, read_token_file
+from wherry.apiserver.access.authentication.oidc import ALGORITHMS, Oidc, OidcConfig, fetch
 from wherry.apiserver.registry.registry import Registry
+from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
 from wherry.pki.trust import Authorities
 from wherry.process.flags import FILE, Flag
 from wherry.process.reload import Reload

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from wherry.api.errors import ConflictError, NotFoundError, StatusError
 from wherry.apiserver.cache.storage import Entry
-from wherry.apiserver.custom.definitions import RETRY_S, Definition, Definitions
-from wherry.apiserver.custom.storage import DEFINITIONS
+from wherry.apiserver.plan import Current, Guard, Plan
 from wherry.apiserver.registry import change
+from wherry.apiserver.registry.custom.definitions import RETRY_S, Definition, Definitions
+from wherry.apiserver.registry.custom.storage import DEFINITIONS
 from wherry.apiserver.registry.parts import Parts
-from wherry.apiserver.registry.plan import Current, Guard, Plan
 from wherry.apiserver.registry.remove import plan_deletion
 from wherry.apiserver.verbs import Action, Context, DeleteOptions, User
 from wherry.kinds.catalogue import BUILT_IN

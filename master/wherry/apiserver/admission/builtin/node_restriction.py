@@ -1,7 +1,7 @@
 """NodeRestriction: an agent writes only its own Node, its Lease and the status of its pods.
 
 Every node also has a certificate of the overlay, which may patch Nodes. That user is therefore held
-to `spec.podCIDR`. The rules for tokens are in `registry/token_request.py`.
+to `spec.podCIDR`. The rules for tokens are in `registry/subresources/token_request.py`.
 Source: kubernetes `plugin/pkg/admission/noderestriction`.
 """
 
@@ -11,10 +11,10 @@ import orjson
 
 from wherry.api import kinds
 from wherry.apiserver import refusal
-from wherry.apiserver.access.node import OWN_CSI_NODE, OWN_LEASE, node_of
-from wherry.apiserver.access.references import used_resources
+from wherry.apiserver.access.authorization.node import OWN_CSI_NODE, OWN_LEASE, node_of
+from wherry.apiserver.access.authorization.references import used_resources
+from wherry.apiserver.admission.builtin.subnet_lease import mark_lease, why_not_lease
 from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
-from wherry.apiserver.admission.subnet_lease import mark_lease, why_not_lease
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.certificate import decode
 from wherry.kinds.pod import MIRROR

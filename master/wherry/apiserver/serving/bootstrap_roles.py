@@ -16,15 +16,15 @@ from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
 from wherry.api.times import format_time
-from wherry.apiserver.access.authz import RBAC_KINDS
-from wherry.apiserver.access.default_roles import (
+from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS
+from wherry.apiserver.access.authorization.default_roles import (
     AUTOUPDATE,
     OVERLAY_ROLE,
     UPGRADE_BINDING,
     default_objects,
     upgrade_binding,
 )
-from wherry.apiserver.access.rule import rules_of, uncovered
+from wherry.apiserver.access.authorization.rule import rules_of, uncovered
 from wherry.apiserver.cache.storage import Entry, decode, encode
 from wherry.apiserver.registry.registry import Registry
 from wherry.client.backoff import Backoff

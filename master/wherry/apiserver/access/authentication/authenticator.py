@@ -26,10 +26,15 @@ from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, UnauthorizedError
 from wherry.api.times import parse_time
-from wherry.apiserver.access.certified import AUTHENTICATED, CREDENTIAL, Certificates, Certified
-from wherry.apiserver.access.oidc import Oidc
-from wherry.apiserver.access.recent import Recent
-from wherry.apiserver.access.tokens import (
+from wherry.apiserver.access.authentication.certified import (
+    AUTHENTICATED,
+    CREDENTIAL,
+    Certificates,
+    Certified,
+)
+from wherry.apiserver.access.authentication.oidc import Oidc
+from wherry.apiserver.access.authentication.recent import Recent
+from wherry.apiserver.access.authentication.tokens import (
     Identity,
     InvalidTokenError,
     TokenConfig,

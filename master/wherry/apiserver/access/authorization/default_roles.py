@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import orjson
 
-from wherry.apiserver.access.rule import Rule
+from wherry.apiserver.access.authorization.rule import Rule
 from wherry.pki.node import BOOTSTRAPPERS, HELPERS, HOLLOW_NODES, MASTERS, NODES, SIGNER
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE
 

@@ -9,7 +9,7 @@ import orjson
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.api.namespace_content import CA_KEY, DEFAULT_ACCOUNT, ROOT_CA
-from wherry.apiserver.access.references import used_resources
+from wherry.apiserver.access.authorization.references import used_resources
 from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod import MIRROR

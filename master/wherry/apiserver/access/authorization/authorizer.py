@@ -16,11 +16,11 @@ import msgspec
 import orjson
 
 from wherry.api import kinds
-from wherry.apiserver.access import node
+from wherry.apiserver.access.authorization import node
+from wherry.apiserver.access.authorization.node_graph import NodeGraph
+from wherry.apiserver.access.authorization.rbac import Rbac
+from wherry.apiserver.access.authorization.rule import Rule
 from wherry.apiserver.access.gate import ALLOWED, NO_OPINION, Decision
-from wherry.apiserver.access.node_graph import NodeGraph
-from wherry.apiserver.access.rbac import Rbac
-from wherry.apiserver.access.rule import Rule
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.cursor import Cursor
 from wherry.apiserver.cache.storage import Entry

@@ -8,7 +8,7 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.errors import BadGatewayError, BadRequestError, NotFoundError
-from wherry.apiserver.serving.metrics import Metrics
+from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.tunnel.agent import (
     AgentAddress,
     Dialer,

@@ -18,8 +18,8 @@ import orjson
 from wherry.api.errors import UnavailableError
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.storage import decode, encode, with_revision
-from wherry.apiserver.custom import review
 from wherry.apiserver.long_work import portions
+from wherry.apiserver.registry.custom import review
 from wherry.apiserver.tunnel.outbound import Outbound
 from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.schema.problem import Report

@@ -10,8 +10,8 @@ Source: kubernetes `plugin/pkg/auth/authorizer/node`.
 from collections.abc import Callable
 from typing import Final
 
+from wherry.apiserver.access.authorization.references import Reference
 from wherry.apiserver.access.gate import ALLOWED, NO_OPINION, Decision, required_value
-from wherry.apiserver.access.references import Reference
 from wherry.apiserver.verbs import Attributes, User
 from wherry.pki.node import NODE_PREFIX, NODES
 

@@ -11,9 +11,9 @@ Source: kubernetes `plugin/pkg/auth/authorizer/rbac`.
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from wherry.apiserver.access.authorization.memo import Memo
+from wherry.apiserver.access.authorization.rule import Rule, rules_of
 from wherry.apiserver.access.gate import Decision
-from wherry.apiserver.access.memo import Memo
-from wherry.apiserver.access.rule import Rule, rules_of
 from wherry.apiserver.verbs import Attributes, User
 
 Object = dict[str, Any]

@@ -5,7 +5,7 @@ from wherry.api.errors import Cause, ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
-from wherry.apiserver.registry.plan import Guard
+from wherry.apiserver.plan import Guard
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Compare, Put, Target
 

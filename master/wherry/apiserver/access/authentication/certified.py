@@ -15,7 +15,7 @@ from weakref import WeakSet
 
 from wherry.api.clock import Clock
 from wherry.api.errors import UnauthorizedError
-from wherry.apiserver.access.recent import Recent
+from wherry.apiserver.access.authentication.recent import Recent
 from wherry.apiserver.verbs import User
 from wherry.pki.certificates import fingerprint, identity
 from wherry.pki.trust import Authorities, Certificate, end_s, lasts, read

@@ -18,8 +18,8 @@ from wherry.apiserver import refusal
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.feed import CacheFollower, Feed
 from wherry.apiserver.cache.storage import Entry
-from wherry.apiserver.custom.conversion import Converter
-from wherry.apiserver.custom.storage import DEFINITIONS
+from wherry.apiserver.registry.custom.conversion import Converter
+from wherry.apiserver.registry.custom.storage import DEFINITIONS
 from wherry.kinds.catalogue import BUILT_IN, Catalogue
 from wherry.kinds.custom.rows import served_rows, stored_row
 from wherry.kinds.custom.status import is_established

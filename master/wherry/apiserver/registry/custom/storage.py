@@ -15,9 +15,9 @@ from msgspec import structs
 from wherry.api import kinds
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.storage import decode, with_revision, without_revision
-from wherry.apiserver.custom.conversion import Converter
-from wherry.apiserver.custom.selection import SelectedWatch, custom_terms, matches
-from wherry.apiserver.registry.plan import Current, Guard, Plan, Transform
+from wherry.apiserver.plan import Current, Guard, Plan, Transform
+from wherry.apiserver.registry.custom.conversion import Converter
+from wherry.apiserver.registry.custom.selection import SelectedWatch, custom_terms, matches
 from wherry.apiserver.registry.read import Reader
 from wherry.apiserver.registry.write import Outcome, Writer
 from wherry.apiserver.verbs import Action, ListOptions, Page, Push, WatchOptions

@@ -21,8 +21,8 @@ import msgspec
 
 from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError, WherryError
-from wherry.apiserver.access.certified import AUTHENTICATED, CREDENTIAL
-from wherry.apiserver.access.tokens import InvalidTokenError
+from wherry.apiserver.access.authentication.certified import AUTHENTICATED, CREDENTIAL
+from wherry.apiserver.access.authentication.tokens import InvalidTokenError
 from wherry.apiserver.verbs import User
 from wherry.http.client import Connection, exchange
 

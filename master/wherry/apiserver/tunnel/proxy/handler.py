@@ -21,11 +21,10 @@ from wherry.api.errors import (
     TooManyRequestsError,
     UnavailableError,
 )
-from wherry.apiserver.serving.metrics import Metrics
+from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.tunnel.agent import (
     Dialer,
 )
-from wherry.apiserver.tunnel.door import relay
 from wherry.apiserver.tunnel.proxy.html import Page, is_page
 from wherry.apiserver.tunnel.proxy.rewrite import (
     backend_path,
@@ -41,6 +40,7 @@ from wherry.apiserver.tunnel.proxy.target import (
     unreachable,
 )
 from wherry.apiserver.tunnel.routes import Routes, Way
+from wherry.apiserver.tunnel.streams import relay
 from wherry.apiserver.verbs import Action, Attributes, Context, User, Verbs
 from wherry.http.client import Answer, exchange
 from wherry.http.message import Reply, Request, Response, Stream, Tunnel, Upgrade

@@ -3,7 +3,7 @@
 from typing import Final
 
 from wherry.api import kinds
-from wherry.apiserver.access.node import node_of
+from wherry.apiserver.access.authorization.node import node_of
 from wherry.apiserver.admission.chain import Operation, Request, View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.pki.node import HELPERS

@@ -5,7 +5,7 @@ from typing import Final
 import orjson
 
 from wherry.api import kinds
-from wherry.apiserver.access.references import values_at
+from wherry.apiserver.access.authorization.references import values_at
 from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
 from wherry.kinds.catalogue import BUILT_IN
 

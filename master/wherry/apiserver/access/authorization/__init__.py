@@ -1,0 +1,1 @@
+"""Authorization: the Node authorizer, RBAC and the default roles."""

@@ -1,0 +1,1 @@
+"""The admission plugins that are compiled in; `admission.plugins` has their order."""
