@@ -18,6 +18,7 @@ import msgspec
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
+from wherry.apiserver.access.authentication.authenticator import Lookup
 from wherry.apiserver.access.authorization.authorizer import Authorizer
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.storage import Entry
@@ -99,16 +100,6 @@ class Request(msgspec.Struct):
     def is_due(self, mutator: Hashable) -> bool:
         """Tell whether a webhook or policy runs: in round 1 only if others have changed its result."""
         return not self.round or self._outputs.get(mutator, self.object) != self.object
-
-
-class Lookup(Protocol):
-    """How one object is found."""
-
-    async def find(
-        self, resource: Resource, namespace: str, name: str, *, fresh: bool = False
-    ) -> Entry | None:
-        """Return an object from the cache, or with `fresh` (or when it is not there) from the store."""
-        ...
 
 
 class View(Lookup, Protocol):

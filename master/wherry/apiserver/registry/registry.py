@@ -174,7 +174,7 @@ class Registry:
     async def find(
         self, resource: Resource, namespace: str, name: str, *, fresh: bool = False
     ) -> Entry | None:
-        """Return an object for authentication; see `admission.Lookup`."""
+        """Return an object for authentication; see `authenticator.Lookup`."""
         return await self._parts.find(resource, namespace, name, fresh=fresh)
 
     # -- writing ----------------------------------------------------------------------------

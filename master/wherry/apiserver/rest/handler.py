@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 from random import Random
 
 import orjson
@@ -32,6 +33,7 @@ from wherry.apiserver.rest.audit import describe, log_reply
 from wherry.apiserver.rest.documents import HEALTH, PUBLIC, Documents
 from wherry.apiserver.rest.info import PROXY, READS, STREAMS, Paths, action_of, request_info
 from wherry.apiserver.rest.objects import Objects
+from wherry.apiserver.rest.query import list_options
 from wherry.apiserver.rest.render import indented, is_for_people, warning_headers
 from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
 from wherry.apiserver.tunnel.proxy.handler import Proxies
@@ -260,7 +262,8 @@ class RestDoor:
         if (row := self._review_row(parts)) is not None:
             return await self._review(row, asked.namespace, request, user)
         if tuple(parts[:3]) == _METRICS and len(parts) > 3:
-            body = await self._usage.answer(parts[3:], request.method, query, user)
+            options = partial(list_options, query)
+            body = await self._usage.answer(parts[3:], request.method, options, user)
             return Response(body=body, headers=[NO_CACHE])
         try:
             answer = await self._documents.answer(parts, request, query)

@@ -8,7 +8,7 @@ metrics-server leaves out a node that it could not scrape.
 
 import asyncio
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import quote
@@ -20,12 +20,10 @@ from wherry.api import kinds
 from wherry.api.errors import NotFoundError, StatusError
 from wherry.api.kinds import Kind
 from wherry.apiserver.access.gate import Gate, authorize
-from wherry.apiserver.rest.query import list_options
 from wherry.apiserver.tunnel.agent import AgentAddress, Dialer, request
 from wherry.apiserver.tunnel.pod import StreamNode, decode_node
 from wherry.apiserver.tunnel.usage_objects import node_metrics, pod_metrics
 from wherry.apiserver.verbs import Action, Context, ListOptions, Page, User, Verbs, not_allowed
-from wherry.http.message import Query
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.metrics import GROUP, NODE_METRICS, POD_METRICS
 
@@ -73,13 +71,15 @@ class NodeUsage:
         self._keep_s = keep_s
         self._kept: dict[str, _Kept] = {}
 
-    async def answer(self, parts: Sequence[str], method: str, query: Query, user: User) -> bytes:
+    async def answer(
+        self, parts: Sequence[str], method: str, options: Callable[[], ListOptions], user: User
+    ) -> bytes:
         """Answer a request below `/apis/metrics.k8s.io/v1beta1`: a list, or one object.
 
         Args:
             parts: The path after the version: `nodes`, `namespaces/NS/pods/NAME`, ...
             method: Only GET and HEAD are served.
-            query: The options of a list.
+            options: Parses the options of a list.
             user: Who asks; authorized here.
 
         Raises:
@@ -92,7 +92,7 @@ class NodeUsage:
         authorize(self._gate, user, action.attributes)
         if name:
             return await self.get(Context(user), action)
-        page = await self.list(Context(user), action, list_options(query))
+        page = await self.list(Context(user), action, options())
         return b'{"kind":"%sList","apiVersion":"%s","metadata":{},"items":[%s]}' % (
             kind.kind.encode(),
             kind.api_version.encode(),

@@ -18,7 +18,7 @@ import hmac
 import io
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 import orjson
 
@@ -41,10 +41,10 @@ from wherry.apiserver.access.authentication.tokens import (
     TokenIssuer,
     issuer_of,
 )
-from wherry.apiserver.admission.chain import Lookup
 from wherry.apiserver.cache.storage import Entry
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.resource import Resource
 from wherry.pki.trust import Authorities
 
 BOOTSTRAPPERS = "system:bootstrappers"
@@ -96,6 +96,16 @@ def _rows(text: str) -> Iterator[tuple[int, list[str]]]:
             yield rows.line_num, [cell.strip() for cell in row]
     except csv.Error as error:
         raise ConfigError(f"token file, line {rows.line_num}: {error}") from error
+
+
+class Lookup(Protocol):
+    """Finds one object; the registry implements the protocol."""
+
+    async def find(
+        self, resource: Resource, namespace: str, name: str, *, fresh: bool = False
+    ) -> Entry | None:
+        """Return an object from the cache, or with `fresh` (or when it is not there) from the store."""
+        ...
 
 
 class Authenticator:

@@ -21,6 +21,7 @@ from wherry.api.errors import (
 )
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
+from wherry.apiserver.access.authentication.authenticator import Lookup
 from wherry.apiserver.access.authentication.tokens import (
     EXTENDED_S,
     BoundObject,
@@ -30,7 +31,6 @@ from wherry.apiserver.access.authentication.tokens import (
 from wherry.apiserver.access.authorization.node import node_of
 from wherry.apiserver.access.authorization.references import CLAIMS, of_pod, values_at
 from wherry.apiserver.admission.builtin.service_account import LIFETIME_S
-from wherry.apiserver.admission.chain import Lookup
 from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.rules import fields
