@@ -23,6 +23,8 @@ from wherry.api.times import format_time
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.client.api import ObjectList
 from wherry.client.events import EventRecorder
+from wherry.control.driver import Driver
+from wherry.control.framework import Emit, Patch, Result
 from wherry.controllers.autoscaler.controller import (
     AutoscalerConfig,
     HorizontalPodAutoscalerController,
@@ -32,9 +34,7 @@ from wherry.controllers.autoscaler.controller import (
 )
 from wherry.controllers.autoscaler.scaling_rules import Recommendation
 from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler, PodMetrics, Scale
-from wherry.controllers.caches import InformerSet
-from wherry.controllers.driver import Driver
-from wherry.controllers.framework import Emit, Patch, Result
+from wherry.controllers.caches import SharedInformers
 from wherry.controllers.replication import ReplicaSetController
 from wherry.kinds.metrics import POD_METRICS
 
@@ -317,7 +317,7 @@ def scaling(story: Callable[[World, Metered, Callable[[], None]], Awaitable[None
         api = Metered(w.registry, ADMIN)
 
         async def lead() -> None:
-            caches = InformerSet(api, rng)
+            caches = SharedInformers(api, rng)
             events = EventRecorder(api, w.clock, "test", rng=rng)
             controllers = (
                 ReplicaSetController(),

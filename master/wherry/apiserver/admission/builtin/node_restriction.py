@@ -1,0 +1,214 @@
+"""NodeRestriction: an agent writes only its own Node, its Lease and the status of its pods.
+
+Every node also has a certificate of the overlay, which may patch Nodes. That user is therefore held
+to `spec.podCIDR`. The rules for tokens are in `registry/subresources/token_request.py`.
+Source: kubernetes `plugin/pkg/admission/noderestriction`.
+"""
+
+from typing import Any, Final
+
+import orjson
+
+from wherry.api import kinds
+from wherry.apiserver import refusal
+from wherry.apiserver.access.authorization.node import OWN_CSI_NODE, OWN_LEASE, node_of
+from wherry.apiserver.access.authorization.references import used_resources
+from wherry.apiserver.admission.builtin.subnet_lease import mark_lease, why_not_lease
+from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.certificate import decode
+from wherry.kinds.pod import MIRROR
+from wherry.pki.node import HELPERS, NODE_PREFIX
+from wherry.pki.request import parse_request
+
+Object = dict[str, Any]
+_OF_DRIVERS: Final = (kinds.CSI_NODE, kinds.RESOURCE_SLICE, kinds.PERSISTENT_VOLUME_CLAIM)
+_OVERLAY: Final = HELPERS["overlay"].user
+_ROLE: Final = "node-role.kubernetes.io/"
+_MASTER_ROLES: Final = (f"{_ROLE}control-plane", f"{_ROLE}master")
+_KUBELET_SIGNERS: Final = (
+    "kubernetes.io/kube-apiserver-client-kubelet",
+    "kubernetes.io/kubelet-serving",
+)
+_NOT_BY_STATUS: Final = (
+    ("metadata", "labels", "labels through pod status"),
+    ("status", "resourceClaimStatuses", "resource claim statuses"),
+    ("status", "extendedResourceClaimStatus", "extended resource claim status"),
+    ("status", "nodeAllocatableResourceClaimStatuses", "node allocatable resource claim statuses"),
+)
+_KUBELET_LABELS: Final = (
+    "beta.kubernetes.io/arch",
+    "beta.kubernetes.io/instance-type",
+    "beta.kubernetes.io/os",
+    "failure-domain.beta.kubernetes.io/region",
+    "failure-domain.beta.kubernetes.io/zone",
+    "kubernetes.io/arch",
+    "kubernetes.io/hostname",
+    "kubernetes.io/os",
+    "topology.kubernetes.io/region",
+    "topology.kubernetes.io/zone",
+)
+
+
+class NodeRestriction(Plugin):
+    """See the module."""
+
+    def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
+        """Select the kinds of which the Node authorizer lets a node write any object."""
+        own = (kinds.NODE, kinds.POD, kinds.LEASE, kinds.CERTIFICATE_SIGNING_REQUEST)
+        return kind in (*own, *_OF_DRIVERS, kinds.SUBNET_LEASE)
+
+    async def mutate(self, request: Request, view: View) -> None:
+        """Mark a node's subnet lease as its own."""
+        if request.action.resource.kind == kinds.SUBNET_LEASE:
+            mark_lease(request)
+
+    async def validate(self, request: Request, view: View) -> None:
+        """Refuse what a node writes beyond its own."""
+        action = request.action
+        if action.resource.kind == kinds.SUBNET_LEASE:
+            why = await why_not_lease(request, view)
+        elif node := node_of(request.user):
+            why = _of_driver(node, request) or await _why_not(node, request, view)
+        elif request.user.name == _OVERLAY and action.resource.kind == kinds.NODE:
+            same = _without_cidr(request.object) == _without_cidr(request.old or {})
+            why = "" if same else "the overlay may only set spec.podCIDR and spec.podCIDRs"
+        else:
+            return
+        if why:
+            raise request.forbidden(why)
+
+
+async def _why_not(node: str, request: Request, view: View) -> str:
+    action = request.action
+    # With generateName, the action has only the prefix of the name.
+    name = request.object.get("metadata", {}).get("name", action.name)
+    match action.resource.kind:
+        case kinds.POD:
+            return await _pod(node, request, view)
+        case kinds.LEASE if name != node:
+            return OWN_LEASE
+        case kinds.NODE if name != node:
+            return f'node "{node}" is not allowed to modify node "{name}"'
+        case kinds.NODE if request.operation is Operation.CREATE:
+            why = _new_node(node, request.object)
+            if why and await view.find(action.resource, "", node) is not None:
+                # An agent registers at each start, also with labels that its Node has had for long.
+                raise refusal.already_exists(action.resource, node)
+            return why
+        case kinds.NODE if request.operation is Operation.UPDATE:
+            return _changed_node(node, request.object, request.old or {})
+    asks = action.resource.kind == kinds.CERTIFICATE_SIGNING_REQUEST and request.old is None
+    return _signing_request(node, request.object["spec"]) if asks else ""
+
+
+def _of_driver(node: str, request: Request) -> str:
+    """Check what an agent writes for its CSI and DRA drivers."""
+    new, old = request.object, request.old or {}
+    match request.action.resource.kind:
+        case kinds.CSI_NODE if (old or new)["metadata"]["name"] != node:
+            return OWN_CSI_NODE
+        case kinds.RESOURCE_SLICE if (old or new)["spec"].get("nodeName") != node:
+            return "can only access ResourceSlice with the same NodeName as the requesting node"
+        case kinds.PERSISTENT_VOLUME_CLAIM if _without_size(new) != _without_size(old):
+            free = "status.capacity and status.conditions"
+            return f'node "{node}" is not allowed to update fields other than {free}'
+    return ""
+
+
+def _without_size(claim: Object) -> list[Object]:
+    free = ("capacity", "conditions", "allocatedResources", "allocatedResourceStatuses")
+    return _without(claim, ("metadata", "spec", "status"), free)
+
+
+async def _pod(node: str, request: Request, view: View) -> str:
+    action, new, old = request.action, request.object, request.old
+    if request.operation is Operation.CREATE and not action.subresource:
+        return await _mirror_pod(node, new, view)
+    if old is None and action.subresource == "eviction":
+        found = await view.find(action.resource, action.namespace, action.name, fresh=True)
+        if found is None:
+            raise refusal.not_found(action.resource, action.name)
+        old = orjson.loads(found.object)
+    does = {"status": "update pod status for", "eviction": "evict"}.get(action.subresource)
+    if old is None or not (does or request.operation is Operation.DELETE):
+        return f'node "{node}" can only delete and evict pods, and update their status'
+    if old["spec"].get("nodeName") != node:
+        return f'node "{node}" can only {does or "delete"} pods with spec.nodeName set to itself'
+    for part, field, what in _NOT_BY_STATUS if action.subresource == "status" else ():
+        if _differ(new, old, part, field):
+            return f'node "{node}" cannot update {what}'
+    return ""
+
+
+async def _mirror_pod(node: str, pod: Object, view: View) -> str:
+    meta, only = pod["metadata"], f'node "{node}" can only create'
+    if MIRROR not in meta.get("annotations", {}):
+        return f'pod does not have "{MIRROR}" annotation, {only} mirror pods'
+    if pod["spec"].get("nodeName") != node:
+        return f"{only} pods with spec.nodeName set to itself"
+    found = await view.find(BUILT_IN[kinds.NODE], "", node, fresh=True)
+    uid = orjson.loads(found.object)["metadata"]["uid"] if found else ""
+    own = {"apiVersion": "v1", "kind": "Node", "name": node, "uid": uid, "controller": True}
+    if [{k: v for k, v in ref.items() if v} for ref in meta.get("ownerReferences", ())] != [own]:
+        return f"{only} pods with a controller owner reference set to itself"
+    used = used_resources(pod)
+    return f'node "{node}" can not create pods that reference {min(used)}' if used else ""
+
+
+def _new_node(node: str, new: Object) -> str:
+    """Check a registration; unlike upstream it may name a role, for `wherry agent --node-role`."""
+    if "configSource" in new.get("spec", {}):
+        return f'node "{node}" is not allowed to create a Node with a non-nil configSource'
+    labels = [k for k in _reserved(new, {}) if not k.startswith(_ROLE) or k in _MASTER_ROLES]
+    why = f'node "{node}" is not allowed to set the following labels: {", ".join(labels)}'
+    return why if labels else ""
+
+
+def _changed_node(node: str, new: Object, old: Object) -> str:
+    source = new.get("spec", {}).get("configSource")
+    if source not in (None, old.get("spec", {}).get("configSource")):
+        return f'node "{node}" is not allowed to update configSource to a new non-nil configSource'
+    # With an owner that is gone, a Node would be deleted, and could register without its taints.
+    for part, field in (("spec", "taints"), ("metadata", "ownerReferences")):
+        if _differ(new, old, part, field):
+            return f'node "{node}" is not allowed to modify {field}'
+    labels = _reserved(new, old["metadata"].get("labels", {}))
+    return f"is not allowed to modify labels: {', '.join(labels)}" if labels else ""
+
+
+def _reserved(new: Object, before: dict[str, str]) -> list[str]:
+    """Return the changed labels that are an administrator's to set."""
+    changed = new["metadata"].get("labels", {}).items() ^ before.items()
+    return sorted({key for key, _ in changed if _is_reserved(key)})
+
+
+def _is_reserved(label: str) -> bool:
+    domain = "." + label.rpartition("/")[0]
+    free = domain.endswith((".kubelet.kubernetes.io", ".node.kubernetes.io"))
+    return domain.endswith((".kubernetes.io", ".k8s.io")) and not (free or label in _KUBELET_LABELS)
+
+
+def _signing_request(node: str, spec: Object) -> str:
+    """Check a request to the kubelet's signers; the controller manager judges those to Wherry's."""
+    if spec["signerName"] not in _KUBELET_SIGNERS:
+        return ""
+    try:
+        user = parse_request(decode(spec["request"])).user
+    except ValueError as error:
+        return f"unable to parse csr: {error}"
+    own = NODE_PREFIX + node
+    return "" if user == own else f"can only create a node CSR with CN={own}"
+
+
+def _differ(new: Object, old: Object, part: str, field: str) -> bool:
+    return (new.get(part, {}).get(field) or None) != (old.get(part, {}).get(field) or None)
+
+
+def _without_cidr(node: Object) -> list[Object]:
+    return _without(node, ("metadata", "spec"), ("podCIDR", "podCIDRs"))
+
+
+def _without(obj: Object, parts: tuple[str, ...], free: tuple[str, ...]) -> list[Object]:
+    free += ("managedFields", "resourceVersion", "generation")
+    return [{k: v for k, v in obj.get(part, {}).items() if v and k not in free} for part in parts]
