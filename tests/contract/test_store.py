@@ -8,6 +8,7 @@ from random import Random
 import pytest
 import uvloop
 
+from support.pauses import attempts
 from support.store.real import process as store_process
 from support.store.world import StoreWorld
 from support.virtual_loop import VirtualClock, run
@@ -347,10 +348,13 @@ def test_a_lease_ends_by_itself(on: Callable[[Body], None]) -> None:
 
 async def put_with_a_short_lease(store: Store) -> TxnResult:
     """Put /l; again where the lease was over before that, as the machine had paused."""
-    while True:
+    for attempt in attempts(pause_s=1):
         lease = await store.lease_grant(2)
-        with contextlib.suppress(LeaseNotFoundError):
-            return await store.txn([], [Put(b"/l", b"1", lease)])
+        try:
+            done = await store.txn([], [Put(b"/l", b"1", lease)])
+        except LeaseNotFoundError:
+            attempt.expect(False, "a lease of 2 s was over before its first use")
+    return done
 
 
 def test_compaction(on: Callable[[Body], None]) -> None:

@@ -13,6 +13,7 @@ import grpc
 import pytest
 from google.protobuf.message import Message
 
+from support.pauses import attempts
 from support.store.real.etcd_pair import Server, asked, differences, pair, told
 from wherry.process.clock import SystemClock
 from wherry.wire.etcd import election_pb2, lock_pb2, rpc_pb2
@@ -496,18 +497,18 @@ def kept_waiting(server: Server, request: Message) -> Message:
     """Ask for a lock that somebody holds; client and server both see the time run out, in a race.
 
     Who waits has a key, and when the server has seen it, it is gone again: two revisions. None
-    where the machine paused for all of that time: then once more, with more of it.
+    where the machine paused for all of that time: then once more.
     """
     before = _revision(server)
-    for patience_s in (3, 30):
+    for attempt in attempts(pause_s=1.5):
         with pytest.raises(grpc.RpcError) as caught:
-            server.lock.Lock(request, timeout=patience_s)
+            server.lock.Lock(request, timeout=3)
         assert caught.value.code() in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNKNOWN)
         assert "deadline exceeded" in str(caught.value.details()).lower()
-        if grown := _grown(server, before):
-            assert grown == 2, "who waited still has its key"
-            return lock_pb2.LockResponse()
-    raise AssertionError("who waited had no key")
+        grown = _grown(server, before)
+        assert grown in (0, 2), "the waiting client still has its key"
+        attempt.expect(grown == 2, "the waiting client had no key")
+    return lock_pb2.LockResponse()
 
 
 def _grown(server: Server, before: int) -> int:

@@ -15,7 +15,6 @@ from support.apiserver.victim import (
     CLOCK,
     MAPS,
     PROMPT_S,
-    TRIES,
     Victim,
     pause,
     status_of,
@@ -145,15 +144,12 @@ def yaml_bomb() -> bytes:
 )
 def test_bombs_are_defused_at_once(victim: Victim, body: bytes, media: str) -> None:
     before = victim.rss_mb()
-    took: list[float] = []
-    while not took or (took[-1] >= 2 * PROMPT_S and len(took) < TRIES):
-        began = CLOCK.monotonic()
-        code, answer = victim.answer("POST", MAPS, body, media)
-        took.append(CLOCK.monotonic() - began)
-        assert 400 <= code < 500, answer
-        _, message = status_of(answer)
-        assert len(message) < 2000
-    assert took[-1] < 2 * PROMPT_S, took
+    used_s = victim.cpu_s()
+    code, answer = victim.answer("POST", MAPS, body, media)
+    assert victim.cpu_s() - used_s < 2 * PROMPT_S
+    assert 400 <= code < 500, answer
+    _, message = status_of(answer)
+    assert len(message) < 2000
     assert victim.settled_mb(before + 40) <= before + 40
 
 

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from support.clusters.hollow import HollowCluster
+from support.pauses import attempts
 
 pytestmark = pytest.mark.integration
 
@@ -222,14 +223,14 @@ def refused(
     Again if the connection broke off for what is too large: that is answered before all of it is
     sent, and the answer is lost where the machine pauses for a second meanwhile.
     """
-    tries = 3 if row.code == 413 else 1
-    while True:
-        tries -= 1
+    for attempt in attempts(pause_s=0.5):
         try:
-            return hollow.ask(path, method=row.method, body=row.body, headers=headers)
-        except (ConnectionError, urllib.error.URLError):
-            if not tries:
+            answer = hollow.ask(path, method=row.method, body=row.body, headers=headers)
+        except (ConnectionError, urllib.error.URLError) as error:
+            if row.code != 413:
                 raise
+            attempt.expect(False, f"the connection broke off: {error}")
+    return answer
 
 
 @pytest.mark.parametrize("row", [*CREATES, *CHANGES, *READS], ids=lambda row: row.name)

@@ -7,8 +7,9 @@ from random import Random
 
 import pytest
 
+from support.pauses import attempts
 from support.store.real.process import Processes, cluster
-from support.store.real.recorder import TRIES, leader
+from support.store.real.recorder import ELECTION_PAUSE_S, leader
 from wherry.store.kv import Put, Range
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
@@ -101,10 +102,9 @@ def test_kill_9_of_all_loses_nothing_and_they_come_back() -> None:
 def test_sigterm_hands_leadership_over_first() -> None:
     async def main() -> None:
         async with cluster(3) as processes:
-            for _ in range(TRIES):
-                if await handed_over(processes) == 1:
-                    return
-            raise AssertionError("it never took one term")
+            for attempt in attempts(pause_s=ELECTION_PAUSE_S):
+                terms = await handed_over(processes)
+                attempt.expect(terms == 1, f"the handover took {terms} terms")
 
     asyncio.run(main())
 

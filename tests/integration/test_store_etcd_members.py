@@ -14,8 +14,8 @@ from typing import Any
 import grpc
 import pytest
 
+from support.pauses import attempts
 from support.store.real.process import ETCDCTL_PATIENT, PATIENT, CountedSockets, Processes
-from support.store.real.recorder import TRIES
 from wherry.api.errors import UnavailableError
 from wherry.pki.tls import client_context
 from wherry.process.clock import SystemClock
@@ -102,14 +102,11 @@ def test_the_leader_is_moved(doors: list[Door]) -> None:
     with pytest.raises(grpc.RpcError) as unknown:
         of[leader].maintenance.MoveLeader(m.MoveLeaderRequest(targetID=99))
     assert unknown.value.details() == "etcdserver: bad leader transferee"
-    for _ in range(TRIES):
-        of[leader].maintenance.MoveLeader(m.MoveLeaderRequest(targetID=target))
-        leader = of[target].status().leader
-        if leader == target:
-            return
+    for attempt in attempts(pause_s=1.5):  # half of the election timeout
         leader = agreed(doors)
         target = next(number for number in of if number != leader)
-    raise AssertionError("it did not lead")
+        of[leader].maintenance.MoveLeader(m.MoveLeaderRequest(targetID=target))
+        attempt.expect(of[target].status().leader == target, "the transferee does not lead")
 
 
 def test_a_learner_comes_and_goes(doors: list[Door], processes: Processes) -> None:

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from support.pauses import attempts
 from support.store.real import process as store_process
 from support.store.real.process import Processes, cluster
-from support.store.real.recorder import TRIES, leader, recording
+from support.store.real.recorder import leader, recording
 from wherry.store.kv import Put, Range
 from wherry.store.rpc.client import StoreClient
 
@@ -138,14 +139,11 @@ def test_clocks_that_are_set_change_nothing() -> None:
     async def main() -> None:
         async with clocks(3) as (processes, offsets), recording(processes) as record:
             client = processes.client("m1", timeout_s=60)
-            for _ in range(TRIES):
+            for attempt in attempts(pause_s=2.5):  # half of the election timeout
                 first = await leader(processes)
                 await leases_last(client, offsets, first)
                 await record.progress()
-                if await leader(processes) == first:
-                    break
-            else:
-                raise AssertionError("each time there was an election")
+                attempt.expect(await leader(processes) == first, "there was an election")
             await client.close()
 
     asyncio.run(main())

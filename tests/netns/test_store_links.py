@@ -4,9 +4,10 @@ import asyncio
 
 import pytest
 
+from support.pauses import attempts
 from support.store.real.hosts import Hosts, left_behind, members
 from support.store.real.process import Processes
-from support.store.real.recorder import TRIES, Record, leader, recording
+from support.store.real.recorder import ELECTION_PAUSE_S, Record, leader, recording
 from wherry.api.errors import UnavailableError
 from wherry.store.kv import Put, Range
 
@@ -57,10 +58,9 @@ def test_half_cut_links() -> None:
             await record.served(second, times=50)
             hosts.heal()
             await record.progress()
-            for _ in range(TRIES):
-                if await no_election_by_a_deaf_follower(processes, hosts, record):
-                    return
-            raise AssertionError("each time there was an election")
+            for attempt in attempts(pause_s=ELECTION_PAUSE_S):
+                quiet = await no_election_by_a_deaf_follower(processes, hosts, record)
+                attempt.expect(quiet, "there was an election while a follower was deaf")
 
     asyncio.run(main())
 

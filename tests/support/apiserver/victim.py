@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import resource
 import socket
 import ssl
@@ -14,6 +15,7 @@ from threading import Event
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from support.pauses import attempts
 from support.pki.certificates import TestPki
 from support.ports import claim
 from wherry.pki.tls import client_context
@@ -25,8 +27,6 @@ NO_WEBHOOKS = "--disable-admission-plugins=MutatingAdmissionWebhook,ValidatingAd
 START_S = 90.0
 CLOCK = SystemClock()
 PROMPT_S = 3.0  # an ordinary request takes milliseconds; machines that run tests may be loaded
-TRIES = 3
-"""A machine that pauses for seconds is slow once, a server that is held up again and again."""
 pause = Event().wait
 
 
@@ -96,6 +96,11 @@ class Victim:
         text = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(text.split("VmRSS:")[1].split()[0]) / 1024
 
+    def cpu_s(self) -> float:
+        """Return the CPU time that the process has used."""
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
     def descriptors(self) -> int:
         """Return how many files and sockets it has open."""
         return len(list(Path(f"/proc/{self.process.pid}/fd").iterdir()))
@@ -122,13 +127,13 @@ class Victim:
             pause(0.1)
 
     def is_prompt(self) -> bool:
-        """Tell whether somebody else is served as if nothing were the matter."""
-        return any(self._was_prompt() for _ in range(TRIES))
-
-    def _was_prompt(self) -> bool:
-        began = CLOCK.monotonic()
-        assert self.ask("GET", MAPS) == 200
-        return CLOCK.monotonic() - began < PROMPT_S
+        """Return True if another client is served as usual; fail with the duration if not."""
+        for attempt in attempts(pause_s=PROMPT_S / 3):
+            began = CLOCK.monotonic()
+            assert self.ask("GET", MAPS) == 200
+            took_s = CLOCK.monotonic() - began
+            attempt.expect(took_s < PROMPT_S, f"a list took {took_s:.1f} s")
+        return True
 
 
 def answers(stream: ssl.SSLSocket) -> Iterator[tuple[int, bytes]]:

@@ -15,7 +15,7 @@ written once each, so that what is missing or doubled can be counted.
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Hashable
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Final
@@ -40,8 +40,8 @@ REGISTERS: Final = 5
 _PAUSE_S: Final = 0.02  # the most between two requests of a client: tests share two cores
 _WRITES: Final = (b"/w/", b"/w0")
 _SETTLE_S: Final = 90.0
-TRIES: Final = 5
-"""Where no election may be *caused*: a machine that pauses has one now and then, by itself."""
+ELECTION_PAUSE_S: Final = 0.25
+"""A pause of the machine that may cause an election: half of the store's election timeout."""
 
 
 @dataclass(frozen=True, order=True, slots=True)
@@ -156,6 +156,7 @@ class Record:
         self._processes = processes
         self.history: list[Operation] = []
         self.told: dict[str, list[Told]] = {name: [] for name in processes.names}
+        self._stored: set[Hashable] = set()  # every value that a register has had
         self._stores: list[StoreClient] = []
         self.clients: list[Client] = []
         for number, name in enumerate(processes.names):
@@ -178,6 +179,7 @@ class Record:
     async def run(self, stop: asyncio.Event) -> None:
         async with asyncio.TaskGroup() as tasks:
             watches = [tasks.create_task(self._watch(name)) for name in self._processes.names]
+            watches.append(tasks.create_task(self._watch_registers()))
             async with asyncio.TaskGroup() as clients:
                 for client in self.clients:
                     clients.create_task(client.run(stop))
@@ -195,6 +197,18 @@ class Record:
         async with contextlib.aclosing(store.watch(*_WRITES, revision=0, progress_s=1)) as batches:  # type: ignore[type-var]  # an async generator
             async for batch in batches:
                 self.told[name] += (Told(one.kv.mod_revision, one.kv.key) for one in batch.events)
+
+    async def _watch_registers(self) -> None:
+        store = self._processes.client(self._processes.names[0])
+        self._stores.append(store)
+        async with contextlib.aclosing(store.watch(b"/r/", b"/r0", revision=0)) as batches:  # type: ignore[type-var]  # an async generator
+            async for batch in batches:
+                self._stored.update(one.kv.value.decode() for one in batch.events)
+
+    def _may_have_happened(self, one: Operation) -> bool:
+        """False for an unanswered put or swap whose value the registers' watch never delivered."""
+        value = one.argument[1] if isinstance(one.argument, tuple) else one.argument
+        return one.end is not None or one.kind == "delete" or value in self._stored
 
     async def progress(self, times: int = 5, within_s: float = _SETTLE_S) -> float:
         """Wait until every client got so many further answers; return how long that took."""
@@ -239,8 +253,12 @@ class Record:
         for number in range(REGISTERS):
             key = f"/r/{number}"
             self.history.append(Operation("judge", key, now, now + 1, "get", None, state.get(key)))
-        violation = check(self.history, max_steps=5 * MAX_STEPS)  # a busy machine answers less
-        assert violation is None, str(violation)
+        # Each unanswered write doubles the search, and a busy machine leaves many. Such a write may
+        # never happen, so an order without it is an order of the whole history. The watch is only
+        # a hint: if no order is found, the whole history is searched.
+        if check(filter(self._may_have_happened, self.history)) is not None:
+            violation = check(self.history, max_steps=5 * MAX_STEPS)
+            assert violation is None, str(violation)
 
     async def close(self) -> None:
         for store in self._stores:
