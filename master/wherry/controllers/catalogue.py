@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from wherry.api.clock import Clock
+from wherry.control.framework import Controller
 from wherry.controllers.accounts.role_aggregation import ClusterRoleAggregationController
 from wherry.controllers.accounts.serviceaccount import RootCAPublisher, ServiceAccountController
 from wherry.controllers.accounts.serviceaccount_token import ServiceAccountTokenController
@@ -23,7 +24,6 @@ from wherry.controllers.devices.taint_eviction import DeviceTaintEvictionControl
 from wherry.controllers.endpoints.legacy import EndpointsController
 from wherry.controllers.endpoints.mirroring import EndpointSliceMirroringController
 from wherry.controllers.endpoints.slices import EndpointSliceController
-from wherry.controllers.framework import Controller
 from wherry.controllers.garbage.collector import GarbageCollector
 from wherry.controllers.garbage.namespace import NamespaceController
 from wherry.controllers.garbage.podgc import PodGC
@@ -63,7 +63,7 @@ class Row:
         workers: Keys worked on at once.
         source: Its name in events, where that is another.
         account: Its ServiceAccount in kube-system, where that has another name; "": it acts as the
-            manager itself. The roles are in `apiserver/access/default_roles.py`.
+            manager itself. The roles are in `apiserver/access/authorization/default_roles.py`.
     """
 
     name: str

@@ -10,13 +10,13 @@ from pathlib import Path
 from random import SystemRandom
 
 from wherry.api.errors import ConfigError
+from wherry.api.text import read_text
 from wherry.apiserver.encryption.config import REGISTRY, Encryption
 from wherry.apiserver.encryption.providers import prefix_of
 from wherry.apiserver.encryption.rewrite import rewrite, stale_in_file, stale_values
 from wherry.client.grpc_api import GrpcApi
 from wherry.machine.masters.cluster_file import FILE_NAME, parse_cluster_file
 from wherry.machine.plan import at
-from wherry.process.text import read_text
 from wherry.store.kv import CompactedError, Range
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
