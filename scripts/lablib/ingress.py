@@ -14,8 +14,8 @@ from lablib.names import Role
 from lablib.shell import run
 from lablib.steps import Steps
 from lablib.waiting import until
+from wherry.addons.ingress.cluster import NAME, NAMESPACE
 from wherry.cli.ingress import IngressFlags, default_image
-from wherry.ingress.cluster import NAME, NAMESPACE
 
 READY_S: Final = 300.0
 

@@ -10,10 +10,10 @@ import pytest
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from support.network.ingress_rig import CLOCK, change_under_load, ingress_rig, until
+from wherry.addons.ingress import views
+from wherry.addons.ingress.annotations import PREFIX
 from wherry.api import kinds
 from wherry.client.fake import FakeApi
-from wherry.ingress import views
-from wherry.ingress.annotations import PREFIX
 
 pytestmark = pytest.mark.integration
 WEBSOCKET = {

@@ -12,12 +12,12 @@ import uvloop
 from lablib.images.ingress import python_files
 from support.clusters.hollow import hollow_cluster, until
 from support.ports import claim
+from wherry.addons.ingress.cluster import NAME, NAMESPACE
+from wherry.addons.ingress.rest_api import RestApi
+from wherry.addons.ingress.views import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, NotFoundError, UnavailableError
 from wherry.cli.ingress import IngressFlags
-from wherry.ingress.cluster import NAME, NAMESPACE
-from wherry.ingress.rest_api import RestApi
-from wherry.ingress.views import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE
 
 pytestmark = pytest.mark.integration
 
@@ -47,7 +47,7 @@ def controller(cluster, directory):
     environment = as_pod(cluster, NAME, directory)
     flags = ["--bind-address=127.0.0.1", "--service-account-dir=.", "--state-dir=s"]
     flags += [f"--{name}-port={claim(1)[0]}" for name in ("http", "https", "status")]
-    command = [sys.executable, "-S", "-m", "wherry.ingress", *flags]
+    command = [sys.executable, "-S", "-m", "wherry.addons.ingress", *flags]
     with subprocess.Popen(command, cwd=directory, env=environment) as process:
         try:
             yield process

@@ -18,8 +18,8 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from support.network.ingress_rig import CLOCK, Rig, ingress_rig, until
+from wherry.addons.ingress.annotations import PREFIX
 from wherry.api import kinds
-from wherry.ingress.annotations import PREFIX
 from wherry.pki.certificates import create_ca, issue, sign
 from wherry.pki.subject import Subject
 

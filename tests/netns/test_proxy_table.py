@@ -126,7 +126,7 @@ async def set_up_ingress(w: World, made: Lab) -> dict[str, str]:
         w.stack.push_async_callback(pod.call, runner.run, stack.aclose())
         await pod.call(runner.run, start_controller(stack, pod, w.a))
         await pod.udp_server(w.stack, HTTP, "controller")  # would tell if a datagram got here
-    manifest = (files("wherry.ingress") / "manifests/controller.yaml").read_text()
+    manifest = (files("wherry.addons.ingress") / "manifests/controller.yaml").read_text()
     (spec,) = (each["spec"] for each in yaml.safe_load_all(manifest) if each["kind"] == "Service")
     spec["ports"] = [each | {"name": ""} for each in spec["ports"] if each["port"] == HTTP]
     await w.service("ingress", "10.96.0.80", BALANCERS, **spec)

@@ -35,7 +35,7 @@ class IngressFlags:
         """Write the manifest; without --ingress, list no objects in that of an earlier start."""
         path = directory / FILE_NAME
         if self.ingress:
-            text = (files("wherry.ingress") / "manifests/controller.yaml").read_text()
+            text = (files("wherry.addons.ingress") / "manifests/controller.yaml").read_text()
             image = json.dumps(self.ingress_image or default_image())
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             write_changed(path, text.replace("$image", image).encode())

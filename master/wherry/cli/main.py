@@ -24,7 +24,7 @@ SUBCOMMANDS: Final = {
     "proxy": ("wherry.proxy.command", "Services as packet filter rules (as kube-proxy)."),
     "dns": ("wherry.dns.command", "Cluster DNS on every node (as CoreDNS)."),
     "image": ("wherry.cli.image", "Give images to nodes without a registry."),
-    "ingress": ("wherry.ingress.command", "Ingress and Gateway controller, in a pod."),
+    "ingress": ("wherry.addons.ingress.command", "Ingress and Gateway controller, in a pod."),
     "init": ("wherry.cli.init", "Make a cluster's authority, certificates and kubeconfig."),
     "join": ("wherry.cli.join", "Make this machine a node or master of a running cluster."),
     "kubeconfig": (

@@ -16,7 +16,7 @@ from lablib.images.recipes import PATH, Recipe
 from lablib.images.rootfs import Rootfs
 from wherry.cli.ingress import REPOSITORY
 
-PACKAGES: Final = ("api", "client", "http", "ingress", "pki", "process")
+PACKAGES: Final = ("api", "client", "control", "http", "addons.ingress", "pki", "process")
 DISTRIBUTIONS: Final = (
     "cffi",
     "click",
@@ -38,7 +38,7 @@ def python_files() -> Iterator[tuple[str, Path]]:
         root = Path(str(resources.files(f"wherry.{package}")))
         for path in sorted(root.rglob("*")):
             if path.suffix in (".py", ".yaml"):
-                yield f"wherry/{package}/{path.relative_to(root)}", path
+                yield f"wherry/{package.replace('.', '/')}/{path.relative_to(root)}", path
     for name in DISTRIBUTIONS:
         for file in metadata.files(name) or ():
             if file.parts[0] != ".." and file.suffix not in (".pyc", ".c", ".cpp"):
@@ -70,7 +70,7 @@ RECIPE: Final = Recipe(
     version_of="",
     finish=_finish,
     config={
-        "Entrypoint": ["python3.11", "-m", "wherry.ingress"],
+        "Entrypoint": ["python3.11", "-m", "wherry.addons.ingress"],
         "Env": [PATH, "LANG=C.UTF-8"],
         "User": "65534:65534",
     },

@@ -15,12 +15,12 @@ from random import Random
 from typing import Any, Final
 
 from support.ports import claim
+from wherry.addons.ingress import views
+from wherry.addons.ingress.command import default_certificate
+from wherry.addons.ingress.controller import Controller
+from wherry.addons.ingress.haproxy import Haproxy, HaproxyConfig
 from wherry.api import kinds
 from wherry.client.fake import FakeApi
-from wherry.ingress import views
-from wherry.ingress.command import default_certificate
-from wherry.ingress.controller import Controller
-from wherry.ingress.haproxy import Haproxy, HaproxyConfig
 from wherry.pki.certificates import identity
 from wherry.process.clock import SystemClock
 

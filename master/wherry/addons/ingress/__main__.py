@@ -1,5 +1,5 @@
 """The entry point of the image, which has no `wherry.cli`."""
 
-from wherry.ingress.command import command
+from wherry.addons.ingress.command import command
 
 command(prog_name="wherry ingress")

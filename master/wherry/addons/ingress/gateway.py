@@ -6,11 +6,11 @@ oldest listener on it; 80 is always HTTP and 443 HTTPS.
 
 from dataclasses import dataclass, field
 
+from wherry.addons.ingress import secret, syntax
+from wherry.addons.ingress.cluster import Cluster, oldest_first
+from wherry.addons.ingress.table import STANDARD_PORTS, Certificate, Port
+from wherry.addons.ingress.views import CONTROLLER, GATEWAY, HTTP_ROUTE, Gateway, Listener
 from wherry.api.kinds import SECRET
-from wherry.ingress import secret, syntax
-from wherry.ingress.cluster import Cluster, oldest_first
-from wherry.ingress.table import STANDARD_PORTS, Certificate, Port
-from wherry.ingress.views import CONTROLLER, GATEWAY, HTTP_ROUTE, Gateway, Listener
 
 
 @dataclass(frozen=True, slots=True)

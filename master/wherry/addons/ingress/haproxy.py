@@ -20,10 +20,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from wherry.addons.ingress.daemon import Daemon
+from wherry.addons.ingress.render import CONFIG, Bound, Setup, render
+from wherry.addons.ingress.table import STANDARD_PORTS, Entry, Port, Table
 from wherry.api.errors import ConfigError, WherryError
-from wherry.ingress.daemon import Daemon
-from wherry.ingress.render import CONFIG, Bound, Setup, render
-from wherry.ingress.table import STANDARD_PORTS, Entry, Port, Table
 
 log = logging.getLogger(__name__)
 MOST_DRAINING: Final = 100

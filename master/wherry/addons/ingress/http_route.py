@@ -12,14 +12,22 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.api.duration import parse_duration
-from wherry.api.kinds import SERVICE
-from wherry.ingress import syntax
-from wherry.ingress.cluster import Backend, Cluster, oldest_first
-from wherry.ingress.filters import apply_filters
-from wherry.ingress.gateway import GatewayState, ListenerState, Problem
-from wherry.ingress.table import ALL, LONGEST_MS, Action, Field, Match, PathType, Port, Rule, covers
-from wherry.ingress.views import (
+from wherry.addons.ingress import syntax
+from wherry.addons.ingress.cluster import Backend, Cluster, oldest_first
+from wherry.addons.ingress.filters import apply_filters
+from wherry.addons.ingress.gateway import GatewayState, ListenerState, Problem
+from wherry.addons.ingress.table import (
+    ALL,
+    LONGEST_MS,
+    Action,
+    Field,
+    Match,
+    PathType,
+    Port,
+    Rule,
+    covers,
+)
+from wherry.addons.ingress.views import (
     GATEWAY,
     HTTP_ROUTE,
     BackendRef,
@@ -29,6 +37,8 @@ from wherry.ingress.views import (
     RouteRule,
     Value,
 )
+from wherry.api.duration import parse_duration
+from wherry.api.kinds import SERVICE
 
 _PATH_TYPES: Final[dict[str, PathType]] = {"Exact": "exact", "RegularExpression": "regex"}
 _OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist")

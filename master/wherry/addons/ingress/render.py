@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Final
 from urllib.parse import quote
 
-from wherry.ingress.table import (
+from wherry.addons.ingress.table import (
     ALL,
     LONGEST_MS,
     Action,

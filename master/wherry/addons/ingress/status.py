@@ -6,16 +6,24 @@ from typing import Final
 
 import msgspec
 
+from wherry.addons.ingress.cluster import NAME, NAMESPACE
+from wherry.addons.ingress.gateway import GatewayState, ListenerState, Problem
+from wherry.addons.ingress.http_route import RouteState
+from wherry.addons.ingress.plan import Plan
+from wherry.addons.ingress.table import STANDARD_PORTS, Entry, Port
+from wherry.addons.ingress.views import (
+    CONTROLLER,
+    GATEWAY,
+    GATEWAY_CLASS,
+    GROUP,
+    HTTP_ROUTE,
+    Json,
+    Object,
+)
 from wherry.api.kinds import INGRESS, SERVICE, Kind
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.service import ServicePort
 from wherry.api.objects.view import null_free
-from wherry.ingress.cluster import NAME, NAMESPACE
-from wherry.ingress.gateway import GatewayState, ListenerState, Problem
-from wherry.ingress.http_route import RouteState
-from wherry.ingress.plan import Plan
-from wherry.ingress.table import STANDARD_PORTS, Entry, Port
-from wherry.ingress.views import CONTROLLER, GATEWAY, GATEWAY_CLASS, GROUP, HTTP_ROUTE, Json, Object
 
 _PORT_PREFIX: Final = "gateway-"
 _HTTP_ROUTE: Final = {"group": GROUP, "kind": HTTP_ROUTE.kind}

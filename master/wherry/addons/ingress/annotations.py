@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from ipaddress import ip_network
 from typing import Final, TypeVar
 
+from wherry.addons.ingress import secret, syntax
+from wherry.addons.ingress.cluster import Cluster
+from wherry.addons.ingress.table import ALL, Action, BasicAuth, Cors, Field, HeaderChange, Redirect
 from wherry.api.objects import ObjectMeta
-from wherry.ingress import secret, syntax
-from wherry.ingress.cluster import Cluster
-from wherry.ingress.table import ALL, Action, BasicAuth, Cors, Field, HeaderChange, Redirect
 
 PREFIX: Final = "nginx.ingress.kubernetes.io/"
 _PROTECTING: Final = re.compile(r"auth-.*|.*-snippet|.*modsecurity.*|proxy-ssl-.*|ssl-passthrough")

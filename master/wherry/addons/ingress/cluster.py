@@ -5,10 +5,8 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final, TypeVar
 
-from wherry.api.kinds import Kind
-from wherry.api.objects import EndpointSlice, Service
-from wherry.ingress.table import Endpoint
-from wherry.ingress.views import (
+from wherry.addons.ingress.table import Endpoint
+from wherry.addons.ingress.views import (
     Class,
     Gateway,
     HttpRoute,
@@ -19,6 +17,8 @@ from wherry.ingress.views import (
     Secret,
     SecretData,
 )
+from wherry.api.kinds import Kind
+from wherry.api.objects import EndpointSlice, Service
 
 NAMESPACE: Final = "kube-system"
 NAME: Final = "wherry-ingress"

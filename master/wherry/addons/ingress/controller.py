@@ -13,6 +13,13 @@ from typing import Any, Final
 
 import msgspec
 
+from wherry.addons.ingress import views
+from wherry.addons.ingress.cluster import Cluster
+from wherry.addons.ingress.haproxy import Haproxy
+from wherry.addons.ingress.plan import plan
+from wherry.addons.ingress.publisher import Publisher
+from wherry.addons.ingress.status import Outcome
+from wherry.addons.ingress.table import Table
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
@@ -21,13 +28,6 @@ from wherry.api.objects import EndpointSlice, Service
 from wherry.api.times import format_time
 from wherry.client.api import Api
 from wherry.client.informer import Informer, T
-from wherry.ingress import views
-from wherry.ingress.cluster import Cluster
-from wherry.ingress.haproxy import Haproxy
-from wherry.ingress.plan import plan
-from wherry.ingress.publisher import Publisher
-from wherry.ingress.status import Outcome
-from wherry.ingress.table import Table
 from wherry.process.files import atomic_write
 from wherry.process.trouble import Trouble
 

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from wherry.ingress import syntax
-from wherry.ingress.table import (
+from wherry.addons.ingress import syntax
+from wherry.addons.ingress.table import (
     HTTP,
     HTTPS,
     Action,
@@ -17,7 +17,7 @@ from wherry.ingress.table import (
     Rewrite,
     path_pattern,
 )
-from wherry.ingress.views import Filter, HeaderModifier, PathModifier, UrlModifier
+from wherry.addons.ingress.views import Filter, HeaderModifier, PathModifier, UrlModifier
 
 
 def apply_filters(action: Action, filters: Iterable[Filter], match: Match, port: Port) -> Action:

@@ -10,7 +10,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from wherry.ingress.views import SecretData
+from wherry.addons.ingress.views import SecretData
 from wherry.process.text import decode
 
 _USER: Final = re.compile(r"([\w.@+-]+):((?:\$[156]\$[\w./]+|\$2[aby]\$0[4-8])\$[\w./]+)", re.ASCII)

@@ -8,6 +8,9 @@ from typing import Final
 
 import orjson
 
+from wherry.addons.ingress.cluster import NAME
+from wherry.addons.ingress.status import Outcome, Patch
+from wherry.addons.ingress.views import GROUP
 from wherry.api.clock import Clock
 from wherry.api.errors import ConflictError, NotFoundError, StatusError, UnavailableError
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, INGRESS
@@ -16,9 +19,6 @@ from wherry.api.yaml_text import decode
 from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.events import EventRecorder
-from wherry.ingress.cluster import NAME
-from wherry.ingress.status import Outcome, Patch
-from wherry.ingress.views import GROUP
 
 log = logging.getLogger(__name__)
 _RETRY_S: Final = 2.0

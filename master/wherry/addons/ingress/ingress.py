@@ -10,10 +10,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.ingress import secret, syntax
-from wherry.ingress.annotations import Canary, Options, closed, parse_options
-from wherry.ingress.cluster import Cluster, oldest_first
-from wherry.ingress.table import (
+from wherry.addons.ingress import secret, syntax
+from wherry.addons.ingress.annotations import Canary, Options, closed, parse_options
+from wherry.addons.ingress.cluster import Cluster, oldest_first
+from wherry.addons.ingress.table import (
     HTTP,
     HTTPS,
     Action,
@@ -26,7 +26,7 @@ from wherry.ingress.table import (
     covers,
     path_pattern,
 )
-from wherry.ingress.views import CONTROLLER, Ingress, IngressBackend
+from wherry.addons.ingress.views import CONTROLLER, Ingress, IngressBackend
 
 _OLD_CLASS: Final = "kubernetes.io/ingress.class"
 _IS_DEFAULT: Final = "ingressclass.kubernetes.io/is-default-class"

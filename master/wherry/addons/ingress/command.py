@@ -6,10 +6,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated
 
-from wherry.ingress.controller import Controller
-from wherry.ingress.haproxy import DRAIN_S, Haproxy, HaproxyConfig
-from wherry.ingress.rest_api import RestApi
-from wherry.ingress.table import HTTP, HTTPS
+from wherry.addons.ingress.controller import Controller
+from wherry.addons.ingress.haproxy import DRAIN_S, Haproxy, HaproxyConfig
+from wherry.addons.ingress.rest_api import RestApi
+from wherry.addons.ingress.table import HTTP, HTTPS
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 from wherry.process.command import process_command

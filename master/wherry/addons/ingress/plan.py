@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from wherry.addons.ingress.cluster import Cluster
+from wherry.addons.ingress.gateway import GatewayState, translate_gateways
+from wherry.addons.ingress.http_route import RouteState, translate_routes
+from wherry.addons.ingress.ingress import Translated, translate_ingresses
+from wherry.addons.ingress.table import STANDARD_PORTS, Entry, Table, by_precedence
+from wherry.addons.ingress.views import CONTROLLER, Class, Ingress
 from wherry.api.objects import Service
-from wherry.ingress.cluster import Cluster
-from wherry.ingress.gateway import GatewayState, translate_gateways
-from wherry.ingress.http_route import RouteState, translate_routes
-from wherry.ingress.ingress import Translated, translate_ingresses
-from wherry.ingress.table import STANDARD_PORTS, Entry, Table, by_precedence
-from wherry.ingress.views import CONTROLLER, Class, Ingress
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
