@@ -46,7 +46,7 @@ class OnDemand:
     sources = CSR_SOURCES
 
     def __init__(self, module: str, make: Callable[[ModuleType], Controller]) -> None:
-        self.name = f"certificatesigningrequest-{module.rpartition('_')[2]}-controller"
+        self.name = f"certificatesigningrequest-{module.rpartition('.')[2]}-controller"
         self._module = module
         self._make = make
         self._made: Controller | None = None
