@@ -7,7 +7,7 @@ from pathlib import Path
 
 import grpc
 
-from wherry.agent.cri_requests import MASKED_PATHS, READONLY_PATHS
+from wherry.agent.runtime.cri.requests import MASKED_PATHS, READONLY_PATHS
 from wherry.wire.cri import runtime_pb2 as cri
 from wherry.wire.cri.runtime_pb2_grpc import ImageServiceStub, RuntimeServiceStub
 

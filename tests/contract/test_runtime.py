@@ -12,10 +12,17 @@ import uvloop
 
 from support import virtual_loop
 from support.agent.containerd_host import BUSYBOX, PAUSE, ContainerdHost
-from wherry.agent.cri import CriRuntime
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.hollow_life import EXIT_CODE, OOM, RUN_SECONDS
-from wherry.agent.runtime import (
+from wherry.agent.runtime.config import (
+    CgroupDriver,
+    ContainerConfig,
+    PodRef,
+    Resources,
+    SandboxConfig,
+)
+from wherry.agent.runtime.cri.client import CriRuntime
+from wherry.agent.runtime.hollow.life import EXIT_CODE, OOM, RUN_SECONDS
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.agent.runtime.interface import (
     ContainerRecord,
     ContainerState,
     Runtime,
@@ -23,13 +30,6 @@ from wherry.agent.runtime import (
     RuntimeEventKind,
     RuntimePod,
     RuntimeRefusedError,
-)
-from wherry.agent.runtime_config import (
-    CgroupDriver,
-    ContainerConfig,
-    PodRef,
-    Resources,
-    SandboxConfig,
 )
 from wherry.process.clock import SystemClock
 

@@ -20,8 +20,8 @@ import uvloop
 from support.apiserver.oidc_provider import Provider
 from support.apiserver.world import Running, running_apiserver
 from support.pki.certificates import TestPki
-from wherry.agent.static.manifest import static_pod
-from wherry.agent.static.mirror import mirror_of
+from wherry.agent.node.static.manifest import static_pod
+from wherry.agent.node.static.mirror import mirror_of
 from wherry.api import kinds
 from wherry.api.errors import StatusError
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR

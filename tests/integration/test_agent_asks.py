@@ -9,11 +9,11 @@ import pytest
 import uvloop
 
 from support.objects.agent import pod, running
-from wherry.agent.hooks import run_hook
-from wherry.agent.lifecycle_views import LifecycleHandler, Probe
-from wherry.agent.probe_runner import LinuxProbeRunner
-from wherry.agent.registries.providers import load_providers
-from wherry.agent.views import Container
+from wherry.agent.images.credential_providers import load_providers
+from wherry.agent.probe.hooks import run_hook
+from wherry.agent.probe.runner import LinuxProbeRunner
+from wherry.agent.spec.lifecycle_views import LifecycleHandler, Probe
+from wherry.agent.spec.views import Container
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.process.clock import SystemClock
 

@@ -9,8 +9,8 @@ import pytest
 from support.agent.containerd_host import BUSYBOX, PAUSE
 from support.agent.containerd_world import Play, World, container
 from support.objects.agent import phase
-from wherry.agent.isolation.plugin import ROOT_IDS
-from wherry.agent.pod_plugin import ContainerEdits, PodPlugin
+from wherry.agent.plugins.interface import ContainerEdits, PodPlugin
+from wherry.agent.pod.isolation.plugin import ROOT_IDS
 from wherry.api.kinds import SECRET
 
 pytestmark = [pytest.mark.containerd, pytest.mark.integration, pytest.mark.netns]

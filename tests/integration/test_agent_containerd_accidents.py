@@ -12,8 +12,8 @@ import pytest
 
 from support.agent.containerd_world import Play, World, settled
 from support.objects.agent import ready
-from wherry.agent.eviction.evictor import EvictionPolicy
-from wherry.agent.node_resources import ResourceSettings
+from wherry.agent.node.eviction.evictor import EvictionPolicy
+from wherry.agent.node.resources import ResourceSettings
 from wherry.api.kinds import EVENT, NODE, POD
 from wherry.host.policy_request import SOCKET
 from wherry.process.health import Health, problems

@@ -8,7 +8,7 @@ import pytest
 from support.agent.containerd_host import BUSYBOX
 from support.agent.containerd_world import Play, World, settled, waiting
 from support.objects.agent import phase, ready
-from wherry.agent.isolation.plugin import has_apparmor
+from wherry.agent.pod.isolation.plugin import has_apparmor
 from wherry.api.kinds import CONFIG_MAP, EVENT, NODE, POD, RUNTIME_CLASS
 
 pytestmark = [pytest.mark.containerd, pytest.mark.integration, pytest.mark.netns]

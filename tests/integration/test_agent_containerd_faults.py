@@ -10,7 +10,7 @@ import pytest
 from support.agent.containerd_host import ContainerdHost
 from support.agent.containerd_world import FOREVER, Play, World, container, settled
 from support.objects.agent import phase, ready
-from wherry.agent.cri import CriRuntime
+from wherry.agent.runtime.cri.client import CriRuntime
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import CONFIG_MAP, POD, SERVICE
 

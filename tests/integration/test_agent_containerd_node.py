@@ -14,7 +14,7 @@ from support.agent.containerd_host import BUSYBOX
 from support.agent.containerd_world import FOREVER, Play, World, container, settled, waiting
 from support.objects.agent import phase, ready
 from support.virtual_loop import until
-from wherry.agent.registries.node import RegistryFlags
+from wherry.agent.images.node_registries import RegistryFlags
 from wherry.api.kinds import POD, SECRET
 from wherry.explain.server import Access, Server
 from wherry.http import HttpServer, Request, Response
@@ -28,8 +28,8 @@ def encoded(text: str) -> str:
 
 
 def test_a_static_pod_and_its_mirror(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wherry.agent.static.pods.POLL_S", 0.05)
-    monkeypatch.setattr("wherry.agent.known_services.FIRST_ANSWER_S", 0.05)
+    monkeypatch.setattr("wherry.agent.node.static.pods.POLL_S", 0.05)
+    monkeypatch.setattr("wherry.agent.node.known_services.FIRST_ANSWER_S", 0.05)
 
     async def scenario(world: World) -> None:
         file = world.host.directory / "agent/pod-manifests/web.yaml"

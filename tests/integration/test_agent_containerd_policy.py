@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from support.agent.containerd_world import Play, World, container, settled, waiting
-from wherry.agent import policy_gate
+from wherry.agent.plugins import policy_gate
 from wherry.host.policy_request import CHECKPOINT, ENFORCED, PolicyRequest
 from wherry.proxy.policy.server import serve
 

@@ -16,7 +16,7 @@ from support.agent.containerd_host import BUSYBOX, PAUSE
 from support.agent.containerd_world import Json, Play, World, container, settled
 from support.agent.device_plugin import RESOURCE, serving
 from support.objects.agent import phase, ready
-from wherry.agent.resource_flags import ResourceFlags
+from wherry.agent.node.resource_flags import ResourceFlags
 from wherry.agent.stats.kernel import KernelCounters
 from wherry.api.kinds import POD
 

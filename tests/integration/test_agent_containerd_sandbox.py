@@ -8,8 +8,8 @@ import pytest
 
 from support.agent.containerd_world import Play, World, settled, waiting
 from support.objects.agent import phase
-from wherry.agent import netns
-from wherry.agent.mounts import LinuxMounter
+from wherry.agent.runtime.cri import netns
+from wherry.agent.storage.mounts import LinuxMounter
 from wherry.api.kinds import CONFIG_MAP
 
 pytestmark = [pytest.mark.containerd, pytest.mark.integration, pytest.mark.netns]

@@ -15,10 +15,10 @@ from support.agent.containerd_host import BUSYBOX, ContainerdHost
 from support.agent.containerd_world import FOREVER, MortalApi, Play, World, settled
 from support.controllers.storage_story import CLAIM, VOLUME, Json, Masters, claim_spec, masters
 from support.objects.agent import phase
-from wherry.agent.mounts import LinuxMounter
-from wherry.agent.projection import MountError
 from wherry.agent.storage import tree
-from wherry.agent.storage.built_in import discard
+from wherry.agent.storage.drivers.built_in import discard
+from wherry.agent.storage.mounts import LinuxMounter
+from wherry.agent.storage.projection import MountError
 from wherry.api.kinds import (
     CSI_DRIVER,
     CSI_NODE,

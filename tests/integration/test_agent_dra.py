@@ -16,12 +16,12 @@ import pytest
 from support.agent.containerd_world import Play, World, container, settled, waiting
 from support.objects.agent import pod, ready
 from support.objects.claims import DRIVER, uses
-from wherry.agent.dra.claims import ResourceClaims
-from wherry.agent.dra.drivers import Drivers
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.plugin_watcher import Plugin
-from wherry.agent.pod_plugin import PrepareError
-from wherry.agent.runtime_config import PodRef
+from wherry.agent.plugins.interface import PrepareError
+from wherry.agent.plugins.watcher import Plugin
+from wherry.agent.resources.dra.claims import ResourceClaims
+from wherry.agent.resources.dra.drivers import Drivers
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.api.kinds import POD, RESOURCE_CLAIM
 from wherry.client.fake import FakeApi
 from wherry.client.plugin import PluginError

@@ -18,8 +18,8 @@ from support.apiserver.world import Running, running_apiserver
 from support.pki.authority import Authority
 from support.pki.certificates import TestPki
 from support.pki.renewed_files import renew
-from wherry.agent.fleet import FleetConfig, HollowFleet
-from wherry.agent.node_object import LEASE_NAMESPACE, NodeIdentity
+from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
+from wherry.agent.node.objects import LEASE_NAMESPACE, NodeIdentity
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import CONFIG_MAP, LEASE, NAMESPACE, POD, Kind
 from wherry.apiserver.access.access import Access

@@ -17,16 +17,16 @@ from kubernetes.config import incluster_config
 
 from support.agent.node_storage import node_storage
 from support.clusters.hollow import HollowCluster, until
-from wherry.agent.checkpoint import DiskCheckpoint
-from wherry.agent.configure import PodSettings
-from wherry.agent.environment import NodeFacts
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.node_cgroups import NodeCgroups
-from wherry.agent.pod_host import LinuxPodHost
-from wherry.agent.references import ReferenceCache
-from wherry.agent.resources import PodCgroup
-from wherry.agent.tokens import TokenSource
-from wherry.agent.views import Pod
+from wherry.agent.pod.checkpoint import DiskCheckpoint
+from wherry.agent.pod.configure import PodSettings
+from wherry.agent.pod.host import LinuxPodHost
+from wherry.agent.pod.references import ReferenceCache
+from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
+from wherry.agent.resources.cgroups.values import PodCgroup
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.agent.spec.environment import NodeFacts
+from wherry.agent.spec.views import Pod
+from wherry.agent.storage.tokens import TokenSource
 from wherry.api.objects import Decoder, Service
 from wherry.client.grpc_api import GrpcApi
 from wherry.pki.certificates import issue

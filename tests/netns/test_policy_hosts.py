@@ -22,10 +22,10 @@ from support.network.netns_lab import Lab, Place, eventually, lab
 from support.network.overlay_hosts import pod_network
 from support.network.proxy_parts import DeadMasters, proxy_on
 from support.objects.policies import create_pod, create_policy, pod, pod_object
-from wherry.agent.policy_gate import PolicyGate
-from wherry.agent.runtime import Sandbox
-from wherry.agent.runtime_config import PodRef
-from wherry.agent.views import Pod
+from wherry.agent.plugins.policy_gate import PolicyGate
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.interface import Sandbox
+from wherry.agent.spec.views import Pod
 from wherry.api import kinds
 from wherry.api.families import family_of
 from wherry.client.fake import FakeApi

@@ -235,8 +235,8 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 
 def _discard(directory: Path) -> None:
     """Remove a data directory, but not the files of volumes that are still mounted in it."""
-    from wherry.agent.mounts import LinuxMounter  # late: `up` stays small while it runs
-    from wherry.agent.storage.built_in import discard
+    from wherry.agent.storage.drivers.built_in import discard
+    from wherry.agent.storage.mounts import LinuxMounter  # late: `up` stays small while it runs
 
     with contextlib.suppress(OSError):
         discard(directory, LinuxMounter())

@@ -2,7 +2,7 @@
 
     pods informer --> PodWorker (one task a pod) <-- runtime events, probe results, timers
                         |
-       snapshot --> sync_pod() --> actions --> Runtime (cri.py: containerd | hollow.py: memory)
+       snapshot --> sync_pod() --> actions --> Runtime (cri/client.py: containerd | hollow/runtime.py: memory)
                  +--> render_status() --> PATCH pods/status
 
 The agent keeps restart counts and back-off in container annotations, and the last objects it saw in

@@ -12,19 +12,18 @@ from typing import Annotated, Literal
 
 import click
 
-from wherry.agent.cri import CriRuntime
-from wherry.agent.fleet import FleetConfig, HollowFleet
-from wherry.agent.isolation.sysctls import parse_allowed
-from wherry.agent.mounts import LinuxMounter
-from wherry.agent.netns import ForgottenNamespaces
-from wherry.agent.node_agent import ANY_ADDRESS, NodeAgent, NodeConfig
-from wherry.agent.node_object import NodeIdentity
-from wherry.agent.registries.node import RegistryFlags
-from wherry.agent.resource_flags import ResourceFlags
-from wherry.agent.runtime_config import CgroupDriver
-from wherry.agent.shims import ForgottenShims
-from wherry.agent.shutdown.graceful import ShutdownFlags
-from wherry.agent.side_task import keep_running
+from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
+from wherry.agent.images.node_registries import RegistryFlags
+from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.resource_flags import ResourceFlags
+from wherry.agent.node.shutdown.graceful import ShutdownFlags
+from wherry.agent.pod.isolation.sysctls import parse_allowed
+from wherry.agent.real_node import ANY_ADDRESS, NodeAgent, NodeConfig
+from wherry.agent.runtime.config import CgroupDriver
+from wherry.agent.runtime.cri.client import CriRuntime
+from wherry.agent.runtime.cri.netns import ForgottenNamespaces
+from wherry.agent.runtime.cri.shims import ForgottenShims
+from wherry.agent.storage.mounts import LinuxMounter
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.api.errors import ConfigError
 from wherry.pki.tls import TlsFiles, server_context
@@ -34,6 +33,7 @@ from wherry.process.flags import PORT, Flag, with_flags
 from wherry.process.memory import collect_regularly
 from wherry.process.reload import CertificateReload
 from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.process.side_task import keep_running
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -18,9 +18,9 @@ from support import virtual_loop
 from support.agent.containerd_host import BUSYBOX, ContainerdHost
 from support.apiserver.http_answer import parse
 from support.pki.certificates import TestPki
-from wherry.agent.cri import CriRuntime
-from wherry.agent.node_agent import NodeAgent, NodeConfig
-from wherry.agent.node_object import NodeIdentity
+from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.real_node import NodeAgent, NodeConfig
+from wherry.agent.runtime.cri.client import CriRuntime
 from wherry.api.errors import NotFoundError, UnavailableError
 from wherry.api.kinds import EVENT, POD, Kind
 from wherry.api.times import format_time

@@ -8,10 +8,10 @@ from typing import Any
 import orjson
 
 from support import virtual_loop
-from wherry.agent.agent import Agent
-from wherry.agent.fleet import FleetConfig, HollowFleet
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.node_object import NodeIdentity
+from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
+from wherry.agent.node.agent import Agent
+from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.api.kinds import EVENT, POD
 from wherry.client.fake import FakeApi
 

@@ -6,7 +6,7 @@ from random import Random
 from typing import Any
 
 from wherry.agent.storage.node_storage import NodeStorage, StorageFlags
-from wherry.agent.tokens import TokenSource
+from wherry.agent.storage.tokens import TokenSource
 from wherry.api.kinds import NODE
 from wherry.api.objects import Node
 from wherry.client.fake import FakeApi

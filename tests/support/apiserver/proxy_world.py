@@ -10,7 +10,7 @@ import uvloop
 
 from support.apiserver.rest_front import RestFront, running
 from support.apiserver.scripted_server import ScriptedServer
-from wherry.agent.streaming import dial
+from wherry.agent.server.streaming import dial
 from wherry.api.errors import StatusError
 from wherry.apiserver.tunnel.agent import AgentAddress, TcpDialer
 from wherry.http import HttpServer, Reply, Request, Response, Upgrade

@@ -5,9 +5,15 @@ from typing import Any
 
 import msgspec
 
-from wherry.agent.runtime import ContainerRecord, ContainerState, RuntimePod, Sandbox, runtime_pod
-from wherry.agent.runtime_config import BACKOFF_ANNOTATION, PodRef
-from wherry.agent.views import Pod
+from wherry.agent.runtime.config import BACKOFF_ANNOTATION, PodRef
+from wherry.agent.runtime.interface import (
+    ContainerRecord,
+    ContainerState,
+    RuntimePod,
+    Sandbox,
+    runtime_pod,
+)
+from wherry.agent.spec.views import Pod
 
 REF = PodRef("ns", "p", "u")
 

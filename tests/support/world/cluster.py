@@ -26,9 +26,9 @@ from support.store.sim import SimDisk
 from support.virtual_loop import VirtualClock, until
 from support.world.net import Door, Life, Network, Process, RemoteApi
 from support.world.store import MemberLink, Streams
-from wherry.agent.fleet import FleetConfig, HollowFleet
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.node_object import NodeIdentity
+from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
+from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.api import kinds
 from wherry.api.errors import StatusError, UnavailableError
 from wherry.apiserver.registry.local_api import LocalApi

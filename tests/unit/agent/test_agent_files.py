@@ -12,11 +12,11 @@ import pytest
 from support import virtual_loop
 from support.agent.node_storage import FakeMounter
 from support.objects.agent import REF, pod
-from wherry.agent.checkpoint import DiskCheckpoint
-from wherry.agent.server import Asked, log_options
-from wherry.agent.status_writer import StatusWriter
-from wherry.agent.streaming import rewritten_head
-from wherry.agent.views import ConfigMap, Secret
+from wherry.agent.pod.checkpoint import DiskCheckpoint
+from wherry.agent.pod.status.writer import StatusWriter
+from wherry.agent.server.routes import Asked, log_options
+from wherry.agent.server.streaming import rewritten_head
+from wherry.agent.spec.views import ConfigMap, Secret
 from wherry.api.errors import BadRequestError, UnavailableError
 from wherry.api.kinds import POD
 from wherry.api.objects import ObjectMeta

@@ -10,13 +10,13 @@ import orjson
 import pytest
 
 from support.agent.node_storage import FakeMounter
-from wherry.agent.checkpoint import DiskCheckpoint
-from wherry.agent.env_file import read_env_file
-from wherry.agent.environment import ContainerConfigError
-from wherry.agent.plan import Rejection
-from wherry.agent.pod_json import decode_pod, pod_json
-from wherry.agent.registries.config import Registries, render
-from wherry.agent.static.manifest import static_pod
+from wherry.agent.images.registries import Registries, render
+from wherry.agent.node.static.manifest import static_pod
+from wherry.agent.pod.checkpoint import DiskCheckpoint
+from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.spec.pod_json import decode_pod, pod_json
+from wherry.agent.storage.env_file import read_env_file
 from wherry.api.errors import ConfigError
 from wherry.process.config_file import parse_config
 

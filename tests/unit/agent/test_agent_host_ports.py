@@ -3,8 +3,8 @@
 import pytest
 
 from support.objects.agent import pod
-from wherry.agent.admission import admit
-from wherry.agent.node_object import NodeIdentity
+from wherry.agent.node.admission import admit
+from wherry.agent.node.objects import NodeIdentity
 
 
 @pytest.mark.parametrize(

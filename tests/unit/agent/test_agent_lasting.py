@@ -15,18 +15,18 @@ from support.agent.hollow_bench import Bench, Json, play
 from support.agent.node_storage import FakeMounter
 from support.objects.agent import phase, pod, ready
 from support.virtual_loop import VirtualClock, run
-from wherry.agent.checkpoint import RETRY_S, DiskCheckpoint
-from wherry.agent.container_actions import PodEvents
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.hollow_images import HollowImages
-from wherry.agent.log_files import rotate
-from wherry.agent.logs import rotated
-from wherry.agent.pod_host import HollowPodHost
-from wherry.agent.pod_volumes import REFRESH_S, PodVolumes
-from wherry.agent.runtime import RuntimeHealth
-from wherry.agent.tokens import TokenSource
-from wherry.agent.views import ConfigMap
-from wherry.agent.volume_views import TokenProjection
+from wherry.agent.pod.actions import PodEvents
+from wherry.agent.pod.checkpoint import RETRY_S, DiskCheckpoint
+from wherry.agent.pod.host import HollowPodHost
+from wherry.agent.pod.volumes import REFRESH_S, PodVolumes
+from wherry.agent.runtime.hollow.images import HollowImages
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.agent.runtime.interface import RuntimeHealth
+from wherry.agent.runtime.log_files import rotate
+from wherry.agent.runtime.logs import rotated
+from wherry.agent.spec.views import ConfigMap
+from wherry.agent.spec.volume_views import TokenProjection
+from wherry.agent.storage.tokens import TokenSource
 from wherry.api.kinds import LEASE, NODE, POD
 from wherry.api.objects import ObjectMeta
 from wherry.api.times import format_time

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from wherry.agent.machine import LinuxMachine
+from wherry.agent.resources.machine import LinuxMachine
 from wherry.host.resolver import ResolvConf
 
 STUB = "nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch example.org\n"

@@ -7,15 +7,31 @@ import msgspec
 import pytest
 
 from support.objects.agent import pod
-from wherry.agent.admission import admit
-from wherry.agent.configure import (
+from wherry.agent.images.puller import pull_policy
+from wherry.agent.node.admission import admit
+from wherry.agent.node.eviction.garbage import ImagePolicy, images_to_remove
+from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.pod.configure import (
     PodSettings,
     container_config,
     dns_settings,
     hosts_file,
     sandbox_config,
 )
-from wherry.agent.environment import (
+from wherry.agent.pod.isolation.security import security
+from wherry.agent.pod.lifecycle.plan import StartContainer
+from wherry.agent.probe.results import ProbeCounter
+from wherry.agent.resources.cgroups.values import (
+    container_resources,
+    cpu_quota_us,
+    cpu_shares,
+    pod_cgroup,
+    qos_class,
+)
+from wherry.agent.resources.machine import Filesystem, Supply, parse_resolv_conf
+from wherry.agent.runtime.config import CgroupDriver, DnsSettings
+from wherry.agent.runtime.interface import Image
+from wherry.agent.spec.environment import (
     ContainerConfigError,
     NodeFacts,
     References,
@@ -25,14 +41,8 @@ from wherry.agent.environment import (
     resource_value,
     service_variables,
 )
-from wherry.agent.garbage import ImagePolicy, images_to_remove
-from wherry.agent.images import pull_policy
-from wherry.agent.isolation.security import security
-from wherry.agent.machine import Filesystem, Supply, parse_resolv_conf
-from wherry.agent.node_object import NodeIdentity
-from wherry.agent.plan import StartContainer
-from wherry.agent.probes import ProbeCounter
-from wherry.agent.projection import (
+from wherry.agent.spec.views import ConfigMap, Container, Secret
+from wherry.agent.storage.projection import (
     MountError,
     Sources,
     VolumeFile,
@@ -40,16 +50,6 @@ from wherry.agent.projection import (
     wanted_objects,
     wanted_tokens,
 )
-from wherry.agent.resources import (
-    container_resources,
-    cpu_quota_us,
-    cpu_shares,
-    pod_cgroup,
-    qos_class,
-)
-from wherry.agent.runtime import Image
-from wherry.agent.runtime_config import CgroupDriver, DnsSettings
-from wherry.agent.views import ConfigMap, Container, Secret
 from wherry.api.objects import Node, Service
 
 CGROUPFS = CgroupDriver.CGROUPFS

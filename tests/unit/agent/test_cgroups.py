@@ -9,11 +9,10 @@ import pytest
 
 from support import virtual_loop
 from support.objects.agent import pod
-from wherry.agent.cgroups import LinuxCgroups
-from wherry.agent.cri_values import Configuration, cgroup_driver, configuration
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.node_cgroups import NodeCgroups
-from wherry.agent.resources import (
+from wherry.agent.resources.cgroups.cgroupfs import LinuxCgroups
+from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
+from wherry.agent.resources.cgroups.systemd import SystemdError
+from wherry.agent.resources.cgroups.values import (
     NodeLimits,
     PodCgroup,
     class_cgroups,
@@ -21,9 +20,10 @@ from wherry.agent.resources import (
     pod_cgroup,
     pod_cgroups,
 )
-from wherry.agent.runtime_config import CgroupDriver
-from wherry.agent.systemd import SystemdError
-from wherry.agent.views import Pod
+from wherry.agent.runtime.config import CgroupDriver
+from wherry.agent.runtime.cri.values import Configuration, cgroup_driver, configuration
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.agent.spec.views import Pod
 from wherry.wire.cri import runtime_pb2 as pb
 
 SYSTEMD, CGROUPFS = CgroupDriver.SYSTEMD, CgroupDriver.CGROUPFS

@@ -10,9 +10,11 @@ from hypothesis import strategies as st
 
 from support import virtual_loop
 from support.objects.agent import REF, exited, has
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.log_files import MOST_LOG_BYTES, LogFiles, LogRotator, rotate
-from wherry.agent.logs import (
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
+from wherry.agent.runtime.log_files import MOST_LOG_BYTES, LogFiles, LogRotator, rotate
+from wherry.agent.runtime.logs import (
     CHUNK,
     LogOptions,
     parse_record,
@@ -22,8 +24,6 @@ from wherry.agent.logs import (
     tail_of_log,
     tail_offset,
 )
-from wherry.agent.runtime import ContainerRecord, ContainerState, RuntimePod
-from wherry.agent.runtime_config import PodRef
 from wherry.api.errors import UnavailableError
 
 

@@ -7,8 +7,8 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from support.controllers.default_rights import user_named
 from support.objects.claims import DRIVER, devices
-from wherry.agent.dra.drivers import WIPE_AFTER_S, Drivers
-from wherry.agent.plugin_watcher import Plugin
+from wherry.agent.plugins.watcher import Plugin
+from wherry.agent.resources.dra.drivers import WIPE_AFTER_S, Drivers
 from wherry.api.kinds import RESOURCE_SLICE
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.client.plugin import PluginError

@@ -10,15 +10,15 @@ import pytest
 
 from support import virtual_loop
 from support.objects.agent import pod, running
-from wherry.agent.eviction.evictor import Evictor
-from wherry.agent.eviction.thresholds import Pressure
-from wherry.agent.eviction.victims import has_storage_limit, over_limit, rank, refusal
-from wherry.agent.fleet import FleetConfig, HollowFleet
-from wherry.agent.garbage import GarbageCollector
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.machine import Filesystem, Supply
-from wherry.agent.node_object import NodeIdentity
-from wherry.agent.resource_flags import ResourceFlags
+from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
+from wherry.agent.node.eviction.evictor import Evictor
+from wherry.agent.node.eviction.garbage import GarbageCollector
+from wherry.agent.node.eviction.thresholds import Pressure
+from wherry.agent.node.eviction.victims import has_storage_limit, over_limit, rank, refusal
+from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.node.resource_flags import ResourceFlags
+from wherry.agent.resources.machine import Filesystem, Supply
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.stats.inspector import Inspector
 from wherry.agent.stats.model import CgroupStats, Files, PodStats, RunningContainer, Space
 from wherry.api.kinds import POD

@@ -11,9 +11,9 @@ import pytest
 from support import virtual_loop
 from support.agent.hollow_bench import Bench, Json, container, play
 from support.objects.agent import phase, ready
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.runtime import RuntimeRefusedError, RuntimeVersion
-from wherry.agent.runtime_config import SandboxConfig
+from wherry.agent.runtime.config import SandboxConfig
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.agent.runtime.interface import RuntimeRefusedError, RuntimeVersion
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import LEASE, NODE, POD
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from wherry.agent.hollow_life import EXIT_CODE, OOM, RUN_SECONDS, life_of, seconds
-from wherry.agent.runtime import RuntimeRefusedError
+from wherry.agent.runtime.hollow.life import EXIT_CODE, OOM, RUN_SECONDS, life_of, seconds
+from wherry.agent.runtime.interface import RuntimeRefusedError
 
 LIVES: list[tuple[dict[str, str], tuple[float, int, str] | None]] = [
     ({}, None),

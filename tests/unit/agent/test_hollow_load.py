@@ -3,10 +3,10 @@
 import pytest
 
 from support.virtual_loop import VirtualClock, run
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.hollow_load import LOAD, SharedLoad, load_of
-from wherry.agent.runtime import RuntimeRefusedError
-from wherry.agent.runtime_config import ContainerConfig, PodRef, SandboxConfig
+from wherry.agent.runtime.config import ContainerConfig, PodRef, SandboxConfig
+from wherry.agent.runtime.hollow.load import LOAD, SharedLoad, load_of
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.agent.runtime.interface import RuntimeRefusedError
 
 
 def test_pods_of_two_nodes_share_their_load() -> None:

@@ -3,16 +3,16 @@
 import pytest
 
 from support.objects.agent import pod
-from wherry.agent.admission import admit
-from wherry.agent.configure import PodSettings, container_config, sandbox_config
-from wherry.agent.cri_requests import container_message, sandbox_message
-from wherry.agent.isolation.plugin import isolated
-from wherry.agent.isolation.security import apparmor_profile
-from wherry.agent.isolation.sysctls import parse_allowed, why_forbidden
-from wherry.agent.node_object import NodeIdentity
-from wherry.agent.plan import StartContainer
-from wherry.agent.runtime import Image
-from wherry.agent.runtime_config import ROOT_ID_ANNOTATION, CgroupDriver, Mount
+from wherry.agent.node.admission import admit
+from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.pod.configure import PodSettings, container_config, sandbox_config
+from wherry.agent.pod.isolation.plugin import isolated
+from wherry.agent.pod.isolation.security import apparmor_profile
+from wherry.agent.pod.isolation.sysctls import parse_allowed, why_forbidden
+from wherry.agent.pod.lifecycle.plan import StartContainer
+from wherry.agent.runtime.config import ROOT_ID_ANNOTATION, CgroupDriver, Mount
+from wherry.agent.runtime.cri.requests import container_message, sandbox_message
+from wherry.agent.runtime.interface import Image
 from wherry.api.errors import ConfigError
 from wherry.wire.cri import runtime_pb2 as pb
 

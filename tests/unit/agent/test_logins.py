@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from wherry.agent.registries.logins import logins
+from wherry.agent.images.logins import logins
 
 
 def secret(**auths: dict[str, str]) -> dict[str, str]:

@@ -7,12 +7,10 @@ from typing import Any
 import pytest
 
 from support.objects.agent import pod
-from wherry.agent.allocatable import quantities
-from wherry.agent.cgroups import LinuxCgroups
-from wherry.agent.environment import NodeFacts, resource_value
-from wherry.agent.machine import HollowMachine, hugepages
-from wherry.agent.resource_flags import ResourceFlags
-from wherry.agent.resources import (
+from wherry.agent.node.resource_flags import ResourceFlags
+from wherry.agent.resources.allocatable import quantities
+from wherry.agent.resources.cgroups.cgroupfs import LinuxCgroups
+from wherry.agent.resources.cgroups.values import (
     NodeLimits,
     PodCgroup,
     class_cgroups,
@@ -20,7 +18,9 @@ from wherry.agent.resources import (
     oom_score_adj,
     pod_cgroup,
 )
-from wherry.agent.runtime_config import CgroupDriver
+from wherry.agent.resources.machine import HollowMachine, hugepages
+from wherry.agent.runtime.config import CgroupDriver
+from wherry.agent.spec.environment import NodeFacts, resource_value
 from wherry.agent.stats.kernel import KernelCounters
 from wherry.agent.stats.model import CgroupStats
 from wherry.api.errors import ConfigError

@@ -10,15 +10,15 @@ import pytest
 from support.agent.hollow_bench import Bench, container, play
 from support.objects.agent import phase, ready
 from support.virtual_loop import until
-from wherry.agent.cri_calls import exit_shown
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.probe_runner import LinuxProbeRunner
-from wherry.agent.probes import ProbeResult
-from wherry.agent.runtime import ExecResult
-from wherry.agent.shutdown.graceful import GracefulShutdown, ShutdownFlags
-from wherry.agent.side_task import keep_running
+from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
+from wherry.agent.probe.results import ProbeResult
+from wherry.agent.probe.runner import LinuxProbeRunner
+from wherry.agent.runtime.cri.calls import exit_shown
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
+from wherry.agent.runtime.interface import ExecResult
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import NODE, POD, RUNTIME_CLASS
+from wherry.process.side_task import keep_running
 from wherry.wire.cri import runtime_pb2 as pb
 
 
@@ -289,7 +289,7 @@ def test_an_exit_during_the_start_is_passed_on_when_the_cri_shows_it() -> None:
 
 
 def test_a_side_task_that_fails_is_started_again(monkeypatch, caplog) -> None:
-    monkeypatch.setattr("wherry.agent.side_task.RESTART_S", 0)
+    monkeypatch.setattr("wherry.process.side_task.RESTART_S", 0)
     run = AsyncMock(side_effect=[KeyError("spec"), None])
     asyncio.run(keep_running(run))
     assert run.await_count == 2

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from support.objects.agent import exited, has, pod, running, sandbox
-from wherry.agent.plan import (
+from wherry.agent.pod.lifecycle.plan import (
     Failure,
     KillContainer,
     Plan,
@@ -15,14 +15,20 @@ from wherry.agent.plan import (
     Snapshot,
     StartContainer,
 )
-from wherry.agent.resize import RESOURCES_ANNOTATION, NodeSize, promised, resize_key, written
-from wherry.agent.resize_plan import DEFERRED_S
-from wherry.agent.runtime import ContainerRecord, ContainerState, ContainerStats
-from wherry.agent.runtime_config import BACKOFF_ANNOTATION, PodRef
-from wherry.agent.status import Observed, render_status
-from wherry.agent.sync import sync_pod
-from wherry.agent.usage import Sample, usage
-from wherry.agent.views import Container, Pod
+from wherry.agent.pod.lifecycle.resize import (
+    RESOURCES_ANNOTATION,
+    NodeSize,
+    promised,
+    resize_key,
+    written,
+)
+from wherry.agent.pod.lifecycle.resize_plan import DEFERRED_S
+from wherry.agent.pod.lifecycle.sync import sync_pod
+from wherry.agent.pod.status.render import Observed, render_status
+from wherry.agent.runtime.config import BACKOFF_ANNOTATION, PodRef
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState, ContainerStats
+from wherry.agent.spec.views import Container, Pod
+from wherry.agent.stats.usage import Sample, usage
 
 SMALL = {"requests": {"cpu": "100m", "memory": "32Mi"}, "limits": {"memory": "64Mi"}}
 BIG = {"requests": {"cpu": "200m", "memory": "32Mi"}, "limits": {"memory": "64Mi"}}

@@ -7,10 +7,10 @@ import msgspec
 import pytest
 
 from support.objects.agent import exited, has, pod, running, sandbox
-from wherry.agent.plan import Failure, Rejection, Snapshot
-from wherry.agent.runtime import RuntimePod
-from wherry.agent.status import Observed, render_status
-from wherry.agent.views import Pod, PodStatus
+from wherry.agent.pod.lifecycle.plan import Failure, Rejection, Snapshot
+from wherry.agent.pod.status.render import Observed, render_status
+from wherry.agent.runtime.interface import RuntimePod
+from wherry.agent.spec.views import Pod, PodStatus
 
 NOW = 1_790_000_000.0
 INIT = [{"name": "i", "image": "i:1"}]

@@ -5,13 +5,13 @@ import asyncio
 import pytest
 
 from support.virtual_loop import VirtualClock, run
-from wherry.agent.container_actions import PodEvents
-from wherry.agent.pod_host import HollowPodHost
-from wherry.agent.pod_volumes import REFRESH_S, PodVolumes
-from wherry.agent.projection import MountError
-from wherry.agent.runtime import Sandbox
-from wherry.agent.runtime_config import PodRef
-from wherry.agent.views import Pod
+from wherry.agent.pod.actions import PodEvents
+from wherry.agent.pod.host import HollowPodHost
+from wherry.agent.pod.volumes import REFRESH_S, PodVolumes
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.interface import Sandbox
+from wherry.agent.spec.views import Pod
+from wherry.agent.storage.projection import MountError
 
 POD = Pod()
 REF = PodRef("default", "p", "u")

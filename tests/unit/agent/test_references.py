@@ -4,9 +4,9 @@ import asyncio
 from random import Random
 
 from support.virtual_loop import VirtualClock, run
-from wherry.agent.checkpoint import NoCheckpoint
-from wherry.agent.projection import Wanted
-from wherry.agent.references import ReferenceCache
+from wherry.agent.pod.checkpoint import NoCheckpoint
+from wherry.agent.pod.references import ReferenceCache
+from wherry.agent.storage.projection import Wanted
 from wherry.client.fake import FakeApi
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 from random import Random
 
 from support import virtual_loop
-from wherry.agent.hollow import HollowRuntime
-from wherry.agent.registries.node import NodeRegistries, RegistryFlags
+from wherry.agent.images.node_registries import NodeRegistries, RegistryFlags
+from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.api.kinds import SECRET
 from wherry.client.fake import FakeApi
 

@@ -4,7 +4,7 @@ import contextlib
 import signal
 import subprocess
 
-from wherry.agent.shims import ForgottenShims
+from wherry.agent.runtime.cri.shims import ForgottenShims
 
 
 def test_only_an_idle_shim_of_a_sandbox_that_is_gone_is_ended(tmp_path):

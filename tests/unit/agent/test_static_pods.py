@@ -9,9 +9,9 @@ from random import Random
 import pytest
 
 from support.agent.hollow_bench import Bench, play
-from wherry.agent.static.mirror import MirrorPods
-from wherry.agent.static.pods import POLL_S, StaticPods
-from wherry.agent.views import Pod
+from wherry.agent.node.static.mirror import MirrorPods
+from wherry.agent.node.static.pods import POLL_S, StaticPods
+from wherry.agent.spec.views import Pod
 from wherry.api.kinds import EVENT, POD
 from wherry.client.informer import Informer
 

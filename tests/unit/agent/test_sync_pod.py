@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from support.objects.agent import REF, exited, has, pod, running, sandbox
-from wherry.agent.plan import (
+from wherry.agent.pod.lifecycle.plan import (
     Action,
     Failure,
     KillContainer,
@@ -23,14 +23,14 @@ from wherry.agent.plan import (
     StartContainer,
     StopSandbox,
 )
-from wherry.agent.pod_state import initialized
-from wherry.agent.runtime import ContainerRecord, ContainerState, RuntimePod, Sandbox
-from wherry.agent.runtime_config import BACKOFF_ANNOTATION, IMAGE_ANNOTATION
-from wherry.agent.status import Observed, render_status
-from wherry.agent.sync import (
+from wherry.agent.pod.lifecycle.state import initialized
+from wherry.agent.pod.lifecycle.sync import (
     sync_pod,
 )
-from wherry.agent.views import Pod
+from wherry.agent.pod.status.render import Observed, render_status
+from wherry.agent.runtime.config import BACKOFF_ANNOTATION, IMAGE_ANNOTATION
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, Sandbox
+from wherry.agent.spec.views import Pod
 
 NOW = 200.0
 INIT = [{"name": "i1", "image": "i:1"}, {"name": "i2", "image": "i:1"}]

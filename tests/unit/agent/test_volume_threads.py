@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from wherry.agent.projection import MountError
+from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.threads import VolumeThreads
 
 DEAD, OTHER = Path("/mnt/nas"), Path("/mnt/disk")

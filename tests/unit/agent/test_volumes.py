@@ -13,15 +13,15 @@ import pytest
 
 from support.agent.node_storage import FakeMounter, node_storage
 from support.objects.agent import pod, running
-from wherry.agent.environment import ContainerConfigError
-from wherry.agent.projection import MountError, VolumeFile
-from wherry.agent.runtime import HandlerFeatures, Image, RuntimeFeatures
-from wherry.agent.runtime_config import ContainerConfig, Mount, Security
+from wherry.agent.runtime.config import ContainerConfig, Mount, Security
+from wherry.agent.runtime.interface import HandlerFeatures, Image, RuntimeFeatures
+from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage import tree
-from wherry.agent.storage.local_path import LocalPathDirectories
+from wherry.agent.storage.drivers.local_path import LocalPathDirectories
+from wherry.agent.storage.projection import MountError, VolumeFile
 from wherry.agent.storage.runtime_mounts import for_runtime, mount_annotations, mount_statuses
-from wherry.agent.views import Container, Pod
-from wherry.agent.volumes import Volumes
+from wherry.agent.storage.volumes import Volumes
 from wherry.api import kinds, local_path
 from wherry.api.objects.storage import PROVISIONED_BY, PersistentVolume
 from wherry.client.fake import FakeApi

@@ -8,8 +8,8 @@ import orjson
 import pytest
 
 from support.apiserver.registry_world import ADMIN, World, in_world
-from wherry.agent.runtime_config import PodRef
-from wherry.agent.status_writer import StatusWriter
+from wherry.agent.pod.status.writer import StatusWriter
+from wherry.agent.runtime.config import PodRef
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError, StatusError, is_of_another
 from wherry.api.kinds import Kind

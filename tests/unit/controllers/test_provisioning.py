@@ -15,8 +15,8 @@ from support.apiserver.registry_world import World, in_world
 from support.controllers.storage_story import CLAIM, VOLUME, Json, Masters, claim_spec, masters
 from support.objects.agent import ready
 from support.objects.claims import volume as volume_manifest
-from wherry.agent.fleet import FleetConfig, HollowFleet
-from wherry.agent.node_object import NodeIdentity
+from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
+from wherry.agent.node.objects import NodeIdentity
 from wherry.api import local_path
 from wherry.api.kinds import NODE, POD, SECRET, STORAGE_CLASS, VOLUME_ATTACHMENT
 from wherry.api.objects import ObjectMeta

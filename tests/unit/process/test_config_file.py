@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from wherry.agent.registries.config import Registries
+from wherry.agent.images.registries import Registries
 from wherry.api.errors import ConfigError
 from wherry.apiserver.admission.config import AdmissionFlags
 from wherry.apiserver.audit.policy import Policy

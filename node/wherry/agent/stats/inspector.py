@@ -7,11 +7,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from wherry.agent.configure import pod_ref
-from wherry.agent.log_files import LogFiles
-from wherry.agent.machine import Filesystem, filesystem
-from wherry.agent.resources import cgroup_of_class, driver_path, pod_cgroup
-from wherry.agent.runtime import ContainerState, ContainerStats, Runtime, RuntimePod
+from wherry.agent.pod.configure import pod_ref
+from wherry.agent.resources.cgroups.values import cgroup_of_class, driver_path, pod_cgroup
+from wherry.agent.resources.machine import Filesystem, filesystem
+from wherry.agent.runtime.interface import ContainerState, ContainerStats, Runtime, RuntimePod
+from wherry.agent.runtime.log_files import LogFiles
+from wherry.agent.spec.views import Pod
 from wherry.agent.stats.kernel import KernelCounters, interfaces
 from wherry.agent.stats.model import (
     CgroupStats,
@@ -21,9 +22,8 @@ from wherry.agent.stats.model import (
     RunningContainer,
     Space,
 )
-from wherry.agent.storage.driver import VolumeUsage
+from wherry.agent.storage.interface import VolumeUsage
 from wherry.agent.storage.tree import measure
-from wherry.agent.views import Pod
 from wherry.api.clock import Clock
 
 Placed = tuple[Pod, RuntimePod]

@@ -6,7 +6,7 @@ A container may end between two reads, and a machine may lack a controller: what
 from pathlib import Path
 from typing import Final
 
-from wherry.agent.machine import read_text
+from wherry.agent.resources.machine import read_text
 from wherry.agent.stats.model import CgroupStats, Interface, Traffic
 
 _UNLIMITED: Final = 1 << 62

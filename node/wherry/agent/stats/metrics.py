@@ -5,13 +5,13 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from prometheus_client import Metric, generate_latest
 
-from wherry.agent.resources import PERIOD_US
-from wherry.agent.runtime import ContainerState, RuntimePod
-from wherry.agent.runtime_config import PodRef
+from wherry.agent.resources.cgroups.values import PERIOD_US
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.interface import ContainerState, RuntimePod
 from wherry.agent.stats.model import CgroupStats, Interface
 from wherry.agent.stats.probes import ProbeCounts
 from wherry.agent.stats.summary import NodeStats
-from wherry.agent.storage.driver import VolumeUsage
+from wherry.agent.storage.interface import VolumeUsage
 
 Labels = Mapping[str, str]
 

@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from wherry.agent.runtime import ContainerRecord
-from wherry.agent.storage.driver import VolumeUsage
-from wherry.agent.views import Pod
+from wherry.agent.runtime.interface import ContainerRecord
+from wherry.agent.spec.views import Pod
+from wherry.agent.storage.interface import VolumeUsage
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,1 +1,1 @@
-"""Volume drivers, one for each kind of volume; `wherry.agent.volumes` chooses among them."""
+"""Volume drivers, one for each kind of volume; `wherry.agent.storage.volumes` chooses among them."""

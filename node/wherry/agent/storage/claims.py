@@ -11,9 +11,9 @@ from pathlib import Path
 
 import msgspec
 
-from wherry.agent.projection import MountError
-from wherry.agent.views import Pod
-from wherry.agent.volume_views import Volume
+from wherry.agent.spec.views import Pod
+from wherry.agent.spec.volume_views import Volume
+from wherry.agent.storage.projection import MountError
 from wherry.api.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from wherry.api.objects import Decoder, Meta
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim

@@ -7,29 +7,29 @@ from pathlib import Path
 from random import Random
 from typing import Annotated
 
-from wherry.agent.configure import pod_ref
-from wherry.agent.container_actions import Event, PodEvents
-from wherry.agent.mounts import Mounter
-from wherry.agent.plugin_watcher import PluginHandler, PluginWatcher
-from wherry.agent.pod_plugin import ContainerEdits, PodPlugin
-from wherry.agent.projection import MountError
-from wherry.agent.runtime_config import PodRef
-from wherry.agent.side_task import keep_running
+from wherry.agent.plugins.interface import ContainerEdits, PodPlugin
+from wherry.agent.plugins.watcher import PluginHandler, PluginWatcher
+from wherry.agent.pod.actions import Event, PodEvents
+from wherry.agent.pod.configure import pod_ref
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.csi.driver import CSIVolumes
-from wherry.agent.storage.driver import VolumeDriver
-from wherry.agent.storage.empty_dir import EmptyDirDriver
-from wherry.agent.storage.host_path import HostPathDriver
-from wherry.agent.storage.local import LocalDriver
-from wherry.agent.storage.local_path import LocalPathDirectories, Reclaimer
-from wherry.agent.storage.nfs import NFSDriver
-from wherry.agent.storage.projected import ProjectedDriver
+from wherry.agent.storage.drivers.empty_dir import EmptyDirDriver
+from wherry.agent.storage.drivers.host_path import HostPathDriver
+from wherry.agent.storage.drivers.local import LocalDriver
+from wherry.agent.storage.drivers.local_path import LocalPathDirectories, Reclaimer
+from wherry.agent.storage.drivers.nfs import NFSDriver
+from wherry.agent.storage.drivers.projected import ProjectedDriver
+from wherry.agent.storage.interface import VolumeDriver
+from wherry.agent.storage.mounts import Mounter
+from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.threads import VolumeThreads
-from wherry.agent.tokens import TokenSource
-from wherry.agent.views import Container, Pod
-from wherry.agent.volumes import Volumes
+from wherry.agent.storage.tokens import TokenSource
+from wherry.agent.storage.volumes import Volumes
 from wherry.api.objects import Node
 from wherry.client.api import Api
 from wherry.client.informer import Informer
+from wherry.process.side_task import keep_running
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

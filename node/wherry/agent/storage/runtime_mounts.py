@@ -6,10 +6,10 @@ from typing import Final
 
 import msgspec
 
-from wherry.agent.environment import ContainerConfigError
-from wherry.agent.runtime import ContainerRecord, Image, RuntimeFeatures
-from wherry.agent.runtime_config import Mount
-from wherry.agent.views import Container, Pod, VolumeMount
+from wherry.agent.runtime.config import Mount
+from wherry.agent.runtime.interface import ContainerRecord, Image, RuntimeFeatures
+from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.spec.views import Container, Pod, VolumeMount
 
 _RECURSIVE: Final = "wherry.io/recursive-read-only"
 

@@ -10,9 +10,9 @@ import os
 import stat
 from pathlib import Path
 
-from wherry.agent.mounts import Mounter
-from wherry.agent.projection import MountError
-from wherry.agent.storage.built_in import discard
+from wherry.agent.storage.drivers.built_in import discard
+from wherry.agent.storage.mounts import Mounter
+from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.tree import path_of, pinned
 
 

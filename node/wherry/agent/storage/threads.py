@@ -23,7 +23,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, ParamSpec, TypeVar
 
-from wherry.agent.projection import MountError
+from wherry.agent.storage.projection import MountError
 
 BLOCKED_S: Final = 10.0
 P = ParamSpec("P")

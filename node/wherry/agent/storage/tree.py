@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from wherry.agent.storage.driver import VolumeUsage
+from wherry.agent.storage.interface import VolumeUsage
 from wherry.agent.storage.threads import report_progress
 from wherry.process.files import sync_directory
 

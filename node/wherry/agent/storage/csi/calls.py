@@ -6,11 +6,11 @@ from typing import Final
 import msgspec
 import orjson
 
+from wherry.agent.spec.volume_views import TokenProjection
 from wherry.agent.storage.csi.plugins import NodePlugin
 from wherry.agent.storage.csi.record import Record, access_modes, volume_context
-from wherry.agent.storage.driver import Request, VolumeUsage
-from wherry.agent.tokens import TokenSource
-from wherry.agent.volume_views import TokenProjection
+from wherry.agent.storage.interface import Request, VolumeUsage
+from wherry.agent.storage.tokens import TokenSource
 from wherry.api.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, SECRET
 from wherry.api.objects.storage import (
     PersistentVolume,

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import orjson
 
-from wherry.agent.plugin_watcher import Plugin
+from wherry.agent.plugins.watcher import Plugin
 from wherry.api.errors import NotFoundError, StatusError, UnavailableError
 from wherry.api.kinds import CSI_NODE, NODE
 from wherry.api.objects import Node

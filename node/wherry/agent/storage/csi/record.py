@@ -8,9 +8,9 @@ from pathlib import Path
 
 import msgspec
 
-from wherry.agent.projection import MountError
-from wherry.agent.storage.driver import Request
-from wherry.agent.volume_views import InlineCSISource
+from wherry.agent.spec.volume_views import InlineCSISource
+from wherry.agent.storage.interface import Request
+from wherry.agent.storage.projection import MountError
 from wherry.api.objects.csi import CSIDriverSpec
 from wherry.api.objects.storage import CSISource, SecretReference
 

@@ -1,0 +1,1 @@
+"""Pulls images, with the node's registry mirrors and logins."""

@@ -1,0 +1,117 @@
+"""Credential provider plugins: programs that print short-lived logins, as those of ECR and GCR do.
+
+Configuration, request and response are the kubelet's, so its plugins work unchanged.
+"""
+
+import asyncio
+import os
+import re
+from pathlib import Path
+from typing import Any, Final, Literal
+
+import msgspec
+
+from wherry.agent.images.logins import Login, matches, select, split_image
+from wherry.agent.runtime.interface import ImageAuth
+from wherry.agent.spec.views import EnvVar
+from wherry.api.clock import Clock
+from wherry.api.duration import parse_duration
+from wherry.api.errors import ConfigError, UnavailableError
+from wherry.api.objects import View
+from wherry.host.program import output_of
+from wherry.process.config_file import Warn, parse_config
+
+TIMEOUT_S: Final = 60.0
+_VERSION: Final = re.compile(r"credentialprovider\.kubelet\.k8s\.io/v1(alpha1|beta1)?")
+
+
+class _Entry(View, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    name: str
+    match_images: list[str]
+    default_cache_duration: str
+    api_version: str
+    args: tuple[str, ...] = ()
+    env: tuple[EnvVar, ...] = ()
+    token_attributes: dict[str, Any] | None = None
+
+    def __post_init__(self) -> None:
+        parse_duration(self.default_cache_duration)
+        if "/" in self.name:
+            raise ValueError("provider name cannot contain '/'")
+        if not _VERSION.fullmatch(self.api_version):
+            raise ValueError(f'unsupported apiVersion "{self.api_version}"')
+        if self.token_attributes is not None:
+            raise ValueError("tokenAttributes are not supported: plugins get no tokens of pods")
+
+
+class _Config(View, frozen=True, kw_only=True):
+    kind: Literal["CredentialProviderConfig"]
+    providers: list[_Entry]
+
+
+class _Response(View, frozen=True, kw_only=True):
+    kind: Literal["CredentialProviderResponse"]
+    cache_key_type: Literal["Image", "Registry", "Global"]
+    cache_duration: str | None = None
+    auth: dict[str, Login] | None = None
+
+
+class Provider:
+    """One plugin, and its answers until they expire."""
+
+    def __init__(self, entry: _Entry, directory: Path, clock: Clock) -> None:
+        self._path = directory.absolute() / entry.name
+        if not (self._path.is_file() and os.access(self._path, os.X_OK)):
+            raise ConfigError(f"plugin binary executable {self._path} did not exist")
+        self._entry = entry
+        self._clock = clock
+        self._asking = asyncio.Lock()  # the pods of one Deployment share an answer
+        self._cache: dict[str, tuple[float, dict[str, Login]]] = {}
+
+    async def logins(self, image: str) -> list[ImageAuth]:
+        """Return the logins for an image.
+
+        Raises:
+            UnavailableError: the plugin failed.
+        """
+        if not any(matches(pattern, image) for pattern in self._entry.match_images):
+            return []
+        try:
+            async with self._asking:
+                return select(await self._answer(*split_image(image)), image)
+        except (ValueError, msgspec.MsgspecError) as error:
+            raise UnavailableError(f"the response of {self._path} is invalid: {error}") from error
+
+    async def _answer(self, registry: str, path: str) -> dict[str, Login]:
+        entry, now = self._entry, self._clock.monotonic()
+        keys = {"Image": f"{registry}/{path}", "Registry": registry, "Global": ""}
+        self._cache = {key: kept for key, kept in self._cache.items() if kept[0] > now}
+        for key in keys.values():
+            if key in self._cache:
+                return self._cache[key][1]
+        request = {
+            "kind": "CredentialProviderRequest",
+            "apiVersion": entry.api_version,
+            "image": keys["Image"],
+        }
+        command, env = (str(self._path), *entry.args), {v.name: v.value for v in entry.env}
+        output = await output_of(command, TIMEOUT_S, msgspec.json.encode(request), env)
+        response = msgspec.json.decode(output, type=_Response)
+        until = now + parse_duration(response.cache_duration or entry.default_cache_duration)
+        self._cache[keys[response.cache_key_type]] = until, response.auth or {}
+        return response.auth or {}
+
+
+def load_providers(
+    config: Path, directory: Path, clock: Clock, warn: Warn | None = None
+) -> list[Provider]:
+    """Read a CredentialProviderConfig; `warn` is told of each repeated key.
+
+    Raises:
+        ConfigError: it is invalid, or a plugin is not in `directory`.
+    """
+    try:
+        entries = parse_config(config.read_bytes(), _Config, warn).providers
+        return [Provider(entry, directory, clock) for entry in entries]
+    except (OSError, ValueError, ConfigError) as error:
+        raise ConfigError(f"{config}: {error}") from error

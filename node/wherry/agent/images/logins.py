@@ -1,0 +1,108 @@
+"""Picks the logins for an image's registry from a Docker configuration. Pure.
+
+A login names a registry as `docker login` writes it: `registry.example.com`, with a scheme, a port,
+a path (`https://index.docker.io/v1/`), or a pattern (`*.example.com`). It counts where every part of the
+host fits and its path begins the image's; the longest path goes first. Source: the kubelet's
+`credentialprovider` package.
+"""
+
+import base64
+import json
+import logging
+from collections.abc import Mapping
+from fnmatch import fnmatchcase
+from typing import Final
+
+import msgspec
+
+from wherry.agent.runtime.interface import ImageAuth
+
+log = logging.getLogger(__name__)
+HUB: Final = "docker.io"
+_HUB_NAMES: Final = ("index.docker.io", "registry-1.docker.io", "registry.hub.docker.com")
+_API_PATHS: Final = ("v1", "v2")
+
+
+class Login(msgspec.Struct):
+    """One entry, as `docker login` writes it."""
+
+    username: str = ""
+    password: str = ""
+    auth: str = ""
+    identitytoken: str = ""
+
+
+class _Config(msgspec.Struct):
+    auths: dict[str, Login] = {}
+
+
+def logins(data: Mapping[str, str], image: str) -> list[ImageAuth]:
+    """Return the logins for the image in a Secret of type dockerconfigjson or dockercfg."""
+    raw = data.get(".dockerconfigjson") or data.get(".dockercfg")
+    old = ".dockerconfigjson" not in data
+    return config_logins(base64.b64decode(raw), image, old=old) if raw else []
+
+
+def config_logins(text: bytes, image: str, *, old: bool = False) -> list[ImageAuth]:
+    """Return the logins for the image in a config.json, or in the `old` .dockercfg."""
+    try:
+        content = json.loads(text)  # which, unlike msgspec, takes a byte-order mark
+        return select(msgspec.convert({"auths": content} if old else content, _Config).auths, image)
+    except (ValueError, RecursionError, msgspec.MsgspecError) as error:
+        log.warning("a Docker configuration cannot be read and is not used: %s", error)
+        return []
+
+
+def select(entries: Mapping[str, Login], image: str) -> list[ImageAuth]:
+    """Return the logins for the image, the most specific first."""
+    fitting = [server for server in entries if matches(server, image)]
+    fitting.sort(key=lambda server: ("*" in server, -len(_split(server)[1])))
+    chosen = [entries[server] for server in fitting]
+    return [login(e.username, e.password, e.auth, e.identitytoken) for e in chosen]
+
+
+def split_image(image: str) -> tuple[str, str]:
+    """Return registry and repository: `nginx:1` is `docker.io` and `library/nginx`."""
+    first, _, rest = image.partition("/")
+    named = bool(rest) and ("." in first or ":" in first or first == "localhost")
+    host, path = (first, rest) if named else (HUB, image)
+    path = path.partition("@")[0].partition(":")[0]
+    if host != HUB and host not in _HUB_NAMES:
+        return host, path
+    return HUB, path if "/" in path else f"library/{path}"
+
+
+def matches(server: str, image: str) -> bool:
+    """Tell whether a login's registry is the image's."""
+    host, path = split_image(image)
+    wanted, prefix = _split(server)
+    if not path.startswith(prefix):
+        return False
+    name, _, port = host.partition(":")
+    wanted_name, _, wanted_port = wanted.partition(":")
+    parts, patterns = name.split("."), wanted_name.split(".")
+    return (
+        port == wanted_port
+        and len(parts) == len(patterns)
+        and all(map(fnmatchcase, parts, patterns))
+    )
+
+
+def _split(server: str) -> tuple[str, str]:
+    """Return host and path of a login's registry."""
+    host, _, path = server.partition("://")[2 if "://" in server else 0].partition("/")
+    first, _, rest = path.partition("/")
+    return HUB if host in _HUB_NAMES else host, rest if first in _API_PATHS else path
+
+
+def login(username: str, password: str, auth: str, identity_token: str = "") -> ImageAuth:
+    """Return a login; `auth`, USER:PASSWORD in base64, goes before the two single fields.
+
+    Raises:
+        ValueError: `auth` is not that.
+    """
+    if auth:
+        username, colon, password = base64.b64decode(f"{auth}==").decode().partition(":")
+        if not colon:
+            raise ValueError("auth must be formatted as base64(username:password)")
+    return ImageAuth(username, password, identity_token)

@@ -1,0 +1,143 @@
+"""registries.yaml as k3s has it, and the files that tell containerd the same. Pure."""
+
+import json
+import re
+from collections.abc import Callable
+from typing import Final
+from urllib.parse import urlsplit
+
+import msgspec
+
+from wherry.agent.images.logins import HUB, login, split_image
+from wherry.agent.runtime.interface import ImageAuth
+
+HEADER: Final = b"# Written by wherry agent from registries.yaml.\n"
+HOSTS_FILE: Final = "hosts.toml"
+TLS_PREFIX: Final = "wherry-"
+_HOST: Final = re.compile(r"(?:[A-Za-z0-9][-A-Za-z0-9.]*|\[[0-9A-Fa-f:]+\])(?::[0-9]{1,5})?")
+_HUB_SERVER: Final = "registry-1.docker.io"
+
+
+class _Strict(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    pass
+
+
+class Mirror(_Strict, frozen=True):
+    """The URLs that are asked in turn, before the registry itself."""
+
+    endpoint: list[str] = []
+    rewrite: dict[str, str] = {}
+
+    def __post_init__(self) -> None:
+        if self.rewrite:
+            raise ValueError(
+                "rewrite needs the containerd of k3s; give the endpoint a path instead"
+            )
+        for url in self.urls:
+            parts = urlsplit(url)
+            if parts.scheme not in ("http", "https") or not _HOST.fullmatch(parts.netloc):
+                raise ValueError("an endpoint must be http[s]://HOST[:PORT][/PATH]")
+
+    @property
+    def urls(self) -> list[str]:
+        """Return the endpoints, each once and with a scheme."""
+        return list(dict.fromkeys(e if "://" in e else f"https://{e}" for e in self.endpoint))
+
+
+class Auth(_Strict, frozen=True):
+    """A login; `auth` is USER:PASSWORD in base64."""
+
+    username: str = ""
+    password: str = ""
+    auth: str = ""
+    identity_token: str = ""
+
+    def __post_init__(self) -> None:
+        self.at("")
+
+    def at(self, server: str) -> ImageAuth:
+        """Return the login for one server only."""
+        plain = login(self.username, self.password, self.auth)
+        return ImageAuth(plain.username, plain.password, self.identity_token, f"https://{server}")
+
+
+class Tls(_Strict, frozen=True):
+    """A private authority, and a client certificate."""
+
+    ca_file: str = ""
+    cert_file: str = ""
+    key_file: str = ""
+    insecure_skip_verify: bool = False
+
+    def __post_init__(self) -> None:
+        if bool(self.cert_file) != bool(self.key_file):
+            raise ValueError("cert_file and key_file need each other")
+
+
+class HostConfig(_Strict, frozen=True):
+    """How to talk to one registry or mirror."""
+
+    auth: Auth | None = None
+    tls: Tls = Tls()
+
+
+class Registries(_Strict, frozen=True):
+    """The whole file; keys are HOST[:PORT], or `*` for all others."""
+
+    mirrors: dict[str, Mirror] = {}
+    configs: dict[str, HostConfig] = {}
+
+    def __post_init__(self) -> None:
+        for name in (*self.mirrors, *self.configs):
+            if name != "*" and not _HOST.fullmatch(name):
+                raise ValueError(f'"{name}" is not HOST[:PORT] or *')
+        if self.configs.get("*", HostConfig()).auth is not None:
+            raise ValueError("a login for * would be sent to any registry that a pod names")
+
+    def endpoints(self, registry: str) -> list[str]:
+        """Return the mirrors of a registry."""
+        return self.mirrors.get(registry, self.mirrors.get("*", Mirror())).urls
+
+    def config(self, host: str) -> HostConfig:
+        """Return the settings for a server."""
+        names = (HUB, _HUB_SERVER, "*") if host in (HUB, _HUB_SERVER) else (host, "*")
+        return next((self.configs[name] for name in names if name in self.configs), HostConfig())
+
+    def logins(self, image: str) -> list[ImageAuth]:
+        """Return the logins of the image's mirrors, then that of its registry."""
+        registry, _ = split_image(image)
+        hosts = [urlsplit(url).netloc for url in self.endpoints(registry)]
+        hosts.append(_HUB_SERVER if registry == HUB else registry)
+        return [auth.at(host) for host in dict.fromkeys(hosts) if (auth := self.config(host).auth)]
+
+
+def render(registries: Registries, read: Callable[[str], bytes]) -> dict[str, bytes]:
+    """Return the files below containerd's `config_path`; `read` returns a certificate or key."""
+    files: dict[str, bytes] = {}
+
+    def tls_lines(folder: str, host: str) -> list[str]:
+        def copy(name: str, role: str) -> str:
+            copied = f"{TLS_PREFIX}{host}-{role}.pem"
+            files[f"{folder}/{copied}"] = read(name)
+            return json.dumps(copied)  # a TOML string is written like a JSON string
+
+        tls = registries.config(host).tls
+        lines = ["skip_verify = true"] if tls.insecure_skip_verify else []
+        if tls.ca_file:
+            lines.append(f"ca = {copy(tls.ca_file, 'ca')}")
+        if tls.cert_file:
+            lines.append(f"client = [[{copy(tls.cert_file, 'cert')}, {copy(tls.key_file, 'key')}]]")
+        return lines
+
+    with_tls = [name for name, config in registries.configs.items() if config.tls != Tls()]
+    for name in sorted({*registries.mirrors, *with_tls}):
+        folder = "_default" if name == "*" else name
+        lines = [*tls_lines(folder, folder), "[host]"]  # containerd 1.6 needs it, even empty
+        for url in registries.endpoints(name):
+            parts = urlsplit(url)
+            lines += [f"[host.{json.dumps(url)}]", 'capabilities = ["pull", "resolve"]']
+            if parts.path.strip("/"):
+                lines.append("override_path = true")
+            lines += tls_lines(folder, parts.netloc) if parts.scheme == "https" else []
+        files[f"{folder}/{HOSTS_FILE}"] = HEADER + "\n".join([*lines, ""]).encode()
+    return files

@@ -1,0 +1,397 @@
+"""The agent of one node: a worker for each pod, and what they share.
+
+    pods informer (or, before it has synced, the checkpoint) -> workers by uid
+    `pleg`: changes in the runtime -> the worker of the pod; orphans, once the pods were listed
+    heartbeats, garbage, log rotation, the HTTPS server
+
+`Agent` starts tasks and passes events to workers; it decides nothing. It may be killed at any moment
+(tests/integration/test_agent_*.py do that).
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from random import Random
+from typing import Any, Final, Protocol
+
+from wherry.agent.images.puller import ImagePuller, NodeLogins
+from wherry.agent.node.admission import admit
+from wherry.agent.node.heartbeat import Heartbeat
+from wherry.agent.node.objects import NodeIdentity, NodeState, runtime_problem
+from wherry.agent.plugins.interface import PodPlugin
+from wherry.agent.pod.actions import Event, NodeServices, PodEvents
+from wherry.agent.pod.checkpoint import Checkpoint, SavedPod
+from wherry.agent.pod.configure import PodSettings, pod_ref
+from wherry.agent.pod.host import PodHost
+from wherry.agent.pod.isolation.plugin import Isolation
+from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.pod.lifecycle.resize import NodeSize
+from wherry.agent.pod.pleg import RECONNECT_S, Pleg
+from wherry.agent.pod.status.writer import StatusWriter
+from wherry.agent.pod.worker import PodWorker
+from wherry.agent.probe.runner import ProbeRunner
+from wherry.agent.resources.allocatable import Fit, Offer
+from wherry.agent.resources.machine import Machine
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.interface import (
+    Runtime,
+    RuntimeHealth,
+    RuntimePod,
+    RuntimeRefusedError,
+    RuntimeVersion,
+)
+from wherry.agent.spec.views import Pod
+from wherry.api.clock import Clock
+from wherry.api.errors import UnavailableError
+from wherry.api.objects import Node
+from wherry.client.api import Api
+from wherry.client.informer import Informer
+
+log = logging.getLogger(__name__)
+FIRST_LIST_S: Final = 3.0
+"""How long a new agent waits for an API server before it acts on its checkpoint."""
+SETTLE_S: Final = 30.0
+"""How long a starting node may lack its pod network before that is a problem."""
+START_SLOTS: Final = 12
+"""How many sandboxes are made at the same time, and how many containers; more would make each slower.
+
+The queues are separate, so that a pod's container does not wait for the sandboxes of later pods.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class AgentConfig:
+    """A node's settings."""
+
+    identity: NodeIdentity
+    settings: PodSettings
+    runtime_events: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class AgentParts:
+    """The adapters of one node; a hollow node has hollow ones."""
+
+    runtime: Runtime
+    host: PodHost
+    probes: ProbeRunner
+    machine: Machine
+    offer: Callable[[], Offer]
+    checkpoint: Checkpoint
+    statuses: StatusWriter
+    event: Event
+    logins: NodeLogins | None = None
+    disk_problem: Callable[[], str | None] = lambda: None
+
+
+class PodSource(Protocol):
+    """The node's pods: an informer, or a node's part of one."""
+
+    @property
+    def synced(self) -> asyncio.Event:
+        """Set when the first list of pods has been read from an API server."""
+        ...
+
+    def values(self) -> list[Pod]:
+        """Return the pods bound to this node."""
+        ...
+
+
+class Agent:
+    """The kubelet of one node.
+
+    Args:
+        config: The node's settings.
+        api: The API server.
+        clock: Time.
+        rng: Chance.
+        parts: The node's adapters.
+        pods: The node's pods; the caller runs it, with `pod_changed` as listener.
+        nodes: An informer whose items include the node; the caller runs it.
+    """
+
+    def __init__(
+        self,
+        config: AgentConfig,
+        api: Api,
+        clock: Clock,
+        rng: Random,
+        parts: AgentParts,
+        pods: PodSource,
+        nodes: Informer[Node],
+    ) -> None:
+        self.config = config
+        self._clock = clock
+        self._rng = rng
+        self._parts = parts
+        self._pods = pods
+        self._nodes = nodes
+        self._workers: dict[str, PodWorker] = {}
+        self._pleg = Pleg(parts.runtime, self._workers, self._orphan, rng)
+        self._tasks: asyncio.TaskGroup | None = None
+        self._node_state: NodeState | None = None
+        self._began = clock.monotonic()
+        self._isolation = Isolation(api, parts.runtime, config.settings)
+        self.plugins: list[PodPlugin] = [self._isolation, Fit(parts.offer, self._node)]
+        self.started = asyncio.Event()
+        self.shutting_down = False
+        self.heartbeat = Heartbeat(
+            config.identity, api, clock, self._observe, self.node_event, self._node
+        )
+
+    @property
+    def name(self) -> str:
+        """Return the node's name."""
+        return self.config.identity.name
+
+    @property
+    def ip(self) -> str:
+        """Return the node's address."""
+        return self.config.identity.ip
+
+    @property
+    def runtime(self) -> Runtime:
+        """Return the node's runtime."""
+        return self._parts.runtime
+
+    @property
+    def host(self) -> PodHost:
+        """Return the node's side of pods."""
+        return self._parts.host
+
+    @property
+    def machine(self) -> Machine:
+        """Return the machine."""
+        return self._parts.machine
+
+    # -- for the server and the other tasks --------------------------------------------------
+
+    def workers(self) -> list[PodWorker]:
+        """Return the workers of all pods, also of those that have ended."""
+        return list(self._workers.values())
+
+    def pods(self) -> list[Pod]:
+        """Return the pods that are to run here."""
+        return [w.pod for w in self._workers.values() if w.pod is not None]
+
+    def active_pods(self) -> list[Pod]:
+        """Return the pods that were admitted and have not ended; terminating ones are among them."""
+        return [
+            w.pod
+            for w in self._workers.values()
+            if w.pod is not None
+            and w.pod.status.phase not in ("Succeeded", "Failed")
+            and not w.released.is_set()
+            and (w.rejection is None or w.runtime.sandboxes)
+        ]
+
+    def reject(self, uid: str, rejection: Rejection) -> None:
+        """Stop a pod and make it Failed."""
+        if worker := self._workers.get(uid):
+            worker.reject(rejection)
+
+    async def stopped(self, uid: str) -> None:
+        """Wait until nothing of the pod runs any more."""
+        if worker := self._workers.get(uid):
+            await worker.released.wait()
+
+    def references_changed(self, uid: str) -> None:
+        """Wake the pod's worker: a ConfigMap or Secret that it uses has changed."""
+        worker = self._workers.get(uid)
+        if worker is not None:
+            worker.references_changed()
+
+    def find(self, namespace: str, name: str) -> PodWorker | None:
+        """Return the worker of a pod by its name; of several, the youngest that is in the API."""
+        named = [
+            w for w in self._workers.values() if w.ref.namespace == namespace and w.ref.name == name
+        ]
+        return max(named, key=_youth, default=None)
+
+    # -- running ----------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        saved = await self._parts.checkpoint.load_pods()
+        version = await self._wait_for_runtime()
+        if saved:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(FIRST_LIST_S):
+                    await self._pods.synced.wait()
+        self._services = NodeServices(
+            runtime=self._parts.runtime,
+            runtime_name=version.name,
+            host=self._parts.host,
+            host_ips=self.config.identity.ips,
+            settings=self.config.settings,
+            images=ImagePuller(self._parts.runtime, self._clock, self._parts.logins),
+            probes=self._parts.probes,
+            statuses=self._parts.statuses,
+            checkpoint=self._parts.checkpoint,
+            event=self._parts.event,
+            isolation=self._isolation,
+            plugins=self.plugins,
+            sandbox_slots=asyncio.Semaphore(START_SLOTS),
+            container_slots=asyncio.Semaphore(START_SLOTS),
+            clock=self._clock,
+            rng=self._rng,
+            others=self._promised_but,
+            host_dns=self._parts.machine.dns,
+        )
+        async with asyncio.TaskGroup() as self._tasks:
+            self._adopt(saved)
+            self.started.set()
+            self._tasks.create_task(self._forget_unbound())
+            if self.config.runtime_events:
+                self._tasks.create_task(self._pleg.follow_events())
+            self._tasks.create_task(self._pleg.run())
+
+    def _adopt(self, saved: Mapping[str, SavedPod]) -> None:
+        """Start the workers; pods that were admitted before come first, then the older ones."""
+        listed = {pod.metadata.uid: pod for pod in self._pods.values()}
+        for uid, (pod, rejection) in saved.items():
+            worker = self._new_worker(pod_ref(pod))
+            worker.update(pod)
+            if rejection is not None:
+                worker.reject(rejection)
+            if self._pods.synced.is_set() and uid not in listed and not pod.static:
+                worker.update(None)
+        for pod in sorted(listed.values(), key=_seniority):
+            self._update(pod)
+
+    async def _wait_for_runtime(self) -> RuntimeVersion:
+        """Wait without a deadline: containerd is slow at boot, and somebody may repair it."""
+        said = ""
+        while True:
+            try:
+                await self._isolation.refresh()
+                return await self._parts.runtime.version()
+            except (UnavailableError, RuntimeRefusedError) as error:
+                if str(error) != said:
+                    said = str(error)
+                    log.warning("%s; waiting for it", error)
+                await asyncio.sleep(RECONNECT_S)
+
+    def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
+        """Take a change of a pod that is, or was, bound to this node (an informer's listener)."""
+        if self._tasks is None:
+            return
+        if old is not None and (new is None or new.metadata.uid != old.metadata.uid):
+            worker = self._workers.get(old.metadata.uid)
+            if worker is not None:
+                worker.update(None)
+        if new is not None:
+            just_bound = self._pods.synced.is_set() and new.metadata.uid not in self._workers
+            self._update(new)
+            if just_bound and not new.static and new.status.start_time is None:
+                self._workers[new.metadata.uid].cache.assume_empty()
+
+    def _update(self, pod: Pod) -> None:
+        worker = self._workers.get(pod.metadata.uid)
+        if worker is None:
+            worker = self._new_worker(pod_ref(pod))
+            new = pod.status.phase in ("", "Pending") and pod.status.start_time is None
+            if new and (rejection := self._admit(pod)):
+                why = rejection.message.removeprefix("Pod was rejected: ")
+                PodEvents(worker.ref, self._parts.event).pod("Warning", rejection.reason, why)
+                worker.reject(rejection)
+        elif worker.pod is None:
+            return  # it was deleted, and this event is late
+        worker.update(pod)
+
+    def _admit(self, pod: Pod) -> Rejection | None:
+        others = self.active_pods()
+        rejection = admit(pod, others, self.config.identity, self._node())
+        for plugin in self.plugins:
+            rejection = rejection or plugin.admit(pod, others)
+        return rejection
+
+    def _promised_but(self, uid: str) -> NodeSize:
+        """Return the resources that are reserved by all pods of the node but one."""
+        others = (w.promised for known, w in self._workers.items() if known != uid)
+        return sum(others, NodeSize())
+
+    def _new_worker(self, ref: PodRef) -> PodWorker:
+        if self._tasks is None:
+            raise RuntimeError("Agent.run() is not running")
+        worker = self._workers[ref.uid] = PodWorker(ref, self._services, self._seen)
+        self._tasks.create_task(self._run_worker(worker), name=f"pod {ref.namespace}/{ref.name}")
+        return worker
+
+    async def _run_worker(self, worker: PodWorker) -> None:
+        await worker.run()
+        self._workers.pop(worker.ref.uid, None)
+        self._pleg.forget(worker.ref.uid)
+
+    async def _forget_unbound(self) -> None:
+        """End pods of the checkpoint that the API server's first list does not have."""
+        await self._pods.synced.wait()
+        bound = {p.metadata.uid for p in self._pods.values()}
+        for uid, worker in list(self._workers.items()):
+            if uid not in bound and not (worker.pod is not None and worker.pod.static):
+                worker.update(None)
+        self._pleg.relist.set()
+
+    # -- the runtime --------------------------------------------------------------------------
+
+    def _seen(self, runtime: RuntimePod) -> None:
+        self._parts.host.link_logs(runtime)
+        self._pleg.seen(runtime)
+
+    def _orphan(self, ref: PodRef) -> None:
+        if self._pods.synced.is_set():  # its pod is gone, so nothing else stops it
+            log.info("orphan %s/%s", ref.namespace, ref.name)
+            self._new_worker(ref).update(None)
+
+    # -- the node -----------------------------------------------------------------------------
+
+    def _node(self) -> Node | None:
+        return self._nodes.get(self.name)
+
+    async def _observe(self) -> NodeState:
+        """Return the node's state, also when the runtime does not answer."""
+        runtime, machine = self._parts.runtime, self._parts.machine
+        try:
+            health, version = await runtime.health(), await runtime.version()
+            images = await runtime.list_images()
+            await self._isolation.refresh()
+        except (UnavailableError, RuntimeRefusedError) as error:
+            health, version, images = RuntimeHealth(str(error)), RuntimeVersion("unknown", ""), []
+            if self._node_state is not None:
+                version, images = self._node_state.version, list(self._node_state.images)
+        state = NodeState(
+            machine.info(),
+            self._parts.offer(),
+            version,
+            health,
+            images,
+            features=self._isolation.features,
+            shutting_down=self.shutting_down,
+            disk_problem=self._parts.disk_problem() or "",
+        )
+        self._node_state = state
+        return state
+
+    def runtime_problem(self) -> str | None:
+        """Return cause and remedy if the last heartbeat found that the runtime can start no pod."""
+        if self._node_state is None:
+            return None
+        health = self._node_state.health
+        starting = self._clock.monotonic() - self._began < SETTLE_S
+        return None if starting and not health.runtime_message else runtime_problem(health)
+
+    def node_event(self, type_: str, reason: str, message: str) -> None:
+        """Record an event about the Node."""
+        ref: dict[str, Any] = {"kind": "Node", "name": self.name, "uid": self.name}
+        self._parts.event(ref, type_, reason, message)
+
+
+def _seniority(pod: Pod) -> tuple[bool, str]:
+    return pod.status.start_time is None, pod.metadata.creation_timestamp or ""
+
+
+def _youth(worker: PodWorker) -> tuple[bool, str]:
+    meta = worker.pod.metadata if worker.pod is not None else None
+    return meta is not None, (meta.creation_timestamp or "") if meta is not None else ""

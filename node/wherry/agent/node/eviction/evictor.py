@@ -1,0 +1,195 @@
+"""The loop that keeps a node from running out of memory, disk, inodes and pids.
+
+Each pass reads a few totals. Pods are measured only if a threshold is due, or if they have a limit on
+local storage. For a threshold one pod is evicted at a time, and the next pass sees what that has freed.
+"""
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+from prometheus_client import Counter
+
+from wherry.agent.node.agent import Agent
+from wherry.agent.node.eviction import victims
+from wherry.agent.node.eviction.garbage import GarbageCollector
+from wherry.agent.node.eviction.thresholds import (
+    DEFAULTS,
+    PODS_MEMORY,
+    SIGNALS,
+    Pressure,
+    Threshold,
+)
+from wherry.agent.plugins.interface import PodPlugin
+from wherry.agent.pod.actions import Event, PodEvents
+from wherry.agent.pod.configure import pod_ref
+from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.resources.machine import Supply
+from wherry.agent.spec.views import Pod
+from wherry.agent.stats.inspector import Inspector, Placed
+from wherry.agent.stats.model import PodStats
+from wherry.api.clock import Clock
+from wherry.api.errors import WherryError
+from wherry.process.trouble import Trouble
+
+log = logging.getLogger(__name__)
+CLEANUP_S: Final = 30.0
+"""How long an evicted pod may take beyond its grace period before the next one is chosen."""
+SETTLE_S: Final = 2.0
+"""containerd deletes the files of a container or image after it has answered."""
+LIMITS_EVERY: Final = 3
+"""Limits on local storage are checked in every third period: an idle node pays for that."""
+_EVICTIONS: Final = Counter("kubelet_evictions", "Evicted pods.", ["eviction_signal"])
+
+
+@dataclass(frozen=True, slots=True)
+class EvictionPolicy:
+    """`most_grace_s` bounds a pod's grace period for soft thresholds; negative: it does not."""
+
+    thresholds: tuple[Threshold, ...] = tuple(Threshold(*pair) for pair in DEFAULTS.items())
+    transition_s: float = 300.0
+    most_grace_s: int = 0
+    period_s: float = 10.0
+
+    def hard(self, signal: str, capacity: int) -> int:
+        """Return the hard threshold of a signal, 0 if it has none."""
+        hard = (t for t in self.thresholds if t.signal == signal and t.grace_s is None)
+        return sum(t.least.of(capacity) for t in hard)
+
+
+class Evictor(PodPlugin):
+    """See the module."""
+
+    def __init__(
+        self,
+        policy: EvictionPolicy,
+        agent: Agent,
+        inspector: Inspector,
+        garbage: GarbageCollector,
+        event: Event,
+        clock: Clock,
+    ) -> None:
+        self._policy = policy
+        self._agent = agent
+        self._inspector = inspector
+        self._garbage = garbage
+        self._event = event
+        self._clock = clock
+        memory = [t for t in policy.thresholds if t.signal == "memory.available"]
+        self._thresholds = [*policy.thresholds, *(replace(t, signal=PODS_MEMORY) for t in memory)]
+        self._one_disk = True
+        self._limits_at = clock.monotonic()
+        self.pressure = Pressure()
+
+    def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:  # noqa: ARG002
+        """Refuse pods under pressure."""
+        return victims.refusal(pod, self.pressure.conditions)
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        trouble = Trouble(log, "eviction works again")
+        while True:
+            try:
+                evicted = await self._pass()
+                trouble.succeeded()
+                if evicted:
+                    continue
+            except (WherryError, OSError) as error:
+                trouble.failed(f"eviction: {error}; again every {self._policy.period_s:.0f} s")
+            await asyncio.sleep(self._policy.period_s)
+
+    async def _pass(self) -> bool:
+        """Tell whether a pod was evicted."""
+        supplies = await self._observe()
+        if await self._enforce_limits():
+            return True
+        if not self.pressure.due:
+            return False
+        resource, condition = SIGNALS[self.pressure.due[0].signal]
+        self._agent.node_event(
+            "Warning", "EvictionThresholdMet", f"Attempting to reclaim {resource}"
+        )
+        if condition == "DiskPressure" and await self._garbage.reclaim():
+            await asyncio.sleep(SETTLE_S)
+            supplies = await self._observe()
+            if not self.pressure.due:
+                return False
+        threshold = self.pressure.due[0]
+        return await self._relieve(threshold, supplies[threshold.signal])
+
+    async def _observe(self) -> dict[str, Supply]:
+        machine = self._agent.machine
+        disk = machine.disk()
+        supplies = {
+            "memory.available": machine.memory(),
+            "pid.available": machine.pids(),
+            "nodefs.available": disk.bytes,
+            "nodefs.inodesFree": disk.inodes,
+        }
+        with suppress(WherryError):  # a full disk may be why the runtime does not answer
+            if images := await self._inspector.image_filesystem():
+                supplies |= {"imagefs.available": images.bytes, "imagefs.inodesFree": images.inodes}
+                self._one_disk = images.device == disk.device
+            if pods := await self._inspector.all_pods():
+                left = max(pods.limit_bytes - pods.working_set_bytes, 0)
+                supplies[PODS_MEMORY] = Supply(pods.limit_bytes, left)
+        now, transition_s = self._clock.monotonic(), self._policy.transition_s
+        self.pressure = self.pressure.step(self._thresholds, supplies, now, transition_s)
+        return supplies
+
+    async def _enforce_limits(self) -> bool:
+        now = self._clock.monotonic()
+        if now < self._limits_at and not self.pressure.due:
+            return False
+        self._limits_at = now + LIMITS_EVERY * self._policy.period_s
+        limited = [each for each in self._candidates() if victims.has_storage_limit(each[0])]
+        over = [
+            (stats.pod, Rejection(victims.EVICTED, message, grace_s=0))
+            for stats in await self._inspector.with_files(await self._measure(limited))
+            if (message := victims.over_limit(stats))
+        ]
+        if over:
+            await self._evict(over, "ephemeralpodfs.limit")
+        return bool(over)
+
+    async def _relieve(self, threshold: Threshold, supply: Supply) -> bool:
+        pods = await self._measure(self._candidates())
+        if SIGNALS[threshold.signal].condition == "DiskPressure":
+            pods = await self._inspector.with_files(pods, fresh=True)
+        ranked = victims.rank(pods, threshold.signal, one_disk=self._one_disk)
+        if not ranked:
+            return False
+        pod, message = ranked[0].pod, victims.shortage(ranked[0], threshold, supply)
+        grace_s = 0 if threshold.grace_s is None else pod.spec.termination_grace_period_seconds
+        if self._policy.most_grace_s >= 0:
+            grace_s = min(grace_s, self._policy.most_grace_s)
+        rejection = Rejection(victims.EVICTED, message, grace_s, disruption=True)
+        await self._evict([(pod, rejection)], threshold.signal)
+        return True
+
+    def _candidates(self) -> list[Placed]:
+        return [
+            (w.pod, w.runtime)
+            for w in self._agent.workers()
+            if w.pod and w.runtime.sandboxes and w.rejection is None and not w.released.is_set()
+        ]
+
+    async def _measure(self, pods: Sequence[Placed]) -> list[PodStats]:
+        return await self._inspector.pods(pods, await self._agent.runtime.stats()) if pods else []
+
+    async def _evict(self, pods: Sequence[tuple[Pod, Rejection]], signal: str) -> None:
+        """End pods, and wait until what they used is free."""
+        for pod, rejection in pods:
+            log.warning("evicting pod %s: %s", pod.full_name, rejection.message)
+            self._agent.reject(pod.metadata.uid, rejection)
+            PodEvents(pod_ref(pod), self._event).pod("Warning", rejection.reason, rejection.message)
+            _EVICTIONS.labels(signal).inc()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CLEANUP_S + max(r.grace_s or 0 for _, r in pods)):
+                for pod, _ in pods:
+                    await self._agent.stopped(pod.metadata.uid)
+        await self._garbage.remove_containers()
+        await asyncio.sleep(SETTLE_S)

@@ -1,0 +1,166 @@
+"""Removes unused images and dead containers.
+
+                          each minute                            under disk pressure
+    images                from 85 % of their disk down to 80 %   all that are unused
+    dead containers       those of evicted pods                  all that no decision needs
+
+Of other pods, the workers keep the last two attempts of each container (`sync`). An image is in use if
+a container, dead or alive, was made from it or an active pod names it. The pause image is pinned.
+An image with a tag and no digest came from an archive, and no pull brings it back: it stays until
+there is disk pressure.
+"""
+
+import asyncio
+import logging
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+from wherry.agent.node.agent import Agent
+from wherry.agent.node.eviction.victims import EVICTED
+from wherry.agent.pod.lifecycle.state import ended, newest
+from wherry.agent.resources.machine import Filesystem
+from wherry.agent.runtime.interface import Image, RuntimeRefusedError
+from wherry.agent.stats.inspector import Inspector
+from wherry.api.clock import Clock
+from wherry.api.errors import WherryError
+from wherry.process.trouble import Trouble
+
+log = logging.getLogger(__name__)
+PERIOD_S: Final = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class ImagePolicy:
+    """Percentages as `df` shows them; ages count from the last use, and `most_age_s` 0 is never."""
+
+    high_percent: int = 85
+    low_percent: int = 80
+    least_age_s: float = 120.0
+    most_age_s: float = 0.0
+
+
+def images_to_remove(
+    images: Sequence[Image],
+    in_use: Collection[str],
+    used_at: Mapping[str, float],
+    *,
+    now: float,
+    disk: Filesystem,
+    policy: ImagePolicy,
+    loaded: bool = False,
+) -> list[Image]:
+    """Return the images to delete now, least recently used first.
+
+    `in_use` has ids, digests and tags: the runtime names the image of a container by its digest, if
+    it has one. `used_at` is when an image was last seen in use, or first seen. Images from archives
+    are spared unless `loaded` is set.
+    """
+    size = disk.used_bytes + disk.bytes.available
+    full = disk.used_bytes * 100 >= policy.high_percent * size
+    excess = disk.used_bytes - size * policy.low_percent // 100 if full else 0
+    chosen = []
+    for image in sorted(images, key=lambda i: (used_at.get(i.id, 0.0), i.id)):
+        age_s = now - used_at.get(image.id, 0.0)
+        if image.pinned or _used(image, in_use) or age_s < policy.least_age_s:
+            continue
+        if image.tags and not image.digests and not loaded:
+            continue
+        if excess > 0 or 0 < policy.most_age_s <= age_s:
+            chosen.append(image)
+            excess -= image.size_bytes
+    return chosen
+
+
+def _used(image: Image, in_use: Collection[str]) -> bool:
+    return any(name in in_use for name in (image.id, *image.digests, *image.tags))
+
+
+class GarbageCollector:
+    """See the module."""
+
+    def __init__(
+        self, policy: ImagePolicy, agent: Agent, inspector: Inspector, clock: Clock
+    ) -> None:
+        self._policy = policy
+        self._agent = agent
+        self._inspector = inspector
+        self._clock = clock
+        self._used_at: dict[str, float] = {}
+
+    async def run(self) -> None:
+        """Collect until cancelled."""
+        trouble = Trouble(log, "garbage collection works again")
+        while True:
+            await asyncio.sleep(PERIOD_S)
+            try:
+                await self.remove_containers()
+                await self._remove_images(self._policy)
+                trouble.succeeded()
+            except (WherryError, OSError) as error:
+                trouble.failed(f"garbage collection: {error}; again every {PERIOD_S:.0f} s")
+
+    async def reclaim(self) -> bool:
+        """Remove all that can go, and tell whether there was anything."""
+        try:
+            containers = await self.remove_containers(pressure=True)
+            everything = replace(self._policy, high_percent=0, low_percent=0)
+            return await self._remove_images(everything, loaded=True) or containers
+        except (RuntimeRefusedError, OSError) as error:  # eviction must go on
+            log.warning("garbage collection: %s", error)
+            return False
+
+    async def remove_containers(self, *, pressure: bool = False) -> bool:
+        """Remove dead containers with their logs, and tell whether there were any.
+
+        A container's last attempt decides whether it runs again, so it stays until the pod's end is
+        known without it.
+        """
+        removed = False
+        for worker in self._agent.workers():
+            if worker.pod is None:
+                continue
+            status, runtime = worker.pod.status, worker.runtime
+            evicted = worker.released.is_set() and (worker.rejection or status).reason == EVICTED
+            over = evicted or status.phase in ("Succeeded", "Failed")
+            for record in runtime.containers if evicted or pressure else ():
+                if ended(record) and (over or record is not newest(runtime, record.name)):
+                    await self._agent.host.remove_log(worker.ref, record.name, record.attempt)
+                    await self._agent.runtime.remove_container(record.id)
+                    worker.wake()
+                    removed = True
+        return removed
+
+    async def _remove_images(self, policy: ImagePolicy, *, loaded: bool = False) -> bool:
+        runtime = self._agent.runtime
+        disk = await self._inspector.image_filesystem() or self._agent.machine.disk()
+        images, in_use = await runtime.list_images(), await self._in_use()
+        now = self._clock.monotonic()
+        self._used_at = {
+            i.id: now if _used(i, in_use) else self._used_at.get(i.id, now) for i in images
+        }
+        chosen = images_to_remove(
+            images, in_use, self._used_at, now=now, disk=disk, policy=policy, loaded=loaded
+        )
+        for image in chosen:
+            log.info("removing the unused image %s", image.tags or image.id)
+            await runtime.remove_image(image.id)
+        return bool(chosen)
+
+    async def _in_use(self) -> set[str]:
+        runtime, named = self._agent.runtime, set[str]()
+        for pod in self._agent.active_pods():
+            named |= {c.image for c in (*pod.spec.init_containers, *pod.spec.containers)}
+            named |= {v.image.reference for v in pod.spec.volumes if v.image is not None}
+        in_use = {
+            n
+            for p in await runtime.list_pods()
+            for c in p.containers
+            for n in (c.image_ref, c.image)
+        }
+        for name in named - in_use:
+            with suppress(RuntimeRefusedError):  # not the name of any image
+                if image := await runtime.image(name):
+                    in_use.add(image.id)
+        return in_use

@@ -1,0 +1,102 @@
+"""Eviction thresholds, and which of them are met. Pure.
+
+With `nodefs.available<1Gi` as a soft threshold, a grace period of 1m and a minimum reclaim of 500Mi:
+
+    0:00   900Mi free    met: the node reports DiskPressure and refuses pods
+    1:00   900Mi free    due: the agent removes garbage, then evicts one pod after the other
+    1:10  1200Mi free    still due, until 1Gi + 500Mi are free
+    1:20  1600Mi free    not met; the condition stays for the transition period, so it does not flap
+
+A hard threshold is due at once. Source: the kubelet's `eviction` package.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from wherry.agent.resources.cgroups.values import STORAGE
+from wherry.agent.resources.machine import Supply
+
+
+class Signal(NamedTuple):
+    """The resource that a signal measures, and the node condition that it sets."""
+
+    resource: str
+    condition: str
+
+
+PODS_MEMORY: Final = "allocatableMemory.available"
+"""What the memory limit of all pods leaves; the thresholds of `memory.available` hold for it, too."""
+SIGNALS: Final = {
+    "memory.available": Signal("memory", "MemoryPressure"),
+    PODS_MEMORY: Signal("memory", "MemoryPressure"),
+    "nodefs.available": Signal(STORAGE, "DiskPressure"),
+    "nodefs.inodesFree": Signal("inodes", "DiskPressure"),
+    "imagefs.available": Signal(STORAGE, "DiskPressure"),
+    "imagefs.inodesFree": Signal("inodes", "DiskPressure"),
+    "pid.available": Signal("pids", "PIDPressure"),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Amount:
+    """A quantity, a percentage of the capacity, or the smaller of both."""
+
+    quantity: int | None = None
+    percent: float | None = None
+
+    def of(self, capacity: int) -> int:
+        """Return the amount for that capacity."""
+        share = None if self.percent is None else int(capacity * self.percent / 100)
+        return min((n for n in (self.quantity, share) if n is not None), default=0)
+
+
+@dataclass(frozen=True, slots=True)
+class Threshold:
+    """Less than `least` must not be left; `grace_s` is None for a hard threshold."""
+
+    signal: str
+    least: Amount
+    grace_s: float | None = None
+    reclaim: Amount = Amount()
+
+
+DEFAULTS: Final = {
+    "memory.available": Amount(100 << 20),
+    "nodefs.available": Amount(1 << 30, 10),
+    "nodefs.inodesFree": Amount(50_000, 5),
+    "imagefs.available": Amount(1 << 30, 15),
+    "imagefs.inodesFree": Amount(50_000, 5),
+    "pid.available": Amount(100),
+}
+"""The kubelet's percentages with a cap: a laptop with 60 GB free of 1 TB runs pods (ADR 93)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Pressure:
+    """Since when thresholds are met; those `due`, the most urgent first; when a condition last held."""
+
+    met_since: Mapping[Threshold, float] = field(default_factory=dict)
+    due: tuple[Threshold, ...] = ()
+    conditions: Mapping[str, float] = field(default_factory=dict)
+
+    def step(
+        self,
+        thresholds: Iterable[Threshold],
+        supplies: Mapping[str, Supply],
+        now: float,
+        transition_s: float,
+    ) -> "Pressure":
+        """Return the state after a measurement; `supplies` are by signal."""
+        met = {t: self.met_since.get(t, now) for t in thresholds if self._met(t, supplies)}
+        due = [t for t, since in met.items() if now - since >= (t.grace_s or 0)]
+        due.sort(key=lambda t: (SIGNALS[t.signal].resource != "memory", t.grace_s is not None))
+        lasting = {name: at for name, at in self.conditions.items() if now - at < transition_s}
+        return Pressure(met, tuple(due), lasting | {SIGNALS[t.signal].condition: now for t in met})
+
+    def _met(self, threshold: Threshold, supplies: Mapping[str, Supply]) -> bool:
+        supply = supplies.get(threshold.signal)
+        if supply is None or not supply.capacity:  # btrfs does not count inodes
+            return False
+        more = threshold.reclaim.of(supply.capacity) if threshold in self.due else 0
+        return supply.available < threshold.least.of(supply.capacity) + more

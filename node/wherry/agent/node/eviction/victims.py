@@ -1,0 +1,114 @@
+"""Which pod is evicted or refused, with the kubelet's messages. Pure."""
+
+from collections.abc import Collection, Iterable
+from typing import Final
+
+from wherry.agent.node.eviction.thresholds import SIGNALS, Threshold
+from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.pod.lifecycle.resize import as_reported
+from wherry.agent.resources.cgroups.values import (
+    STORAGE,
+    amount,
+    format_bytes,
+    pod_limits,
+    pod_requests,
+    qos_class,
+    requested,
+)
+from wherry.agent.resources.machine import Supply
+from wherry.agent.spec.views import Pod
+from wherry.agent.stats.model import PodStats
+from wherry.api.objects import Taint
+
+EVICTED: Final = "Evicted"
+_MEMORY_TAINT: Final = Taint(key="node.kubernetes.io/memory-pressure", effect="NoSchedule")
+
+
+def refusal(pod: Pod, conditions: Collection[str]) -> Rejection | None:
+    """Return why a node under pressure refuses a new pod; for memory, only a BestEffort one."""
+    if not conditions or pod.critical:
+        return None
+    if set(conditions) == {"MemoryPressure"}:
+        tolerated = any(t.tolerates(_MEMORY_TAINT) for t in pod.spec.tolerations)
+        if tolerated or qos_class(pod) != "BestEffort":
+            return None
+    listed = " ".join(sorted(conditions))
+    return Rejection(EVICTED, f"Pod was rejected: The node had condition: [{listed}]. ")
+
+
+def rank(pods: Iterable[PodStats], signal: str, *, one_disk: bool = True) -> list[PodStats]:
+    """Return the pods in the order of their eviction; critical pods are never evicted.
+
+    Pods that use more than they request go first, then those of lower priority, then those that are
+    furthest above their request. Inodes and pids cannot be requested. Unless images are on the
+    node's `one_disk`, only the files on the disk that is full count.
+    """
+    resource = SIGNALS[signal].resource
+
+    def order(stats: PodStats) -> tuple[bool, int, int]:
+        apart = stats.rootfs if signal.startswith("imagefs") else stats.files.ephemeral
+        space = stats.ephemeral if one_disk else apart
+        used = {
+            "memory": stats.cgroup.working_set_bytes,
+            "pids": stats.cgroup.threads,
+            STORAGE: space.bytes,
+            "inodes": space.inodes,
+        }
+        excess = used[resource] - pod_requests(as_reported(stats.pod)).get(resource, 0)
+        return excess <= 0, stats.pod.spec.priority, -excess
+
+    return sorted((stats for stats in pods if not stats.pod.critical), key=order)
+
+
+def shortage(stats: PodStats, threshold: Threshold, supply: Supply) -> str:
+    """Return the message of a pod that is evicted for a threshold."""
+    resource = SIGNALS[threshold.signal].resource
+    in_bytes = resource in ("memory", STORAGE)
+    amounts = (threshold.least.of(supply.capacity), supply.available)
+    least, left = (format_bytes(n) if in_bytes else str(n) for n in amounts)
+    message = f"The node was low on resource: {resource}. "
+    message += f"Threshold quantity: {least}, available: {left}. "
+    for running in stats.containers if in_bytes else ():
+        container = stats.pod.container(running.record.name)
+        request = requested(container).get(resource, 0) if container is not None else 0
+        memory = running.cgroup.working_set_bytes
+        used = memory if resource == "memory" else stats.ephemeral_bytes(running)
+        if used > amount(resource, request):
+            message += (
+                f"Container {running.record.name} was using {format_bytes(used)}, "
+                f"request is {request}, has larger consumption of {resource}. "
+            )
+    return message
+
+
+def has_storage_limit(pod: Pod) -> bool:
+    """Tell whether the pod's files must be measured without any pressure."""
+    return not pod.critical and bool(_size_limits(pod) or pod_limits(pod).get(STORAGE))
+
+
+def over_limit(stats: PodStats) -> str:
+    """Return which limit on local storage the pod exceeds, "" if none."""
+    limits = _size_limits(stats.pod)
+    for volume in stats.files.volumes:
+        if 0 < amount(STORAGE, limit := limits.get(volume.name, "0")) < volume.used_bytes:
+            return f'Usage of EmptyDir volume "{volume.name}" exceeds the limit "{limit}". '
+    if 0 < (whole := pod_limits(stats.pod).get(STORAGE, 0)) < stats.ephemeral.bytes:
+        return (
+            "Pod ephemeral local storage usage exceeds the total limit of containers "
+            f"{format_bytes(whole)}. "
+        )
+    for running in stats.containers:
+        container = stats.pod.container(name := running.record.name)
+        own = container.resources.limits.get(STORAGE, 0) if container is not None else 0
+        if 0 < amount(STORAGE, own) < stats.ephemeral_bytes(running):
+            return f'Container {name} exceeded its local ephemeral storage limit "{own}". '
+    return ""
+
+
+def _size_limits(pod: Pod) -> dict[str, str]:
+    """Return the limits of emptyDirs on disk; the kernel enforces those of the other media."""
+    return {
+        v.name: str(v.empty_dir.size_limit)
+        for v in pod.spec.volumes
+        if v.empty_dir is not None and v.empty_dir.size_limit and not v.empty_dir.medium
+    }

@@ -1,0 +1,265 @@
+"""Keeps Node objects, their status and their Leases up to date.
+
+One `Heartbeats` serves every node of a process, each on its own ticks: every 10 s the Lease is
+renewed and the status looked at, and written if it means something new or is 5 minutes old.
+
+An agent registers its node once for each start, as the kubelet does. A Node that is deleted later
+stays away; the heartbeat resumes only if somebody creates it again.
+"""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from random import Random
+from typing import Any, Final
+
+import msgspec
+import orjson
+
+from wherry.agent.node.objects import (
+    LEASE_NAMESPACE,
+    NodeIdentity,
+    NodeState,
+    label_record,
+    labels_to_set,
+    lease_renewal,
+    meaning,
+    new_lease,
+    new_node,
+    node_annotations,
+    node_status,
+    same_conditions,
+)
+from wherry.agent.resources.allocatable import advertised
+from wherry.api.clock import Clock
+from wherry.api.errors import (
+    AlreadyExistsError,
+    ConflictError,
+    ForbiddenError,
+    NotFoundError,
+    StatusError,
+    UnavailableError,
+)
+from wherry.api.kinds import LEASE, NODE
+from wherry.api.objects import Node
+from wherry.client.api import Api
+from wherry.client.workqueue import WorkQueue
+
+log = logging.getLogger(__name__)
+TICK_S: Final = 10.0
+REPORT_S: Final = 300.0
+RETRY_S: Final = 2.0
+WORKERS: Final = 64
+GRID_S: Final = 0.5
+"""Beats of a process fall on multiples of this, so that the writes of its nodes share calls."""
+
+Observe = Callable[[], Awaitable[NodeState]]
+Json = dict[str, Any]
+
+
+class Heartbeat:
+    """One node's registration and heartbeat.
+
+    Args:
+        identity: Name, address and labels of the node.
+        api: The API server.
+        clock: Dates.
+        observe: Looks at the node.
+        event: Records an event about the node: (type, reason, message).
+        current: The Node as the watch last had it.
+    """
+
+    def __init__(
+        self,
+        identity: NodeIdentity,
+        api: Api,
+        clock: Clock,
+        observe: Observe,
+        event: Callable[[str, str, str], None],
+        current: Callable[[], Node | None],
+    ) -> None:
+        self.identity = identity
+        self._api = api
+        self._clock = clock
+        self._observe = observe
+        self._event = event
+        self._current = current
+        self._node: Node | None = None
+        self._written: Json = {}
+        self._written_at = 0.0
+        self._leased = False
+        self._was_ready = False
+        self._outdated = False
+        self._deleted = False
+        self.registered = asyncio.Event()
+
+    async def beat(self) -> None:
+        """Register if need be, renew the Lease, report the status if it is due."""
+        state = await self._observe()
+        watched = self._current()
+        if self._node is None:
+            await self._register(state)
+        elif watched is None and self._deleted:
+            return
+        elif self._outdated or watched is None or watched.metadata.uid != self._node.metadata.uid:
+            if not await self._read_node(self._node.metadata.uid):
+                return
+            watched = None
+        try:
+            await self._renew()  # first: a status that is refused must not cost the Lease
+            await self._report(state, _newer(watched, self._node))
+        except NotFoundError:  # the Node, or only its Lease
+            self._outdated, self._leased = True, False
+            raise
+        except ConflictError:  # after a restore of the store, a higher resourceVersion is not newer
+            self._outdated = True
+            raise
+
+    async def _read_node(self, uid: str) -> bool:
+        """Read the Node, which had this uid, from an API server; tell whether it exists."""
+        try:
+            raw = await self._api.get(NODE, self.identity.name)
+        except NotFoundError:
+            said, self._deleted = self._deleted, True
+            if not said:
+                log.warning("%s", self.problem())
+            return False
+        self._node = msgspec.json.decode(raw, type=Node)
+        if self._deleted or self._node.metadata.uid != uid:
+            self._written, self._leased = {}, False
+        self._outdated = self._deleted = False
+        return True
+
+    def problem(self) -> str | None:
+        """Return cause and remedy while the Node is deleted."""
+        if not self._deleted:
+            return None
+        return (
+            f"Node {self.identity.name} was deleted, so it gets no pods: "
+            "restart its agent to register it again, or stop the agent to retire it"
+        )
+
+    async def _register(self, state: NodeState) -> None:
+        name = self.identity.name
+        now = self._clock.now()
+        try:
+            raw = await self._api.create(NODE, orjson.dumps(new_node(self.identity, state, now)))
+            log.info("registered node %s", name)
+        except AlreadyExistsError:
+            raw = await self._relabel(state)
+        self._node = msgspec.json.decode(raw, type=Node)
+        self._event("Normal", "Starting", "Starting kubelet.")
+        self.registered.set()
+
+    async def _relabel(self, state: NodeState) -> bytes:
+        """Return the Node that exists already, with this agent's labels if it may set them."""
+        name = self.identity.name
+        known = msgspec.json.decode(await self._api.get(NODE, name), type=Node).metadata.annotations
+        meta = {"annotations": node_annotations(self.identity)}
+        wanted = labels_to_set(self.identity, state.info, known)
+        labels = {
+            "metadata": {
+                "annotations": meta["annotations"] | label_record(self.identity),
+                "labels": wanted,
+            }
+        }
+        try:
+            return await self._api.patch(NODE, name, orjson.dumps(labels))
+        except ForbiddenError as error:
+            log.warning("labels of node %s not set: %s; use kubectl label node", name, error)
+            return await self._api.patch(NODE, name, orjson.dumps({"metadata": meta}))
+
+    async def _report(self, state: NodeState, node: Node | None) -> None:
+        now = self._clock.now()
+        before = node.status.conditions if node is not None else []
+        status = node_status(self.identity, state, before, now)
+        if node is not None:
+            status["allocatable"] = advertised(node) | status["allocatable"]
+        changed = meaning(status) != self._written
+        overruled = not same_conditions(status["conditions"], before)
+        if not (changed or overruled) and self._clock.monotonic() - self._written_at < REPORT_S:
+            return
+        patch: Json = {"status": status}
+        if node is not None:  # conditions of others are in the list too: never overwrite newer ones
+            patch["metadata"] = {"resourceVersion": node.metadata.resource_version}
+        raw = await self._api.patch(
+            NODE, self.identity.name, orjson.dumps(patch), subresource="status"
+        )
+        self._node = msgspec.json.decode(raw, type=Node)
+        self._written, self._written_at = meaning(status), self._clock.monotonic()
+        if _ready(self._node) != self._was_ready:
+            self._was_ready = _ready(self._node)
+            reason = "NodeReady" if self._was_ready else "NodeNotReady"
+            self._event("Normal", reason, f"Node {self.identity.name} status is now: {reason}")
+
+    async def _renew(self) -> None:
+        now, name = self._clock.now(), self.identity.name
+        if self._leased:
+            body = orjson.dumps({"spec": lease_renewal(now)})
+            await self._api.patch(LEASE, name, body, LEASE_NAMESPACE)
+            return
+        uid = self._node.metadata.uid if self._node is not None else ""
+        fresh = new_lease(self.identity, uid, now)
+        try:
+            await self._api.create(LEASE, orjson.dumps(fresh), LEASE_NAMESPACE)
+        except AlreadyExistsError:
+            del fresh["metadata"]["namespace"]
+            await self._api.patch(LEASE, name, orjson.dumps(fresh), LEASE_NAMESPACE)
+        self._leased = True
+
+
+def _newer(one: Node | None, other: Node | None) -> Node | None:
+    """Return the node that was read later; resourceVersions of one object grow."""
+    if one is None or other is None:
+        return one or other
+    return max(one, other, key=lambda n: int(n.metadata.resource_version or 0))
+
+
+def _ready(node: Node | None) -> bool:
+    conditions = node.status.conditions if node is not None else []
+    return any(c.type == "Ready" and c.status == "True" for c in conditions)
+
+
+class Heartbeats:
+    """Ticks for many nodes, spread over the interval."""
+
+    def __init__(self, nodes: Sequence[Heartbeat], rng: Random) -> None:
+        self._nodes = {n.identity.name: n for n in nodes}
+        self._rng = rng
+        self._queue = WorkQueue(rng)
+        self._silent: set[str] = set()
+
+    async def run(self) -> None:
+        """Beat until cancelled."""
+        for name in self._nodes:
+            self._queue.add(name)
+        async with asyncio.TaskGroup() as tasks:
+            for _ in range(min(WORKERS, len(self._nodes))):
+                tasks.create_task(self._work())
+
+    async def _work(self) -> None:
+        while True:
+            name = await self._queue.get()
+            delay_s = TICK_S * (0.95 + 0.1 * self._rng.random())
+            try:
+                await self._nodes[name].beat()
+                self._succeeded(name)
+            except ConflictError as error:  # a controller wrote the Node: look again
+                delay_s = RETRY_S * self._rng.random()
+                log.debug("heartbeat of node %s: %s", name, error)
+            except (UnavailableError, StatusError, OSError) as error:
+                delay_s = RETRY_S * (1 + self._rng.random())
+                # Logged when it begins, not at each retry.
+                level = logging.DEBUG if name in self._silent else logging.WARNING
+                self._silent.add(name)
+                log.log(level, "heartbeat of node %s: %s; again every few seconds", name, error)
+            finally:
+                self._queue.done(name)
+            if len(self._nodes) > 1:
+                delay_s += -(asyncio.get_running_loop().time() + delay_s) % GRID_S
+            self._queue.add_after(name, delay_s)
+
+    def _succeeded(self, name: str) -> None:
+        if name in self._silent:
+            self._silent.remove(name)
+            log.info("heartbeat of node %s: heard again", name)

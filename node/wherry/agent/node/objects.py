@@ -1,0 +1,319 @@
+"""The Node object and its Lease, as values. Source: the kubelet's `nodestatus` setters. Pure."""
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from wherry.agent.resources.allocatable import Offer, quantities
+from wherry.agent.resources.machine import MachineInfo
+from wherry.agent.runtime.interface import Image, RuntimeFeatures, RuntimeHealth, RuntimeVersion
+from wherry.api import local_path, version
+from wherry.api.objects import Condition
+from wherry.api.times import format_micro_time, format_time
+
+Json = dict[str, Any]
+
+MOST_IMAGES: Final = 50
+LEASE_S: Final = 40
+LEASE_NAMESPACE: Final = "kube-node-lease"
+FLAG_LABELS: Final = "wherry.io/node-labels"
+"""The annotation with the labels that the agent has set from its flags."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeIdentity:
+    """What the user says about the node."""
+
+    name: str
+    ip: str
+    port: int = 10250
+    max_pods: int = 110
+    labels: Mapping[str, str] = field(default_factory=dict)
+    taints: tuple[Mapping[str, str], ...] = ()
+    local_path_dir: str = "/var/lib/wherry/agent/storage"
+    additional_ips: tuple[str, ...] = ()
+
+    @property
+    def ips(self) -> tuple[str, ...]:
+        """Return the address of each family, `ip` first."""
+        return (self.ip, *self.additional_ips)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeState:
+    """What a node status is rendered from; `messages` say what is not ready."""
+
+    info: MachineInfo
+    offer: Offer
+    version: RuntimeVersion
+    health: RuntimeHealth
+    images: Sequence[Image] = ()
+    features: RuntimeFeatures = field(default_factory=RuntimeFeatures)
+    shutting_down: bool = False
+    disk_problem: str = ""
+
+
+def node_labels(identity: NodeIdentity, info: MachineInfo) -> dict[str, str]:
+    """Return the labels that the agent owns."""
+    return {
+        "kubernetes.io/hostname": identity.name,
+        "kubernetes.io/os": info.operating_system,
+        "kubernetes.io/arch": info.architecture,
+        "beta.kubernetes.io/os": info.operating_system,
+        "beta.kubernetes.io/arch": info.architecture,
+        **identity.labels,
+    }
+
+
+def label_record(identity: NodeIdentity) -> dict[str, str]:
+    """Return the annotation for `labels_to_set` at the agent's next start."""
+    return {FLAG_LABELS: json.dumps(dict(identity.labels))} if identity.labels else {}
+
+
+def labels_to_set(
+    identity: NodeIdentity, info: MachineInfo, annotations: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the labels for a Node that exists already and has these annotations.
+
+    The label of a flag is set once, so that an administrator may change or remove it afterwards.
+    """
+    try:
+        done = dict(json.loads(annotations.get(FLAG_LABELS, "{}")))
+    except (ValueError, TypeError):
+        done = {}
+    wanted = node_labels(identity, info)
+    return {key: value for key, value in wanted.items() if done.get(key) != value}
+
+
+def node_annotations(identity: NodeIdentity) -> dict[str, str]:
+    """Return the annotations that the agent owns."""
+    return {
+        "volumes.kubernetes.io/controller-managed-attach-detach": "true",
+        local_path.DIRECTORY: identity.local_path_dir,
+    }
+
+
+def new_node(identity: NodeIdentity, state: NodeState, now: float) -> Json:
+    """Return the Node to register."""
+    node: Json = {
+        "metadata": {
+            "name": identity.name,
+            "labels": node_labels(identity, state.info),
+            "annotations": node_annotations(identity) | label_record(identity),
+        },
+        "spec": {},
+        "status": node_status(identity, state, (), now),
+    }
+    if identity.taints:
+        node["spec"]["taints"] = [dict(t) for t in identity.taints]
+    return node
+
+
+def node_status(
+    identity: NodeIdentity, state: NodeState, before: Iterable[Condition], now: float
+) -> Json:
+    """Return the Node's status; times of conditions are kept while they do not change."""
+    info = state.info
+    pods = {"pods": str(identity.max_pods)}
+    return {
+        "capacity": quantities(state.offer.capacity) | pods,
+        "allocatable": quantities(state.offer.allocatable) | pods,
+        "conditions": node_conditions(state, before, now),
+        "addresses": [
+            *({"type": "InternalIP", "address": ip} for ip in identity.ips),
+            {"type": "Hostname", "address": identity.name},
+        ],
+        "daemonEndpoints": {"kubeletEndpoint": {"Port": identity.port}},
+        "nodeInfo": {
+            "machineID": info.machine_id,
+            "systemUUID": info.system_uuid,
+            "bootID": info.boot_id,
+            "kernelVersion": info.kernel_version,
+            "osImage": info.os_image,
+            "containerRuntimeVersion": f"{state.version.name}://{state.version.version}",
+            "kubeletVersion": version.KUBERNETES,
+            "kubeProxyVersion": version.KUBERNETES,
+            "operatingSystem": info.operating_system,
+            "architecture": info.architecture,
+        },
+        "images": _images(state.images),
+        **_features(state.features),
+    }
+
+
+def _features(features: RuntimeFeatures) -> Json:
+    handlers = [
+        {
+            "name": name,
+            "features": {
+                "recursiveReadOnlyMounts": can.recursive_readonly_mounts,
+                "userNamespaces": can.user_namespaces,
+            },
+        }
+        for name, can in sorted(features.handlers.items())
+    ]
+    return {
+        "runtimeHandlers": handlers,
+        "features": {"supplementalGroupsPolicy": features.supplemental_groups_policy},
+    }
+
+
+def _images(images: Sequence[Image]) -> list[Json]:
+    largest = sorted(images, key=lambda i: (-i.size_bytes, i.id))[:MOST_IMAGES]
+    return [
+        {"names": [*i.digests, *i.tags], "sizeBytes": i.size_bytes}
+        for i in largest
+        if i.digests or i.tags
+    ]
+
+
+def node_conditions(state: NodeState, before: Iterable[Condition], now: float) -> list[Json]:
+    """Return the node's four conditions.
+
+    A disk that cannot be written is DiskPressure, which keeps new pods away. With Ready=False the
+    pods that run would lose their Services.
+    """
+    under = {*state.offer.pressures, *(["DiskPressure"] if state.disk_problem else [])}
+    pressures = (
+        (
+            "MemoryPressure",
+            ("KubeletHasInsufficientMemory", "kubelet has insufficient memory available"),
+            ("KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
+        ),
+        (
+            "DiskPressure",
+            ("KubeletHasDiskPressure", state.disk_problem or "kubelet has disk pressure"),
+            ("KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
+        ),
+        (
+            "PIDPressure",
+            ("KubeletHasInsufficientPID", "kubelet has insufficient PID available"),
+            ("KubeletHasSufficientPID", "kubelet has sufficient PID available"),
+        ),
+    )
+    known = {c.type: c for c in before}
+    conditions = [
+        _condition(kind, kind in under, *(yes if kind in under else no), known=known, now=now)
+        for kind, yes, no in pressures
+    ]
+    trouble = "node is shutting down" if state.shutting_down else not_ready(state.health)
+    words = (
+        ("KubeletNotReady", trouble)
+        if trouble
+        else ("KubeletReady", "kubelet is posting ready status")
+    )
+    conditions.append(_condition("Ready", not trouble, *words, known=known, now=now))
+    ours = {c["type"] for c in conditions}
+    return conditions + [_foreign(c) for c in known.values() if c.type not in ours]
+
+
+def _foreign(condition: Condition) -> Json:
+    """Keep a condition of another component (NetworkUnavailable) as it is."""
+    fields = {
+        "type": condition.type,
+        "status": condition.status,
+        "reason": condition.reason,
+        "message": condition.message,
+        "lastHeartbeatTime": condition.last_heartbeat_time,
+        "lastTransitionTime": condition.last_transition_time,
+    }
+    return {k: v for k, v in fields.items() if v}
+
+
+def same_conditions(rendered: Iterable[Json], known: Iterable[Condition]) -> bool:
+    """Tell whether the server's conditions say what ours do (another may have set Unknown)."""
+    theirs = {c.type: (c.status, c.reason, c.message) for c in known}
+    return theirs == {
+        c["type"]: (c["status"], c.get("reason", ""), c.get("message", "")) for c in rendered
+    }
+
+
+def not_ready(health: RuntimeHealth) -> str:
+    """Return what keeps the node from being ready, "" if nothing does."""
+    parts = []
+    if health.runtime_message:
+        parts.append(
+            f"container runtime status check may not have completed yet: {health.runtime_message}"
+        )
+    if health.network_message:
+        parts.append(f"container runtime network not ready: {health.network_message}")
+    return ", ".join(parts)
+
+
+def runtime_problem(health: RuntimeHealth) -> str | None:
+    """Return cause and remedy while the runtime can start no pod."""
+    if health.runtime_message:
+        return (
+            "no pod can start on this node: its container runtime does not work; "
+            "start or repair containerd (systemctl status containerd), and check --runtime-endpoint"
+        )
+    if health.network_message:
+        return (
+            "no pod can start on this node: containerd has no pod network; "
+            "see the log of wherry overlay, or of the CNI plug-in that replaces it"
+        )
+    return None
+
+
+def pressure_problem(pressures: Iterable[str]) -> str | None:
+    """Return cause and remedy while the node refuses pods for lack of a resource."""
+    lacking = {"DiskPressure": "disk space", "MemoryPressure": "memory", "PIDPressure": "pids"}
+    if not (names := sorted(pressures)):
+        return None
+    return (
+        f"the node has {' and '.join(names)}, so it refuses and evicts pods: "
+        f"free {' and '.join(lacking[name] for name in names)}, or change --eviction-hard"
+    )
+
+
+def _condition(
+    kind: str,
+    holds: bool,  # noqa: FBT001
+    reason: str,
+    message: str,
+    *,
+    known: Mapping[str, Condition],
+    now: float,
+) -> Json:
+    status = "True" if holds else "False"
+    old = known.get(kind)
+    since = old.last_transition_time if old is not None and old.status == status else None
+    return {
+        "type": kind,
+        "status": status,
+        "lastHeartbeatTime": format_time(now),
+        "lastTransitionTime": since or format_time(now),
+        "reason": reason,
+        "message": message,
+    }
+
+
+def meaning(status: Json) -> Json:
+    """Return a status without its heartbeats: if this changes, it is worth writing at once."""
+    conditions = [
+        {k: v for k, v in c.items() if k != "lastHeartbeatTime"} for c in status["conditions"]
+    ]
+    return {**status, "conditions": conditions}
+
+
+def new_lease(identity: NodeIdentity, node_uid: str, now: float) -> Json:
+    """Return the Lease that says that the node lives."""
+    owner = {"apiVersion": "v1", "kind": "Node", "name": identity.name, "uid": node_uid}
+    return {
+        "metadata": {
+            "name": identity.name,
+            "namespace": LEASE_NAMESPACE,
+            "ownerReferences": [owner],
+        },
+        "spec": {
+            **lease_renewal(now),
+            "holderIdentity": identity.name,
+            "leaseDurationSeconds": LEASE_S,
+        },
+    }
+
+
+def lease_renewal(now: float) -> Json:
+    """Return what a heartbeat changes."""
+    return {"renewTime": format_micro_time(now)}

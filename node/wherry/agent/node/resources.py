@@ -1,0 +1,112 @@
+"""The settings for a real node's resources, and the tasks that look after them."""
+
+import asyncio
+from collections import Counter
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from wherry.agent.node.agent import Agent
+from wherry.agent.node.eviction.evictor import EvictionPolicy, Evictor
+from wherry.agent.node.eviction.garbage import GarbageCollector, ImagePolicy
+from wherry.agent.pod.actions import Event
+from wherry.agent.resources.allocatable import Offer, machine_offer
+from wherry.agent.resources.cgroups.values import STORAGE, NodeLimits
+from wherry.agent.resources.devices.allocator import DeviceAllocator
+from wherry.agent.resources.machine import Machine, MachineInfo
+from wherry.agent.runtime.log_files import MOST_LOG_BYTES, MOST_LOG_FILES, LogFiles, LogRotator
+from wherry.agent.stats.inspector import LinuxInspector
+from wherry.agent.storage.node_storage import NodeStorage
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError
+from wherry.process.side_task import keep_running
+
+
+@dataclass(frozen=True, slots=True)
+class ResourceSettings:
+    """See `ResourceFlags`."""
+
+    system_reserved: Counter[str] = field(default_factory=Counter)
+    kube_reserved: Counter[str] = field(default_factory=Counter)
+    pod_pids: int = 0
+    oom_group: bool = True
+    eviction: EvictionPolicy = field(default_factory=EvictionPolicy)
+    images: ImagePolicy = field(default_factory=ImagePolicy)
+    log_bytes: int = MOST_LOG_BYTES
+    log_files: int = MOST_LOG_FILES
+
+    def offer(self, info: MachineInfo) -> Offer:
+        """Return what the reservations and the hard thresholds leave of a machine."""
+        withheld = self.system_reserved + self.kube_reserved
+        withheld["memory"] += self.eviction.hard("memory.available", info.memory_bytes)
+        withheld[STORAGE] += self.eviction.hard("nodefs.available", info.disk_bytes)
+        return machine_offer(info, withheld)
+
+    def limits(self, machine: Machine) -> NodeLimits:
+        """Return the limits of `kubepods`; thresholds stay inside, so eviction precedes OOM kills.
+
+        Raises:
+            ConfigError: the reservations leave nothing.
+        """
+        info, reserved = machine.info(), self.system_reserved + self.kube_reserved
+        left = {**machine_offer(info, reserved).allocatable}
+        left["pid"] = machine.pids().capacity - reserved["pid"]
+        for name in reserved:
+            if left[name] <= 0:
+                raise ConfigError(f"--system-reserved and --kube-reserved leave no {name} for pods")
+        return NodeLimits(
+            cpu_millicores=left["cpu"],
+            memory_bytes=left["memory"] if reserved["memory"] else 0,
+            pids=left["pid"] if reserved["pid"] else 0,
+            pod_pids=self.pod_pids,
+            page_sizes=tuple(size for size, count in info.hugepages if count),
+        )
+
+
+class NodeResources:
+    """Eviction, garbage collection, log rotation and device plugins of one agent."""
+
+    def __init__(
+        self,
+        settings: ResourceSettings,
+        root: Path,
+        agent: Agent,
+        storage: NodeStorage,
+        event: Event,
+        clock: Clock,
+    ) -> None:
+        self.settings = settings
+        self._machine = agent.machine
+        pods = agent.config.settings
+        runtime, logs = agent.runtime, LogFiles(Path(pods.log_root))
+        logs.adopt(root / "logs")
+        self.inspector = LinuxInspector(
+            runtime, pods.cgroup_root, logs, storage.volumes.usage, clock
+        )
+        self._rotator = LogRotator(runtime, logs, clock, settings.log_bytes, settings.log_files)
+        self._garbage = GarbageCollector(settings.images, agent, self.inspector, clock)
+        self._evictor = Evictor(
+            settings.eviction, agent, self.inspector, self._garbage, event, clock
+        )
+        sockets = storage.kubelet_dir / "device-plugins"
+        self._devices = DeviceAllocator(sockets, root / "devices.json")
+        agent.plugins += [self._evictor, self._devices]
+
+    def offer(self) -> Offer:
+        """Return what the Node's status says now."""
+        own, plugins = self.settings.offer(self._machine.info()), self._devices.registry.plugins
+        return Offer(
+            {**own.capacity, **{name: len(p.listed) for name, p in plugins.items()}},
+            {**own.allocatable, **{name: len(p.healthy) for name, p in plugins.items()}},
+            self.pressures,
+        )
+
+    @property
+    def pressures(self) -> frozenset[str]:
+        """Return the pressure conditions that hold."""
+        return frozenset(self._evictor.pressure.conditions)
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            for part in (self._evictor, self._garbage, self._rotator, self._devices.registry):
+                tasks.create_task(keep_running(part.run), name=type(part).__name__)

@@ -1,0 +1,108 @@
+"""Stops the node's pods when the machine shuts down: ordinary ones first, then critical ones.
+
+With a grace period of 30 s, of which 10 s are for critical pods, a web server has up to 20 s, and the
+log collector beside it up to 10 s after that. The pods become Failed, so that their controllers
+replace them at once, and not after the five minutes that they tolerate a NotReady node.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Annotated, Final
+
+from wherry.agent.node.agent import Agent
+from wherry.agent.node.shutdown.logind import Logind
+from wherry.agent.plugins.interface import PodPlugin
+from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.pod.lifecycle.termination import LEAST_GRACE_S
+from wherry.agent.spec.views import Pod
+from wherry.api.duration import parse_duration
+from wherry.api.errors import ConfigError, StatusError, UnavailableError
+
+log = logging.getLogger(__name__)
+RETRY_S: Final = 30.0
+REPORT_S: Final = 1.0
+"""The time for the last statuses to reach an API server; else they are written after the reboot."""
+_MESSAGE: Final = "Pod was terminated in response to imminent node shutdown."
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ShutdownFlags:
+    """The flags of a graceful node shutdown."""
+
+    shutdown_grace_period: Annotated[str, "How long a shutdown of the machine waits for pods."] = (
+        "0s"
+    )
+    shutdown_grace_period_critical_pods: Annotated[str, "The part of it for critical pods."] = "0s"
+
+
+class GracefulShutdown(PodPlugin):
+    """See the module."""
+
+    def __init__(self, flags: ShutdownFlags, agent: Agent, logind: Logind) -> None:
+        try:
+            self._total_s = parse_duration(flags.shutdown_grace_period)
+            self._critical_s = parse_duration(flags.shutdown_grace_period_critical_pods)
+        except ValueError as error:
+            raise ConfigError(f"--shutdown-grace-period: {error}") from error
+        if not 0 <= self._critical_s <= self._total_s:
+            raise ConfigError(
+                "--shutdown-grace-period-critical-pods must be between 0 and --shutdown-grace-period"
+            )
+        self._agent = agent
+        self._logind = logind
+
+    def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:  # noqa: ARG002
+        """Refuse all pods during a shutdown."""
+        if self._agent.shutting_down:
+            return Rejection("NodeShutdown", "Pod was rejected as the node is shutting down.")
+        return None
+
+    async def run(self) -> None:
+        """Wait for shutdowns until cancelled, if there is a grace period."""
+        while self._total_s:
+            try:
+                if not self._agent.shutting_down:
+                    await self._delay_one_shutdown()
+                await self._logind.wait_until(shutting_down=False)
+                self._agent.shutting_down = False
+            except UnavailableError as error:
+                self._warn(f"a shutdown would not wait for pods: {error}")
+                await asyncio.sleep(RETRY_S)
+
+    async def _delay_one_shutdown(self) -> None:
+        most_s = await self._logind.most_delay_s()
+        if most_s < self._total_s:
+            self._warn(
+                f"a shutdown waits only {most_s:g} s: raise InhibitDelayMaxSec in logind.conf"
+            )
+        share = min(most_s / self._total_s, 1.0)
+        async with self._logind.delaying():
+            await self._logind.wait_until(shutting_down=True)
+            self._agent.shutting_down = True
+            self._agent.node_event("Normal", "Shutdown", "Shutdown manager detected shutdown event")
+            async with asyncio.TaskGroup() as tasks:
+                beat = tasks.create_task(self._become_not_ready())
+                await self._stop((self._total_s - self._critical_s) * share, critical=False)
+                await self._stop(self._critical_s * share, critical=True)
+                await asyncio.sleep(REPORT_S)
+                beat.cancel()
+
+    async def _become_not_ready(self) -> None:
+        with contextlib.suppress(StatusError, UnavailableError, OSError):  # or at the next tick
+            await self._agent.heartbeat.beat()
+
+    async def _stop(self, grace_s: float, *, critical: bool) -> None:
+        uids = [pod.metadata.uid for pod in self._agent.active_pods() if pod.critical == critical]
+        for uid in uids:
+            self._agent.reject(uid, Rejection("Terminated", _MESSAGE, grace_s, disruption=True))
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(max(grace_s, LEAST_GRACE_S)):
+                for uid in uids:
+                    await self._agent.stopped(uid)
+
+    def _warn(self, message: str) -> None:
+        log.warning("%s", message)
+        self._agent.node_event("Warning", "ShutdownNotGraceful", message)

@@ -1,0 +1,90 @@
+# ruff: noqa: ARG002 - the arguments are for subclasses
+"""`PodPlugin`, by which a part of the agent takes part in the life of pods.
+
+    admit -> prepare -> sandbox_ready -> edits -> container ... containers have ended -> release
+
+The agent may die between any two calls. A plugin therefore keeps on disk what it must undo, and it
+expects `edits` and `release` for pods that an earlier agent prepared.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.runtime.config import ContainerConfig, Device, Mount, PodRef
+from wherry.agent.runtime.interface import Sandbox
+from wherry.agent.spec.views import Container, Pod
+from wherry.api.errors import WherryError
+
+
+class PrepareError(WherryError):
+    """The pod's sandbox cannot be made yet: the worker records an event with `reason`, and retries."""
+
+    def __init__(self, reason: str, message: str) -> None:
+        super().__init__(message)
+        self.reason = reason
+
+
+class SandboxError(PrepareError):
+    """The node cannot make the sandbox that the pod asks for."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__("FailedCreatePodSandBox", f"Failed to create pod sandbox: {why}")
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerEdits:
+    """What a plugin adds to a container; `cdi_devices` are names like `vendor.com/gpu=0`."""
+
+    env: Mapping[str, str] = field(default_factory=dict)
+    mounts: tuple[Mount, ...] = ()
+    devices: tuple[Device, ...] = ()
+    cdi_devices: tuple[str, ...] = ()
+    annotations: Mapping[str, str] = field(default_factory=dict)
+    groups: tuple[int, ...] = ()
+
+    def apply(self, config: ContainerConfig) -> ContainerConfig:
+        """Return `config` with the additions; its own variables and annotations win."""
+        groups = tuple(dict.fromkeys((*config.security.supplemental_groups, *self.groups)))
+        return replace(
+            config,
+            security=replace(config.security, supplemental_groups=groups),
+            env=tuple({**self.env, **dict(config.env)}.items()),
+            mounts=(*self.mounts, *config.mounts),
+            devices=(*config.devices, *self.devices),
+            cdi_devices=(*config.cdi_devices, *self.cdi_devices),
+            annotations={**self.annotations, **config.annotations},
+        )
+
+
+class PodPlugin:
+    """Does nothing; a subclass overrides what it needs, idempotently."""
+
+    def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:
+        """Return why a new pod is refused; `others` are the admitted pods that have not ended."""
+        return None
+
+    async def prepare(self, pod: Pod) -> None:
+        """Prepare for a sandbox; the pod's deletion cancels the call.
+
+        Raises:
+            PrepareError: not now.
+        """
+
+    async def sandbox_ready(self, pod: Pod, sandbox: Sandbox) -> None:
+        """Act on a sandbox that has its addresses and has had no container yet.
+
+        Raises:
+            StartError: no container may start yet.
+        """
+
+    async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
+        """Return what is added to a container that is about to be created.
+
+        Raises:
+            ContainerConfigError: not now.
+        """
+        return None
+
+    async def release(self, pod: PodRef) -> None:
+        """Free what the pod held; its final phase and its deletion wait until this has succeeded."""

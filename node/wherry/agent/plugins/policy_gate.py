@@ -1,0 +1,70 @@
+"""Holds a new sandbox's first container until the proxy enforces NetworkPolicies for it."""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from wherry.agent.plugins.interface import PodPlugin
+from wherry.agent.pod.actions import StartError
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.interface import Sandbox
+from wherry.agent.spec.views import Pod
+from wherry.host.file import DiskFile
+from wherry.host.policy_request import CHECKPOINT, ENFORCED, SOCKET, PolicyRequest, identity
+
+CONNECT_S: Final = 10.0
+"""How long a pod waits for a proxy that is starting."""
+ANSWER_S: Final = 60.0
+_RETRY_S: Final = 0.2
+
+
+class PolicyGate(PodPlugin):
+    """The client of the proxy whose `--state-dir` is `directory`; `pods` are the node's."""
+
+    def __init__(self, directory: Path, node: str, pods: Callable[[], Iterable[Pod]]) -> None:
+        self._directory = directory
+        self._node = node
+        self._pods = pods
+        self._enforced: dict[str, str] = {}  # the id of a sandbox, by the uid of its pod
+
+    async def sandbox_ready(self, pod: Pod, sandbox: Sandbox) -> None:
+        """Return when containers may start in the sandbox.
+
+        Raises:
+            StartError: they may not yet.
+        """
+        meta, spec = pod.metadata, pod.spec
+        if spec.host_network or self._enforced.get(meta.uid) == sandbox.id:
+            return
+        ports = (p for c in (*spec.containers, *spec.init_containers) for p in c.ports)
+        new = identity(meta, self._node, sandbox.ips, ports)
+        try:
+            reader, writer = await self._connect()
+            with closing(writer):
+                present = frozenset(each.metadata.key for each in self._pods())
+                writer.write(msgspec.json.encode(PolicyRequest(new, present)) + b"\n")
+                async with asyncio.timeout(ANSWER_S):
+                    answer = (await reader.readuntil()).decode().strip()
+        except (OSError, EOFError):
+            no_policies = DiskFile(self._directory / CHECKPOINT).load() == b""
+            silent = f"wherry proxy does not answer on {self._directory / SOCKET}"
+            answer = ENFORCED if no_policies else silent
+        if answer != ENFORCED:
+            message = f"NetworkPolicies are not enforced for the pod yet: {answer}"
+            raise StartError("ContainerCreating", message, 0.0)
+        self._enforced[meta.uid] = sandbox.id
+
+    async def release(self, pod: PodRef) -> None:
+        """Forget the pod's sandbox."""
+        self._enforced.pop(pod.uid, None)
+
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        async with asyncio.timeout(CONNECT_S):
+            while True:
+                with suppress(OSError):
+                    return await asyncio.open_unix_connection(str(self._directory / SOCKET))
+                await asyncio.sleep(_RETRY_S)

@@ -1,0 +1,257 @@
+"""Starts and stops sandboxes and containers, with their hooks and events.
+
+`sync` decides which container, which attempt and which grace period.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from random import Random
+from typing import Any
+
+from wherry.agent.images.puller import ImagePuller
+from wherry.agent.plugins.interface import PodPlugin, SandboxError
+from wherry.agent.pod.checkpoint import Checkpoint
+from wherry.agent.pod.configure import PodSettings, container_config, sandbox_config
+from wherry.agent.pod.host import PodHost
+from wherry.agent.pod.isolation.plugin import Isolation, isolated
+from wherry.agent.pod.lifecycle.plan import KillContainer, StartContainer
+from wherry.agent.pod.lifecycle.resize import NodeSize
+from wherry.agent.pod.lifecycle.termination import LEAST_GRACE_S
+from wherry.agent.pod.status.writer import StatusWriter
+from wherry.agent.probe.hooks import run_hook
+from wherry.agent.probe.runner import ProbeRunner
+from wherry.agent.runtime.config import ContainerConfig, DnsSettings, PodRef, SandboxConfig
+from wherry.agent.runtime.interface import Image, Runtime, RuntimeRefusedError, Sandbox
+from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.spec.lifecycle_views import LifecycleHandler
+from wherry.agent.spec.views import Container, Pod
+from wherry.agent.storage.projection import MountError
+from wherry.agent.storage.runtime_mounts import for_runtime
+from wherry.api.clock import Clock
+from wherry.api.errors import WherryError
+
+Event = Callable[[dict[str, Any], str, str, str], None]
+
+
+@dataclass(frozen=True, slots=True)
+class NodeServices:
+    """What the workers of a node share."""
+
+    runtime: Runtime
+    runtime_name: str
+    host: PodHost
+    host_ips: tuple[str, ...]
+    settings: PodSettings
+    images: ImagePuller
+    probes: ProbeRunner
+    statuses: StatusWriter
+    checkpoint: Checkpoint
+    event: Event
+    isolation: Isolation
+    plugins: Sequence[PodPlugin]
+    sandbox_slots: asyncio.Semaphore
+    container_slots: asyncio.Semaphore
+    clock: Clock
+    rng: Random
+    others: Callable[[str], NodeSize]
+    """Returns the resources reserved by all pods of the node but the one with this uid."""
+    host_dns: Callable[[], DnsSettings]
+    """The node's own resolver settings, which may change while it runs."""
+
+    async def sandbox_config(self, pod: Pod, attempt: int) -> SandboxConfig:
+        """Return the configuration of a sandbox that is made now."""
+        settings = replace(self.settings, host_dns=self.host_dns())
+        return sandbox_config(pod, attempt, settings, await self.runtime.cgroup_driver())
+
+
+class StartError(WherryError):
+    """The runtime refused to create or start a container; `retry_at` 0 means: by back-off."""
+
+    def __init__(self, reason: str, message: str, retry_at: float) -> None:
+        super().__init__(message)
+        self.reason = reason
+        self.retry_at = retry_at
+
+
+class PodEvents:
+    """Events about one pod and its containers."""
+
+    def __init__(self, ref: PodRef, record: Event) -> None:
+        self._ref = ref
+        self._record = record
+
+    def pod(self, type_: str, reason: str, message: str, path: str = "") -> None:
+        """Record an event; `path` names the part of the pod that it is about."""
+        ref = {
+            "apiVersion": "v1",
+            "kind": "Pod",
+            "namespace": self._ref.namespace,
+            "name": self._ref.name,
+            "uid": self._ref.uid,
+            **({"fieldPath": path} if path else {}),
+        }
+        self._record(ref, type_, reason, message)
+
+    def container(
+        self, pod: Pod, container: Container, type_: str, reason: str, message: str
+    ) -> None:
+        """Record an event about a container."""
+        self.pod(type_, reason, message, f"spec.{_field(pod, container)}{{{container.name}}}")
+
+
+def _field(pod: Pod, container: Container) -> str:
+    """Return the list of the pod's spec that the container stands in."""
+    if any(c.name == container.name for c in pod.spec.init_containers):
+        return "initContainers"
+    ephemeral = any(c.name == container.name for c in pod.spec.ephemeral_containers)
+    return "ephemeralContainers" if ephemeral else "containers"
+
+
+class ContainerActions:
+    """Starts and stops the containers of one pod."""
+
+    def __init__(self, node: NodeServices, events: PodEvents, tasks: asyncio.TaskGroup) -> None:
+        self._node = node
+        self._events = events
+        self._pre_stops: dict[str, asyncio.Task[None]] = {}
+        self._tasks = tasks  # a preStop hook goes on when the action that began it is interrupted
+
+    async def run_sandbox(self, pod: Pod, attempt: int, before: Sandbox | None) -> str:
+        """Make the pod's sandbox, which replaces `before`; return its id.
+
+        Raises:
+            SandboxError: the node or its runtime refused.
+        """
+        node = self._node
+        config = await node.isolation.apply(pod, await node.sandbox_config(pod, attempt), before)
+        try:
+            async with node.sandbox_slots:
+                sandbox_id = await node.runtime.run_sandbox(config)
+        except RuntimeRefusedError as error:
+            raise SandboxError(str(error)) from error
+        if node.isolation.ignores_selinux(pod):
+            text = "seLinuxOptions have no effect: SELinux is not enabled in the container runtime"
+            self._events.pod("Warning", "SELinuxNotEnabled", text)
+        return sandbox_id
+
+    async def start(
+        self,
+        pod: Pod,
+        sandbox: Sandbox,
+        container: Container,
+        action: StartContainer,
+        pod_ips: tuple[str, ...],
+    ) -> str:
+        """Pull the image if needed, create, start, run postStart; return the container's id.
+
+        Raises:
+            ImageError: the image cannot be pulled.
+            ContainerConfigError: what it refers to is missing, or a mount is not possible.
+            StartError: the runtime refused.
+        """
+        node = self._node
+        pull = partial(self._pull, pod)
+        image = await pull(container)
+        try:
+            given = await node.host.container(pod, container, action.attempt, pod_ips)
+        except MountError as error:
+            raise ContainerConfigError(str(error)) from error
+        features, handler = await node.runtime.features(), sandbox.runtime_handler
+        mounts = await for_runtime(pod, container, given.mounts, features, handler, pull)
+        config = container_config(pod, container, action, image, given.env, mounts, node.settings)
+        if action.target_id:
+            config = replace(config, target_id=action.target_id)
+        for plugin in node.plugins:
+            if edits := await plugin.edits(pod, container):
+                config = edits.apply(config)
+        async with node.container_slots:
+            container_id = await self._create_and_start(pod, sandbox, container, config)
+        hook = container.lifecycle.post_start
+        if hook is not None:
+            await self._post_start(pod, container, hook, container_id, next(iter(pod_ips), ""))
+        return container_id
+
+    async def _pull(self, pod: Pod, container: Container) -> Image:
+        auths, missing = await self._node.host.image_auths(pod, container.image)
+        if missing:
+            message = (
+                f"Unable to retrieve some image pull secrets ({', '.join(missing)}); "
+                "attempting to pull the image may not succeed."
+            )
+            self._events.pod("Warning", "FailedToRetrieveImagePullSecret", message)
+        report = partial(self._events.container, pod, container)
+        return await self._node.images.ensure(pod.metadata.uid, container, auths, report)
+
+    async def _create_and_start(
+        self, pod: Pod, sandbox: Sandbox, container: Container, config: ContainerConfig
+    ) -> str:
+        node, name = self._node, container.name
+        outer = await node.sandbox_config(pod, sandbox.attempt)
+        outer = isolated(outer, sandbox.runtime_handler, sandbox.root_id)
+        try:
+            container_id = await node.runtime.create_container(sandbox.id, config, outer)
+        except RuntimeRefusedError as error:
+            raise StartError("CreateContainerError", str(error), 0.0) from error
+        self._events.container(pod, container, "Normal", "Created", f"Created container {name}")
+        try:
+            await node.runtime.start_container(container_id)
+        except RuntimeRefusedError as error:
+            # The runtime keeps this attempt as EXITED 128, so the back-off of crashes applies.
+            raise StartError("RunContainerError", str(error), node.clock.now()) from error
+        self._events.container(pod, container, "Normal", "Started", f"Started container {name}")
+        return container_id
+
+    async def _post_start(
+        self, pod: Pod, container: Container, hook: LifecycleHandler, container_id: str, pod_ip: str
+    ) -> None:
+        failure = await run_hook(self._node.runtime, hook, container, container_id, pod_ip)
+        if failure:
+            self._events.container(
+                pod, container, "Warning", "FailedPostStartHook", "PostStartHook failed"
+            )
+            grace_s = pod.spec.termination_grace_period_seconds
+            kill = KillContainer(container_id, container.name, grace_s, "FailedPostStartHook")
+            await self.kill(pod, kill, pod_ip)
+
+    async def kill(self, pod: Pod | None, action: KillContainer, pod_ip: str) -> None:
+        """Run preStop and stop the container, both within the grace period; None: without hooks.
+
+        Raises:
+            RuntimeRefusedError: the runtime refused.
+            UnavailableError: it does not answer.
+        """
+        container = pod.container(action.name) if pod is not None else None
+        began = self._node.clock.monotonic()
+        if pod is not None and container is not None:
+            self._events.container(pod, container, "Normal", "Killing", action.message)
+            self.begin_pre_stop(pod, container.name, action.id, pod_ip)
+        if hook := self._pre_stops.get(action.id):
+            await asyncio.wait({hook}, timeout=max(action.grace_s, 1))
+            if hook.cancel() and pod is not None and container is not None:
+                self._pre_stop_failed(pod, container)
+        left_s = action.grace_s - int(self._node.clock.monotonic() - began)
+        await self._node.runtime.stop_container(action.id, max(left_s, LEAST_GRACE_S))
+
+    def begin_pre_stop(self, pod: Pod, name: str, container_id: str, pod_ip: str) -> None:
+        """Start a container's preStop hook, unless it was started before."""
+        container = pod.container(name)
+        hook = container.lifecycle.pre_stop if container is not None else None
+        if container is not None and hook is not None and container_id not in self._pre_stops:
+            running = self._pre_stop(pod, container, hook, container_id, pod_ip)
+            self._pre_stops[container_id] = self._tasks.create_task(running)
+
+    def keep_pre_stops(self, container_ids: set[str]) -> None:
+        """Cancel the hooks of all other containers, which have ended."""
+        for ended in [known for known in self._pre_stops if known not in container_ids]:
+            self._pre_stops.pop(ended).cancel()
+
+    async def _pre_stop(
+        self, pod: Pod, container: Container, hook: LifecycleHandler, container_id: str, pod_ip: str
+    ) -> None:
+        if await run_hook(self._node.runtime, hook, container, container_id, pod_ip):
+            self._pre_stop_failed(pod, container)
+
+    def _pre_stop_failed(self, pod: Pod, container: Container) -> None:
+        self._events.container(pod, container, "Warning", "FailedPreStopHook", "PreStopHook failed")

@@ -1,0 +1,283 @@
+# ruff: noqa: ARG002 - NoCheckpoint's arguments are those of the protocol
+"""Checkpoint files with the last objects seen, for a start while every master is dead.
+
+    <root>/checkpoints/pods/<uid>.json               the node's pods as they came, and why it ends them
+    <root>/checkpoints/configmaps/<ns>_<name>.json   what their environment is made from
+    <root>/checkpoints/services.json                 all Services, for the same
+    <root>/secrets/<ns>_<name>.json                  the same for Secrets, on a tmpfs
+
+A file is whole or absent (written aside, fsynced, renamed). Secrets never touch the disk, so
+they are lost when the machine restarts; pods then wait for a master.
+"""
+
+import asyncio
+import hashlib
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import Final, Protocol, TypeVar
+
+import msgspec
+
+from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.spec.pod_json import decode_pod, pod_json
+from wherry.agent.spec.views import ConfigMap, Pod, Secret
+from wherry.agent.storage.locks import Locks
+from wherry.agent.storage.mounts import Mounter
+from wherry.agent.storage.projection import MountError, wanted_objects
+from wherry.api.objects import Service
+from wherry.process.files import atomic_write
+from wherry.process.trouble import Trouble
+
+log = logging.getLogger(__name__)
+RETRY_S: Final = 10.0
+_LONGEST_NAME: Final = 236
+"""A file's name has 255 bytes, with suffix and the additions of `atomic_write`; longer ones are hashed."""
+_UNREADABLE: Final = (OSError, UnicodeDecodeError, msgspec.MsgspecError)
+T = TypeVar("T")
+SavedPod = tuple[Pod, Rejection | None]
+
+
+class _Rejected(msgspec.Struct):
+    rejection: Rejection | None = None
+
+
+class Checkpoint(Protocol):
+    """The last objects that the agent read from an API server."""
+
+    async def load_pods(self) -> dict[str, SavedPod]:
+        """Return the pods by uid."""
+        ...
+
+    async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
+        """Save a pod, if its file would change."""
+        ...
+
+    async def forget_pod(self, uid: str) -> None:
+        """Delete the file of a pod that is gone from the API and from the node."""
+        ...
+
+    async def save_object(self, obj: ConfigMap | Secret) -> None:
+        """Save an object that a pod refers to."""
+        ...
+
+    async def load_config_map(self, namespace: str, name: str) -> ConfigMap | None:
+        """Return it as last seen."""
+        ...
+
+    async def load_secret(self, namespace: str, name: str) -> Secret | None:
+        """Return it as last seen."""
+        ...
+
+    async def save_services(self, services: Sequence[Service]) -> None:
+        """Save all Services."""
+        ...
+
+    async def load_services(self) -> list[Service] | None:
+        """Return the Services as last seen; None if none were ever saved."""
+        ...
+
+    async def forget_object(self, obj_type: type[ConfigMap] | type[Secret], key: str) -> None:
+        """Delete the file of an object `namespace/name` that is gone, or that no pod refers to."""
+        ...
+
+
+class NoCheckpoint:
+    """Keeps nothing: the pods of hollow nodes end with their process."""
+
+    async def load_pods(self) -> dict[str, SavedPod]:
+        """Return nothing."""
+        return {}
+
+    async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
+        """Do nothing."""
+
+    async def forget_pod(self, uid: str) -> None:
+        """Do nothing."""
+
+    async def save_object(self, obj: ConfigMap | Secret) -> None:
+        """Do nothing."""
+
+    async def load_config_map(self, namespace: str, name: str) -> ConfigMap | None:
+        """Return nothing."""
+        return None
+
+    async def load_secret(self, namespace: str, name: str) -> Secret | None:
+        """Return nothing."""
+        return None
+
+    async def save_services(self, services: Sequence[Service]) -> None:
+        """Do nothing."""
+
+    async def load_services(self) -> list[Service] | None:
+        """Return nothing."""
+        return None
+
+    async def forget_object(self, obj_type: type[ConfigMap] | type[Secret], key: str) -> None:
+        """Do nothing."""
+
+
+class DiskCheckpoint:
+    """Checkpoint files below `root`; a thread reads and writes them.
+
+    No call fails for the disk's sake, because pods must still be stopped and evicted when it is full.
+    A file that cannot be read counts as missing. `run` repeats the writes that failed.
+    """
+
+    def __init__(self, root: Path, mounter: Mounter) -> None:
+        self._mounter = mounter
+        self._pods = root / "checkpoints" / "pods"
+        self._config_maps = root / "checkpoints" / "configmaps"
+        self._services = root / "checkpoints" / "services.json"
+        self._secrets = root / "secrets"
+        self._saved: dict[str, bytes] = {}
+        self._unwritten: dict[Path, bytes | None] = {}  # None: the file is to be deleted
+        self._locks = Locks()
+        self._trouble = Trouble(log, "the checkpoint is up to date again")
+        self._keeps_secrets = True
+        try:
+            self._mount_secrets()
+        except MountError as error:
+            self._keeps_secrets = False
+            log.warning("secrets are not kept over a restart of the agent: %s", error)
+        except OSError as error:  # each write of a Secret tries again
+            log.debug("no tmpfs for Secrets yet: %s", error)
+
+    def _mount_secrets(self) -> None:
+        self._mounter.tmpfs(self._secrets)
+        self._secrets.chmod(0o700)
+
+    async def run(self) -> None:
+        """Repeat failed writes until cancelled."""
+        while True:
+            await asyncio.sleep(RETRY_S)
+            for path in list(self._unwritten):
+                await self._flush(path)
+
+    async def load_pods(self) -> dict[str, SavedPod]:
+        """Return the pods by uid; a file that cannot be read is left out."""
+        return await asyncio.to_thread(_read_pods, self._pods)
+
+    async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
+        """Remember a pod; its status changes often and is left out of the comparison."""
+        meta = pod.metadata
+        if pod.static:  # it gets another chance, above all after a shutdown
+            rejection = None
+        compared = (pod.spec, meta.generation, meta.labels, meta.annotations, _end(pod), rejection)
+        content = msgspec.json.encode(compared)
+        if self._saved.get(meta.uid) != content:
+            data = msgspec.json.encode({**pod_json(pod), "rejection": rejection})
+            await self._put(self._pods / f"{meta.uid}.json", data)
+            self._saved[meta.uid] = content
+
+    async def forget_pod(self, uid: str) -> None:
+        """Forget a pod."""
+        self._saved.pop(uid, None)
+        await self._put(self._pods / f"{uid}.json", None)
+
+    async def save_object(self, obj: ConfigMap | Secret) -> None:
+        """Remember an object."""
+        if isinstance(obj, ConfigMap) or self._keeps_secrets:
+            await self._put(self._path(type(obj), obj.metadata.key), msgspec.json.encode(obj))
+
+    async def load_config_map(self, namespace: str, name: str) -> ConfigMap | None:
+        """Return it as last seen."""
+        return await _load(self._path(ConfigMap, f"{namespace}/{name}"), ConfigMap)
+
+    async def load_secret(self, namespace: str, name: str) -> Secret | None:
+        """Return it as last seen."""
+        return await _load(self._path(Secret, f"{namespace}/{name}"), Secret)
+
+    async def save_services(self, services: Sequence[Service]) -> None:
+        """Save all Services, if the file would change."""
+        ordered = sorted(services, key=lambda service: service.metadata.key)
+        data = msgspec.json.encode(ordered)
+        if self._saved.get("services") != data:
+            await self._put(self._services, data)
+            self._saved["services"] = data
+
+    async def load_services(self) -> list[Service] | None:
+        """Return them as last seen."""
+        return await _load(self._services, list[Service])
+
+    async def forget_object(self, obj_type: type[ConfigMap] | type[Secret], key: str) -> None:
+        """Forget an object."""
+        await self._put(self._path(obj_type, key), None)
+
+    async def prune(self, pods: Callable[[], Iterable[Pod]]) -> None:
+        """Forget the objects that none of `pods` refers to; their pods left while no agent ran."""
+        unused = await asyncio.to_thread(
+            lambda: {*self._config_maps.glob("*.json"), *self._secrets.glob("*.json")}
+        )
+        for pod in pods():
+            wanted, namespace = wanted_objects(pod), pod.metadata.namespace
+            unused -= {self._path(ConfigMap, f"{namespace}/{name}") for name in wanted.config_maps}
+            unused -= {self._path(Secret, f"{namespace}/{name}") for name in wanted.secrets}
+        self._unwritten |= dict.fromkeys(unused)  # now: a write after this moment wins
+        for path in unused:
+            await self._flush(path)
+
+    def _path(self, obj_type: type[ConfigMap] | type[Secret], key: str) -> Path:
+        directory = self._secrets if obj_type is Secret else self._config_maps
+        name = key.replace("/", "_")
+        if len(name) > _LONGEST_NAME:
+            name = hashlib.sha256(key.encode()).hexdigest()
+        return directory / f"{name}.json"
+
+    async def _put(self, path: Path, data: bytes | None) -> None:
+        self._unwritten[path] = data
+        await self._flush(path)
+
+    async def _flush(self, path: Path) -> None:
+        async with self._locks.of(str(path)):
+            if path not in self._unwritten:
+                return
+            data = self._unwritten[path]
+            try:
+                await asyncio.to_thread(self._write, path, data)
+            except (OSError, MountError) as error:
+                if self._trouble.message is None:
+                    self._trouble.failed(f"the checkpoint is not written: {error}; trying on")
+                return
+            if self._unwritten[path] is data:
+                del self._unwritten[path]
+        if not self._unwritten:
+            self._trouble.succeeded()
+
+    def _write(self, path: Path, data: bytes | None) -> None:
+        if data is None:
+            if path.exists():  # a read-only file system refuses to unlink a missing file, too
+                path.unlink()
+            return
+        if path.parent == self._secrets:
+            self._mount_secrets()
+        path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        atomic_write(path, data, mode=0o600)
+
+
+def _end(pod: Pod) -> tuple[str | None, int | None, str]:
+    """Return deletion and final phase, which must be in the checkpoint at the next start."""
+    meta = pod.metadata
+    finished = pod.status.phase if pod.status.phase in ("Succeeded", "Failed") else ""
+    return meta.deletion_timestamp, meta.deletion_grace_period_seconds, finished
+
+
+async def _load(path: Path, view: type[T]) -> T | None:
+    try:
+        return msgspec.json.decode(await asyncio.to_thread(path.read_bytes), type=view)
+    except FileNotFoundError:
+        return None
+    except _UNREADABLE as error:
+        log.warning("checkpoint %s cannot be read: %s", path, error)
+        return None
+
+
+def _read_pods(directory: Path) -> dict[str, SavedPod]:
+    found: dict[str, SavedPod] = {}
+    for path in sorted(directory.glob("*.json")):
+        try:
+            raw = path.read_bytes()
+            found[path.stem] = decode_pod(raw), msgspec.json.decode(raw, type=_Rejected).rejection
+        except _UNREADABLE as error:
+            log.warning("checkpoint of pod %s cannot be read: %s", path.stem, error)
+    return found

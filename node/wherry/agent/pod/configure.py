@@ -1,0 +1,264 @@
+"""Converts a pod to sandbox and container configurations for the runtime. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from wherry.agent.plugins.interface import SandboxError
+from wherry.agent.pod.isolation.security import security, selinux_label
+from wherry.agent.pod.isolation.sysctls import dotted
+from wherry.agent.pod.lifecycle.plan import StartContainer
+from wherry.agent.pod.lifecycle.resize import RESOURCES_ANNOTATION, NodeSize, written
+from wherry.agent.resources.cgroups.values import (
+    container_resources,
+    pod_cgroup_path,
+    sandbox_resources,
+)
+from wherry.agent.runtime.config import (
+    BACKOFF_ANNOTATION,
+    GRACE_ANNOTATION,
+    IMAGE_ANNOTATION,
+    INIT_ANNOTATION,
+    ROUND_ANNOTATION,
+    CgroupDriver,
+    ContainerConfig,
+    DnsSettings,
+    Mount,
+    Namespaces,
+    PodRef,
+    PortMapping,
+    SandboxConfig,
+)
+from wherry.agent.runtime.interface import Image
+from wherry.agent.spec.environment import expand
+from wherry.agent.spec.views import Container, Pod
+from wherry.agent.storage.runtime_mounts import mount_annotations
+
+POD_NAME: Final = "io.kubernetes.pod.name"
+POD_NAMESPACE: Final = "io.kubernetes.pod.namespace"
+POD_UID: Final = "io.kubernetes.pod.uid"
+CONTAINER_NAME: Final = "io.kubernetes.container.name"
+RESTART_COUNT: Final = "io.kubernetes.container.restartCount"
+MESSAGE_PATH: Final = "io.kubernetes.container.terminationMessagePath"
+MESSAGE_POLICY: Final = "io.kubernetes.container.terminationMessagePolicy"
+MOST_HOSTNAME: Final = 63
+MOST_NODENAME: Final = 64
+"""The kernel's limit for a host name."""
+MOST_NAMESERVERS: Final = 3
+MOST_SEARCHES: Final = 32
+
+
+@dataclass(frozen=True, slots=True)
+class PodSettings:
+    """What the node adds to every pod.
+
+    `host_dns` is the node's own resolv.conf; `log_root` is where pod log directories go.
+    Hollow nodes have no volumes to refresh.
+    """
+
+    log_root: str
+    cluster_dns: tuple[str, ...] = ("10.96.0.10",)
+    cluster_domain: str = "cluster.local"
+    host_dns: DnsSettings = field(default_factory=DnsSettings)
+    cgroup_root: str = ""
+    node_memory_bytes: int = 0
+    allocatable: NodeSize = field(default_factory=NodeSize)
+    oom_group: bool = False
+    seccomp_default: str = "RuntimeDefault"
+    seccomp_root: str = ""
+    apparmor: bool = True
+    allowed_unsafe_sysctls: tuple[str, ...] = ()
+    refreshes_volumes: bool = True
+
+
+def pod_ref(pod: Pod) -> PodRef:
+    """Return the pod's identity."""
+    return PodRef(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid)
+
+
+def log_directory(pod: PodRef, log_root: str) -> str:
+    """Return `<root>/<namespace>_<name>_<uid>`, the kubelet's layout."""
+    return f"{log_root}/{pod.namespace}_{pod.name}_{pod.uid}"
+
+
+def labels_of(pod: PodRef) -> dict[str, str]:
+    """Return the labels by which an agent recognises its pods."""
+    return {POD_NAME: pod.name, POD_NAMESPACE: pod.namespace, POD_UID: pod.uid}
+
+
+def hostname(pod: Pod) -> str:
+    """Return the pod's host name: its own or its name's first 63 characters."""
+    name = (pod.spec.hostname or pod.metadata.name)[:MOST_HOSTNAME].rstrip("-.")
+    return pod.spec.hostname_override or name
+
+
+def domain_name(pod: Pod, cluster_domain: str) -> str:
+    """Return the pod's full name under its subdomain, "" where it has none."""
+    if not pod.spec.subdomain or pod.spec.hostname_override:
+        return ""
+    return f"{hostname(pod)}.{pod.spec.subdomain}.{pod.metadata.namespace}.svc.{cluster_domain}"
+
+
+def sandbox_config(
+    pod: Pod, attempt: int, settings: PodSettings, driver: CgroupDriver
+) -> SandboxConfig:
+    """Return the configuration of the pod's sandbox.
+
+    Raises:
+        SandboxError: its host name is too long.
+    """
+    spec = pod.spec
+    name = hostname(pod)
+    if spec.set_hostname_as_fqdn and (full := domain_name(pod, settings.cluster_domain)):
+        if len(full) > MOST_NODENAME and not spec.host_network:
+            raise SandboxError(
+                f"failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too "
+                f"long ({MOST_NODENAME} characters is the max, {len(full)} characters requested)"
+            )
+        name = full
+    resources, overhead = sandbox_resources(pod)
+    return SandboxConfig(
+        pod=pod_ref(pod),
+        attempt=attempt,
+        # The runtime refuses a host name where the pod has no UTS namespace of its own.
+        hostname="" if spec.host_network else name,
+        log_directory=log_directory(pod_ref(pod), settings.log_root),
+        cgroup_parent=pod_cgroup_path(pod, settings.cgroup_root, driver),
+        resources=resources,
+        overhead=overhead,
+        dns=dns_settings(pod, settings),
+        ports=() if spec.host_network else _port_mappings(pod),
+        labels={**pod.metadata.labels, **labels_of(pod_ref(pod))},
+        annotations=dict(pod.metadata.annotations),
+        namespaces=Namespaces(
+            spec.host_network, spec.host_pid, spec.host_ipc, spec.share_process_namespace
+        ),
+        sysctls={dotted(s.name): s.value for s in spec.security_context.sysctls},
+        selinux=selinux_label(spec.security_context.se_linux_options),
+        # The runtime checks each new container against this, also one of `kubectl debug`.
+        privileged=any(
+            c.security_context.privileged
+            for c in (*spec.containers, *spec.init_containers, *spec.ephemeral_containers)
+        ),
+    )
+
+
+def _port_mappings(pod: Pod) -> tuple[PortMapping, ...]:
+    containers = (*pod.spec.containers, *pod.spec.sidecars)
+    return tuple(
+        PortMapping(p.container_port, p.host_port, p.protocol, p.host_ip)
+        for c in containers
+        for p in c.ports
+        if p.host_port
+    )
+
+
+def dns_settings(pod: Pod, settings: PodSettings) -> DnsSettings:
+    """Return the pod's resolv.conf, by its dnsPolicy."""
+    policy = pod.spec.dns_policy
+    if policy == "ClusterFirst" and pod.spec.host_network:
+        policy = (
+            "Default"  # a pod on the host's network says ClusterFirstWithHostNet if it means it
+        )
+    if policy in ("ClusterFirst", "ClusterFirstWithHostNet") and settings.cluster_dns:
+        domain = settings.cluster_domain
+        searches = (f"{pod.metadata.namespace}.svc.{domain}", f"svc.{domain}", domain)
+        base = DnsSettings(
+            settings.cluster_dns, (*searches, *settings.host_dns.searches), ("ndots:5",)
+        )
+    elif policy == "None":
+        base = DnsSettings()
+    else:
+        base = settings.host_dns
+    return _with_dns_config(pod, base)
+
+
+def _with_dns_config(pod: Pod, base: DnsSettings) -> DnsSettings:
+    extra = pod.spec.dns_config
+    if extra is None:
+        return base
+    named = {option.partition(":")[0]: option for option in base.options}
+    named |= {o.name: f"{o.name}:{o.value}" if o.value else o.name for o in extra.options}
+    return DnsSettings(
+        _unique((*base.servers, *extra.nameservers))[:MOST_NAMESERVERS],
+        _unique((*base.searches, *extra.searches))[:MOST_SEARCHES],
+        tuple(named.values()),
+    )
+
+
+def _unique(values: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(values))
+
+
+def hosts_file(pod: Pod, pod_ips: tuple[str, ...], settings: PodSettings) -> str:
+    """Return /etc/hosts of a pod that has its own network."""
+    full = domain_name(pod, settings.cluster_domain)
+    names = f"{full}\t{hostname(pod)}" if full else hostname(pod)
+    lines = [
+        "# Kubernetes-managed hosts file.",
+        "127.0.0.1\tlocalhost",
+        "::1\tlocalhost ip6-localhost ip6-loopback",
+        "fe00::0\tip6-localnet",
+        "fe00::0\tip6-mcastprefix",
+        "fe00::1\tip6-allnodes",
+        "fe00::2\tip6-allrouters",
+        *(f"{ip}\t{names}" for ip in pod_ips),
+    ]
+    return "\n".join(lines) + "\n" + _aliases(pod)
+
+
+def host_network_hosts_file(pod: Pod, of_node: str) -> str:
+    """Return /etc/hosts of a pod on the node's network."""
+    return f"# Kubernetes-managed hosts file (host network).\n{of_node}{_aliases(pod)}"
+
+
+def _aliases(pod: Pod) -> str:
+    lines = "".join("\t".join((a.ip, *a.hostnames)) + "\n" for a in pod.spec.host_aliases)
+    return f"\n# Entries added by HostAliases.\n{lines}" if lines else ""
+
+
+def container_config(
+    pod: Pod,
+    container: Container,
+    start: StartContainer,
+    image: Image,
+    env: Mapping[str, str],
+    mounts: tuple[Mount, ...],
+    settings: PodSettings,
+) -> ContainerConfig:
+    """Return the configuration of one attempt of a container.
+
+    Raises:
+        ContainerConfigError: the container must not run as root and would.
+    """
+    return ContainerConfig(
+        name=container.name,
+        attempt=start.attempt,
+        image=image.id,
+        command=tuple(expand(a, env) for a in container.command),
+        args=tuple(expand(a, env) for a in container.args),
+        working_dir=container.working_dir,
+        env=tuple(env.items()),
+        mounts=mounts,
+        labels={**labels_of(pod_ref(pod)), CONTAINER_NAME: container.name},
+        annotations={
+            RESTART_COUNT: str(start.attempt),
+            BACKOFF_ANNOTATION: f"{start.backoff_s:g}",
+            GRACE_ANNOTATION: str(pod.spec.termination_grace_period_seconds),
+            MESSAGE_PATH: container.termination_message_path,
+            MESSAGE_POLICY: container.termination_message_policy,
+            RESOURCES_ANNOTATION: written(container),
+            ROUND_ANNOTATION: str(start.round),
+            IMAGE_ANNOTATION: container.image,
+            **mount_annotations(mounts),
+            **({INIT_ANNOTATION: "true"} if start.init and not container.sidecar else {}),
+        },
+        log_path=f"{container.name}/{start.attempt}.log",
+        stdin=container.stdin,
+        stdin_once=container.stdin_once,
+        tty=container.tty,
+        resources=container_resources(
+            pod, container, settings.node_memory_bytes, oom_group=settings.oom_group
+        ),
+        security=security(pod, container, image, settings.seccomp_default, settings.seccomp_root),
+    )

@@ -1,0 +1,367 @@
+# ruff: noqa: ARG002 - HollowPodHost's arguments are those of the protocol
+"""A pod's volumes, environment, cgroup and log files on its node.
+
+`PodHost` is the interface that the worker uses. `LinuxPodHost` works on real files; `HollowPodHost`
+does nothing, because hollow containers read no files.
+"""
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final, Protocol
+
+from wherry.agent.images.logins import logins
+from wherry.agent.pod.configure import (
+    MESSAGE_POLICY,
+    PodSettings,
+    host_network_hosts_file,
+    hosts_file,
+    pod_ref,
+)
+from wherry.agent.pod.references import ReferenceCache
+from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
+from wherry.agent.runtime.config import Mount, PodRef
+from wherry.agent.runtime.interface import ContainerRecord, ImageAuth, RuntimePod
+from wherry.agent.runtime.log_files import LogFiles
+from wherry.agent.runtime.logs import LogOptions, read_log, select, tail_of_log
+from wherry.agent.spec.environment import (
+    ContainerConfigError,
+    NodeFacts,
+    References,
+    environment,
+)
+from wherry.agent.spec.views import Container, Pod
+from wherry.agent.spec.volume_views import TokenProjection, Volume
+from wherry.agent.storage.projection import (
+    MountError,
+    Sources,
+    VolumeFile,
+    render_volume,
+    wanted_objects,
+    wanted_tokens,
+)
+from wherry.agent.storage.tokens import TokenSource
+from wherry.agent.storage.volumes import Volumes
+from wherry.api.errors import StatusError, UnavailableError
+from wherry.api.objects import Service
+from wherry.api.times import format_micro_time
+
+log = logging.getLogger(__name__)
+MOST_MESSAGE: Final = 4096
+HOLLOW_POLL_S: Final = 1.0
+MOST_LOG_LINES: Final = 80
+MOST_LOG_MESSAGE: Final = 2048
+
+
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """Environment and mounts of one container."""
+
+    env: dict[str, str]
+    mounts: tuple[Mount, ...]
+
+
+class PodHost(Protocol):
+    """The node's side of a pod. All calls are idempotent."""
+
+    async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
+        """Make, or bring up to date, the pod's volumes.
+
+        Raises:
+            MountError: a volume cannot be made now.
+        """
+        ...
+
+    async def container(
+        self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
+    ) -> Prepared:
+        """Return environment and mounts of an attempt.
+
+        Raises:
+            ContainerConfigError: a ConfigMap, Secret or key that it refers to is missing.
+            MountError: a mount is not possible.
+        """
+        ...
+
+    async def image_auths(self, pod: Pod, image: str) -> tuple[list[ImageAuth], list[str]]:
+        """Return the pod's logins for the image, and its imagePullSecrets that do not exist."""
+        ...
+
+    async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
+        """Return the container's termination message."""
+        ...
+
+    async def limit(self, pod: Pod, before: Pod) -> None:
+        """Make the pod's cgroup, large enough also for what it had `before` a resize."""
+        ...
+
+    def link_logs(self, runtime: RuntimePod) -> None:
+        """Let log collectors find the logs of the pod's containers."""
+        ...
+
+    async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
+        """Delete the log files of an attempt."""
+        ...
+
+    def read_log(
+        self,
+        pod: PodRef,
+        record: ContainerRecord,
+        options: LogOptions,
+        running: Callable[[], Awaitable[bool]],
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield a container's log; following it ends when `running` says no."""
+        ...
+
+    async def cleanup(self, ref: PodRef) -> None:
+        """Remove the pod's files and cgroup; its containers are gone."""
+        ...
+
+
+class HollowPodHost:
+    """Nothing to prepare."""
+
+    async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
+        """Do nothing."""
+
+    async def container(
+        self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
+    ) -> Prepared:
+        """Return nothing."""
+        return Prepared({}, ())
+
+    async def image_auths(self, pod: Pod, image: str) -> tuple[list[ImageAuth], list[str]]:
+        """Return none."""
+        return [], []
+
+    async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
+        """Return none."""
+        return ""
+
+    async def limit(self, pod: Pod, before: Pod) -> None:
+        """Do nothing."""
+
+    def link_logs(self, runtime: RuntimePod) -> None:
+        """Do nothing."""
+
+    async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
+        """Do nothing."""
+
+    async def read_log(
+        self,
+        pod: PodRef,
+        record: ContainerRecord,
+        options: LogOptions,
+        running: Callable[[], Awaitable[bool]],
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield what is wanted of one line, written when the container started."""
+        text = f"hollow container {record.name} of pod {pod.namespace}/{pod.name}"
+        line = f"{format_micro_time(record.started_at)} stdout F {text}\n".encode()
+        wanted, full = select([line], options)
+        if wanted:
+            yield wanted
+        while options.follow and not full and await running():  # noqa: ASYNC110 - nobody could set an event
+            await asyncio.sleep(HOLLOW_POLL_S)
+
+    async def cleanup(self, ref: PodRef) -> None:
+        """Do nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Gathered:
+    """The objects that a pod's volumes are made from; `missing` names one that could not be read.
+
+    Everything is `required` but ServiceAccount tokens after a reboot while every master is dead:
+    they are in no checkpoint, and most pods never use theirs. A later refresh adds them.
+    """
+
+    sources: Sources
+    missing: str
+    required: bool
+
+
+class LinuxPodHost:
+    """Files and cgroups of this machine.
+
+    Args:
+        volumes: The pods' directories.
+        cgroups: Those of the node's pods.
+        references: ConfigMaps and Secrets.
+        services: All Services.
+        tokens: ServiceAccount tokens.
+        settings: What the node adds to every pod.
+        node: What pods may ask about the node.
+        alone: Tells that no master has answered since the agent began, and that it is no use to wait.
+    """
+
+    def __init__(
+        self,
+        volumes: Volumes,
+        cgroups: NodeCgroups,
+        references: ReferenceCache,
+        services: Callable[[], Awaitable[Sequence[Service]]],
+        tokens: TokenSource,
+        settings: PodSettings,
+        node: NodeFacts,
+        alone: Callable[[], bool],
+    ) -> None:
+        self._volumes = volumes
+        self._cgroups = cgroups
+        self._logs = LogFiles(Path(settings.log_root))
+        self._references = references
+        self._services = services
+        self._tokens = tokens
+        self._settings = settings
+        self._node = node
+        self._alone = alone
+        self._before_sandbox: dict[str, dict[str, list[VolumeFile] | None]] = {}
+
+    async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
+        """Make volumes, log directory and hosts file."""
+        gathered = await self._sources(pod, pod_ips)
+        # The call after the sandbox was made rewrites only volumes that have changed since.
+        fresh, written = self._before_sandbox.pop(pod.metadata.uid, {}), {}
+        failures = []  # a volume that fails must not keep the token in another from being renewed
+        for volume in pod.spec.volumes:
+            # While no master answers, what was written before still holds.
+            keep = gathered.missing != "" and self._volumes.written(pod, volume)
+            try:
+                files = None if keep else _render(volume, pod, gathered)
+                if files is None or files != fresh.get(volume.name):
+                    await self._volumes.set_up(pod, volume, files)
+                written[volume.name] = files
+            except (MountError, ContainerConfigError) as error:
+                failures.append(f'MountVolume.SetUp failed for volume "{volume.name}" : {error}')
+        if failures:
+            raise MountError(failures[0])
+        if not pod_ips:
+            self._before_sandbox[pod.metadata.uid] = written
+        await asyncio.to_thread(self._prepare_files, pod, pod_ips)
+
+    def _prepare_files(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
+        logs = self._logs.directory(pod_ref(pod))
+        spec = pod.spec
+        for container in (*spec.init_containers, *spec.containers, *spec.ephemeral_containers):
+            (logs / container.name).mkdir(parents=True, exist_ok=True)
+        if pod.spec.host_network:
+            of_node = Path("/etc/hosts").read_text(errors="replace")
+            self._volumes.write_hosts(pod.metadata.uid, host_network_hosts_file(pod, of_node))
+        elif pod_ips:
+            text = hosts_file(pod, pod_ips, self._settings)
+            self._volumes.write_hosts(pod.metadata.uid, text)
+
+    async def _sources(self, pod: Pod, pod_ips: tuple[str, ...]) -> _Gathered:
+        """Return the objects and tokens that the pod's volumes are made from."""
+        references, tokens = References({}, {}), dict[TokenProjection, str]()
+        missing, required = "", True
+        try:
+            references = await self._refer(pod)
+            for wanted in wanted_tokens(pod):
+                required = False
+                tokens[wanted] = await self._tokens.token(pod, wanted)
+        except UnavailableError as error:
+            missing, required = str(error), required or not self._alone()
+        except StatusError as error:
+            missing, required = str(error), True
+        return _Gathered(Sources(references, self._node, pod_ips, tokens), missing, required)
+
+    async def _refer(self, pod: Pod) -> References:
+        meta = pod.metadata
+        return await self._references.references(meta.uid, meta.namespace, wanted_objects(pod))
+
+    async def container(
+        self, pod: Pod, container: Container, attempt: int, pod_ips: tuple[str, ...]
+    ) -> Prepared:
+        """Return environment and mounts of an attempt."""
+        references = await self._refer(pod)
+        try:
+            references = replace(references, services=await self._services())
+        except UnavailableError:
+            if not pod.static:  # which must start on a node that has never seen a master
+                raise
+        if any(v.value_from and v.value_from.file_key_ref for v in container.env):
+            references = replace(references, files=await self._env_files(pod, container))
+        env = environment(pod, container, references, self._node, pod_ips)
+        mounts = await self._volumes.mounts(pod, container, attempt, env)
+        return Prepared(env, mounts)
+
+    async def _env_files(
+        self, pod: Pod, container: Container
+    ) -> dict[tuple[str, str], dict[str, str]]:
+        refs = [v.value_from.file_key_ref for v in container.env if v.value_from is not None]
+        return {
+            (volume.name, path): await self._volumes.env_file(pod, volume.name, path)
+            for volume in pod.spec.volumes
+            for path in {ref.path for ref in refs if ref and ref.volume_name == volume.name}
+        }
+
+    async def image_auths(self, pod: Pod, image: str) -> tuple[list[ImageAuth], list[str]]:
+        """Read the pod's imagePullSecrets."""
+        if not pod.spec.image_pull_secrets:
+            return [], []
+        secrets = (await self._refer(pod)).secrets
+        names = [ref.name for ref in pod.spec.image_pull_secrets if ref.name]
+        auths = [auth for n in names if n in secrets for auth in logins(secrets[n].data, image)]
+        return auths, [name for name in names if name not in secrets]
+
+    async def termination_message(self, pod: Pod, record: ContainerRecord) -> str:
+        """Read the message file; by policy FallbackToLogsOnError the end of the log."""
+        path = self._volumes.message_file(pod.metadata.uid, record.name, record.attempt)
+        text = await asyncio.to_thread(_read_end, path, MOST_MESSAGE)
+        fallback = record.annotations.get(MESSAGE_POLICY) == "FallbackToLogsOnError"
+        if not text and fallback and record.exit_code != 0:
+            file = self._logs.path(pod_ref(pod), record.name, record.attempt)
+            text = await asyncio.to_thread(tail_of_log, file, MOST_LOG_LINES, MOST_LOG_MESSAGE)
+        return text
+
+    async def limit(self, pod: Pod, before: Pod) -> None:
+        """Make or update the pod's cgroup."""
+        await self._cgroups.ensure(pod, before)
+
+    def link_logs(self, runtime: RuntimePod) -> None:
+        """Make the links in /var/log/containers."""
+        self._logs.link(runtime)
+
+    async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
+        """Delete `<attempt>.log`, what was rotated from it, and the termination message."""
+        await asyncio.to_thread(self._logs.remove, pod, container, attempt)
+        message = self._volumes.message_file(pod.uid, container, attempt)
+        await asyncio.to_thread(message.unlink, missing_ok=True)
+
+    def read_log(
+        self,
+        pod: PodRef,
+        record: ContainerRecord,
+        options: LogOptions,
+        running: Callable[[], Awaitable[bool]],
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield the log of an attempt, with what was rotated from it."""
+        return read_log(self._logs.path(pod, record.name, record.attempt), options, running)
+
+    async def cleanup(self, ref: PodRef) -> None:
+        """Remove volumes, cgroup and logs."""
+        await self._references.release(ref.uid)
+        self._tokens.forget(ref.uid)
+        self._before_sandbox.pop(ref.uid, None)
+        await self._cgroups.remove(ref.uid)
+        await asyncio.to_thread(self._logs.remove_pod, ref.uid)
+        await self._volumes.remove(ref.uid)  # last: an orphan is found by its directory
+
+
+def _render(volume: Volume, pod: Pod, gathered: _Gathered) -> list[VolumeFile] | None:
+    from_api = any(s is not None for s in (volume.config_map, volume.secret, volume.projected))
+    if from_api and gathered.missing and gathered.required:
+        raise MountError(gathered.missing)
+    return render_volume(volume, pod, gathered.sources)
+
+
+def _read_end(path: Path, limit: int) -> str:
+    try:
+        with path.open("rb") as file:
+            file.seek(0, 2)
+            file.seek(max(0, file.tell() - limit))
+            return file.read().decode(errors="replace")
+    except OSError:
+        return ""

@@ -1,0 +1,122 @@
+"""Gives a sandbox its runtime handler and user namespace, and refuses what the node lacks.
+
+Both are kept with the sandbox in the runtime, so the agent needs no file for them, and a sandbox that
+is replaced while every master is dead gets those of its predecessor.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import orjson
+
+from wherry.agent.plugins.interface import PodPlugin, SandboxError
+from wherry.agent.pod.configure import PodSettings
+from wherry.agent.pod.isolation.security import apparmor_profile, selinux_label
+from wherry.agent.pod.isolation.sysctls import why_forbidden
+from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.runtime.config import IDS_PER_POD, PodRef, SandboxConfig
+from wherry.agent.runtime.interface import Runtime, RuntimeFeatures, Sandbox
+from wherry.agent.spec.views import Pod
+from wherry.api.errors import StatusError, UnavailableError
+from wherry.api.kinds import RUNTIME_CLASS
+from wherry.client.api import Api
+
+ROOT_IDS: Final = range(0x7000_0000, 0x7FFE_0000, IDS_PER_POD)
+"""Above the ids that /etc/subuid and systemd's containers get, and below 2**31."""
+
+
+def has_apparmor() -> bool:
+    """Tell whether this kernel enforces AppArmor profiles."""
+    try:
+        return Path("/sys/module/apparmor/parameters/enabled").read_text().startswith("Y")
+    except OSError:
+        return False
+
+
+def isolated(config: SandboxConfig, handler: str, root_id: int) -> SandboxConfig:
+    """Return `config` with a runtime handler and a user namespace."""
+    namespaces = replace(config.namespaces, root_id=root_id)
+    return replace(config, runtime_handler=handler, namespaces=namespaces)
+
+
+class Isolation(PodPlugin):
+    """See the module."""
+
+    def __init__(self, api: Api, runtime: Runtime, settings: PodSettings) -> None:
+        self._api = api
+        self._runtime = runtime
+        self._settings = settings
+        self._root_ids: dict[str, int] = {}
+        self.features = RuntimeFeatures()
+
+    async def refresh(self) -> None:
+        """Ask the runtime what it can do."""
+        self.features = await self._runtime.features()
+
+    def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:  # noqa: ARG002
+        """Refuse unsafe sysctls, and what neither kernel nor runtime would enforce."""
+        spec = pod.spec
+        if why := why_forbidden(pod, self._settings.allowed_unsafe_sysctls):
+            return Rejection("SysctlForbidden", f"Pod was rejected: forbidden sysctl: {why}")
+        profiles = (apparmor_profile(pod, c) for c in (*spec.init_containers, *spec.containers))
+        if not self._settings.apparmor and any(p not in ("", "Unconfined") for p in profiles):
+            why = "Cannot enforce AppArmor: AppArmor is not enabled on the host"
+            return Rejection("AppArmor", f"Pod was rejected: {why}")
+        strict = spec.security_context.supplemental_groups_policy == "Strict"
+        if strict and not self.features.supplemental_groups_policy:
+            why = "SupplementalGroupsPolicy=Strict is not supported in this node"
+            return Rejection("SupplementalGroupsPolicyNotSupported", f"Pod was rejected: {why}")
+        return None
+
+    def ignores_selinux(self, pod: Pod) -> bool:
+        """Tell whether the pod has a label and the node no SELinux; Kubernetes runs such pods."""
+        spec = pod.spec
+        options = [
+            c.security_context.se_linux_options for c in (*spec.init_containers, *spec.containers)
+        ]
+        options.append(spec.security_context.se_linux_options)
+        return not self.features.selinux and any(map(selinux_label, options))
+
+    async def apply(self, pod: Pod, config: SandboxConfig, before: Sandbox | None) -> SandboxConfig:
+        """Return the configuration of a new sandbox, which replaces `before`.
+
+        Raises:
+            SandboxError: the RuntimeClass is missing, or its handler has no user namespaces.
+        """
+        if pod.spec.host_users and not pod.spec.runtime_class_name:
+            return config
+        handler = (before.runtime_handler if before else "") or await self._handler(pod)
+        if pod.spec.host_users:
+            return isolated(config, handler, 0)
+        if not self.features.of(handler).user_namespaces:
+            who = f'RuntimeClass handler "{handler}"' if handler else "runtime"
+            raise SandboxError(
+                f"can't set `spec.hostUsers: false`, {who} does not support user namespaces"
+            )
+        root_id = (before.root_id if before else 0) or await self._allocate(pod.metadata.uid)
+        return isolated(config, handler, root_id)
+
+    async def _handler(self, pod: Pod) -> str:
+        name = pod.spec.runtime_class_name
+        try:
+            return (
+                str(orjson.loads(await self._api.get(RUNTIME_CLASS, name))["handler"])
+                if name
+                else ""
+            )
+        except (StatusError, UnavailableError) as error:
+            raise SandboxError(str(error)) from error
+
+    async def _allocate(self, uid: str) -> int:
+        taken = {s.root_id for pod in await self._runtime.list_pods() for s in pod.sandboxes}
+        taken.update(self._root_ids.values())  # their sandboxes may not be listed yet
+        free = next((root_id for root_id in ROOT_IDS if root_id not in taken), None)
+        if free is None:
+            raise SandboxError("could not find an empty slot to allocate a user namespace")
+        return self._root_ids.setdefault(uid, free)
+
+    async def release(self, pod: PodRef) -> None:
+        """Forget the pod's ids."""
+        self._root_ids.pop(pod.uid, None)

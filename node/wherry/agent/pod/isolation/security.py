@@ -1,0 +1,88 @@
+"""Converts security contexts to the privileges of one container. Pure."""
+
+from typing import Final, TypeVar
+
+from wherry.agent.runtime.config import Security, SeLinuxLabel
+from wherry.agent.runtime.interface import Image
+from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.spec.security_views import Profile, SeLinuxOptions
+from wherry.agent.spec.views import Container, Pod
+
+_APPARMOR_ANNOTATION: Final = "container.apparmor.security.beta.kubernetes.io/"
+_ANNOTATED: Final = {"runtime/default": "RuntimeDefault", "unconfined": "Unconfined"}
+
+T = TypeVar("T")
+
+
+def security(
+    pod: Pod, container: Container, image: Image, seccomp_default: str, seccomp_root: str = ""
+) -> Security:
+    """Return the container's privileges; its own settings go before the pod's.
+
+    Raises:
+        ContainerConfigError: runAsNonRoot is set, and the user is root or a name.
+    """
+    whole, own = pod.spec.security_context, container.security_context
+    user, username = _either(own.run_as_user, whole.run_as_user), ""
+    group = _either(own.run_as_group, whole.run_as_group)
+    if _either(own.run_as_non_root, whole.run_as_non_root) and (why := _why_root(user, image)):
+        raise ContainerConfigError(f'{why} (pod: "{pod.full_name}", container: {container.name})')
+    if user is None and group is not None:  # the runtime takes no group without a user
+        user, username = (None, image.username) if image.username else (image.uid or 0, "")
+    fs_group = () if whole.fs_group is None else (whole.fs_group,)
+    seccomp = _named(own.seccomp_profile or whole.seccomp_profile, seccomp_root) or seccomp_default
+    capabilities = own.capabilities
+    return Security(
+        privileged=own.privileged,
+        run_as_user=user,
+        run_as_username=username,
+        run_as_group=group,
+        supplemental_groups=(*whole.supplemental_groups, *fs_group),
+        strict_groups=whole.supplemental_groups_policy == "Strict",
+        readonly_rootfs=own.read_only_root_filesystem,
+        no_new_privs=own.allow_privilege_escalation is False and not own.privileged,
+        add_capabilities=tuple(capabilities.add) if capabilities else (),
+        drop_capabilities=tuple(capabilities.drop) if capabilities else (),
+        seccomp="Unconfined" if own.privileged else seccomp,
+        apparmor=apparmor_profile(pod, container),
+        selinux=selinux_label(own.se_linux_options or whole.se_linux_options),
+        unmasked_proc=own.proc_mount == "Unmasked",
+    )
+
+
+def apparmor_profile(pod: Pod, container: Container) -> str:
+    """Return the profile of the container's field, else of its annotation, else of the pod."""
+    annotated = pod.metadata.annotations.get(_APPARMOR_ANNOTATION + container.name, "")
+    return (
+        _named(container.security_context.app_armor_profile, "localhost")
+        or _ANNOTATED.get(annotated, annotated)
+        or _named(pod.spec.security_context.app_armor_profile, "localhost")
+    )
+
+
+def selinux_label(options: SeLinuxOptions | None) -> SeLinuxLabel | None:
+    """Return the label, None if no part of it is given."""
+    if options is None or options == SeLinuxOptions():
+        return None
+    return SeLinuxLabel(options.user, options.role, options.type, options.level)
+
+
+def _either(own: T | None, whole: T | None) -> T | None:
+    return whole if own is None else own
+
+
+def _named(profile: Profile | None, root: str) -> str:
+    if profile is None:
+        return ""
+    return f"{root}/{profile.localhost_profile}" if profile.type == "Localhost" else profile.type
+
+
+def _why_root(user: int | None, image: Image) -> str:
+    if user is not None:
+        return "" if user else "container's runAsUser breaks non-root policy"
+    if image.username and image.uid is None:
+        return (
+            f"container has runAsNonRoot and image has non-numeric user ({image.username}), "
+            "cannot verify user is non-root"
+        )
+    return "" if image.uid else "container has runAsNonRoot and image will run as root"

@@ -1,0 +1,1 @@
+"""The decisions about one pod: which containers start, restart, are resized and stop."""

@@ -1,0 +1,145 @@
+"""Input and output of `sync_pod`, as values. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from wherry.agent.pod.lifecycle.resize import Applied, NodeSize, pending, promised
+from wherry.agent.runtime.interface import RuntimePod
+from wherry.agent.spec.views import Pod
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """A container that could not be started and left none behind; retried at `retry_at`."""
+
+    reason: str
+    message: str
+    retry_at: float
+
+
+@dataclass(frozen=True, slots=True)
+class Rejection:
+    """Why this node refuses or ends the pod, which becomes Failed with this message.
+
+    `grace_s` shortens the pod's grace period; `disruption` adds the condition DisruptionTarget.
+    """
+
+    reason: str
+    message: str
+    grace_s: float | None = None
+    disruption: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """The input of one decision.
+
+    `unhealthy` maps the ids of containers whose liveness probe failed to its message;
+    `started` are the ids of running containers whose startup probe has passed, or that have none.
+    `stopped` are the ids of sandboxes that the worker has stopped: one that is not ready, but was not
+    stopped either (a reboot, a killed pause container), still holds its address and host ports.
+    `last_seen` is a pod that is gone; `ending_since` is when the worker saw that the pod must end.
+    `applied`, `size` and `others` are what resizes are decided on: see `resize`.
+    """
+
+    pod: Pod | None
+    runtime: RuntimePod
+    now: float
+    failures: Mapping[str, Failure] = field(default_factory=dict)
+    unhealthy: Mapping[str, str] = field(default_factory=dict)
+    started: frozenset[str] = frozenset()
+    stopped: frozenset[str] = frozenset()
+    rejection: Rejection | None = None
+    last_seen: Pod | None = None
+    ending_since: float | None = None
+    applied: Applied = field(default_factory=dict)
+    size: NodeSize = field(default_factory=NodeSize)
+    others: NodeSize = field(default_factory=NodeSize)
+
+    def resize_pending(self, pod: Pod) -> tuple[str, str]:
+        """Return reason and message of a resize that has to wait; ("", "") if there is none."""
+        has = promised(pod, self.runtime, self.applied)
+        return pending(pod, has, self.size, self.others)
+
+
+@dataclass(frozen=True, slots=True)
+class RunSandbox:
+    """Make the pod's sandbox."""
+
+    attempt: int
+
+
+@dataclass(frozen=True, slots=True)
+class StopSandbox:
+    """Kill the sandbox's containers and free its address."""
+
+    id: str
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveSandbox:
+    """Remove the sandbox."""
+
+    id: str
+
+
+@dataclass(frozen=True, slots=True)
+class StartContainer:
+    """Pull if needed, create and start; `backoff_s` is what the attempt after this will wait."""
+
+    name: str
+    attempt: int
+    backoff_s: float
+    init: bool = False
+    target_id: str = ""
+    round: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class KillContainer:
+    """preStop hook, signal, and after the grace period kill; `message` is for the event."""
+
+    id: str
+    name: str
+    grace_s: float
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveContainer:
+    """Remove a dead container and its log."""
+
+    id: str
+    name: str
+    attempt: int
+
+
+@dataclass(frozen=True, slots=True)
+class ResizeContainer:
+    """Tell the runtime the container's new resources, which are those of the spec."""
+
+    id: str
+    name: str
+
+
+Action = (
+    RunSandbox
+    | StopSandbox
+    | RemoveSandbox
+    | StartContainer
+    | KillContainer
+    | RemoveContainer
+    | ResizeContainer
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The actions to perform, in order; `wake_at` is when to decide again at the latest.
+
+    `settled`: nothing of the pod runs any more and nothing will.
+    """
+
+    actions: tuple[Action, ...] = ()
+    wake_at: float | None = None
+    settled: bool = False

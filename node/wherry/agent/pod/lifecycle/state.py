@@ -1,0 +1,140 @@
+"""The state of a pod's containers: which have ended, restart or are initialized. Pure.
+
+`sync` and `status` both decide by these functions.
+"""
+
+from typing import Final
+
+from wherry.agent.pod.lifecycle.plan import Rejection, Snapshot
+from wherry.agent.pod.lifecycle.restart import superseded, will_restart
+from wherry.agent.runtime.config import IMAGE_ANNOTATION
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, Sandbox
+from wherry.agent.spec.views import Container, Pod
+from wherry.api.times import parse_time
+
+DEADLINE_MESSAGE: Final = "Pod was active on the node longer than the specified deadline"
+
+
+def deadline(pod: Pod) -> float | None:
+    """Return when activeDeadlineSeconds runs out, None where there is none."""
+    if pod.spec.active_deadline_seconds is None or pod.status.start_time is None:
+        return None
+    return parse_time(pod.status.start_time) + pod.spec.active_deadline_seconds
+
+
+def ending(snapshot: Snapshot) -> Rejection | None:
+    """Return why the pod is to be stopped, None while it shall run.
+
+    A pod that is deleted, or has come to its end, has no reason of its own: both are "".
+    """
+    pod = snapshot.pod
+    if snapshot.rejection is not None:
+        return snapshot.rejection
+    if pod is None or pod.metadata.deleting:
+        return Rejection("", "")
+    if pod.status.phase in ("Succeeded", "Failed"):
+        return Rejection(pod.status.reason, pod.status.message)
+    limit = deadline(pod)
+    if limit is not None and snapshot.now >= limit:
+        return Rejection("DeadlineExceeded", DEADLINE_MESSAGE)
+    over = snapshot.ending_since is not None or finished(pod, snapshot)
+    return Rejection("", "") if over else None
+
+
+def usable_sandbox(pod: Pod, runtime: RuntimePod) -> Sandbox | None:
+    """Return the newest sandbox if it is ready and has an address."""
+    sandbox = runtime.sandbox
+    if sandbox is None or not sandbox.ready:
+        return None
+    return sandbox if sandbox.ip or pod.spec.host_network else None
+
+
+def changed(container: Container, record: ContainerRecord) -> bool:
+    """Tell whether another image or a resize replaces the container, whatever the policy."""
+    made_from = record.annotations.get(IMAGE_ANNOTATION)
+    return record.replaced or made_from not in (None, container.image)
+
+
+def ended_for_good(pod: Pod, snapshot: Snapshot, container: Container) -> bool:
+    """Tell whether a container has ended, and is neither restarted nor replaced."""
+    runtime = snapshot.runtime
+    record = newest(runtime, container.name)
+    if record is None or not ended(record) or superseded(pod, runtime, record):
+        return False
+    policy = container.restart_policy or pod.spec.restart_policy
+    if record.id in snapshot.unhealthy and policy != "Never":
+        return False  # it has failed a probe, even if it answered SIGTERM with exit code 0
+    replaced = changed(container, record) and container in pod.spec.containers
+    if replaced and not record.replaced:
+        replaced = not _reported_ended(pod, record)
+    return not replaced and not will_restart(pod, record)
+
+
+def _reported_ended(pod: Pod, record: ContainerRecord) -> bool:
+    """Tell whether it ended before its image changed: one stopped for that is shown as waiting."""
+    said = pod.container_status(record.name)
+    return said is not None and "terminated" in said.state and said.container_id.endswith(record.id)
+
+
+def finished(pod: Pod, snapshot: Snapshot) -> bool:
+    """Tell whether every app container has ended for good, or the rest can never start."""
+    runtime = snapshot.runtime
+    if pod.spec.restart_policy == "Never" and _lost_only_sandbox(pod, runtime):
+        return True
+    for init in pod.spec.init_containers:
+        if ended_for_good(pod, snapshot, init) and runtime.attempts(init.name)[0].exit_code != 0:
+            return True
+    apps = pod.spec.containers
+    return bool(apps) and all(ended_for_good(pod, snapshot, c) for c in apps)
+
+
+def _lost_only_sandbox(pod: Pod, runtime: RuntimePod) -> bool:
+    """Tell whether a pod with the policy Never has run in a sandbox that is dead.
+
+    A second one would run the init containers again. Only a pod whose containers ask for restarts
+    themselves gets one; sidecars do not count.
+    """
+    if usable_sandbox(pod, runtime) is not None or not any(map(ended, runtime.containers)):
+        return False
+    inits = (c for c in pod.spec.init_containers if not c.sidecar)
+    return not any(
+        c.restart_policy in ("Always", "OnFailure") or c.restart_policy_rules
+        for c in (*inits, *pod.spec.containers)
+    )
+
+
+def newest(runtime: RuntimePod, name: str) -> ContainerRecord | None:
+    """Return the newest container of that name, alive or dead."""
+    return next((c for c in runtime.containers if c.name == name), None)
+
+
+def initialized(pod: Pod, runtime: RuntimePod, started: frozenset[str]) -> bool:
+    """Tell whether app containers may start: every init container is through, sidecars are up."""
+    sandbox = runtime.sandbox
+    if sandbox is None:
+        return not pod.spec.init_containers
+    here = {
+        c.name
+        for c in runtime.containers
+        if c.sandbox_id == sandbox.id and not superseded(pod, runtime, c)
+    }
+    if any(c.name in here for c in pod.spec.containers):
+        return True
+    return all(init_done(pod, c, runtime, sandbox, started) for c in pod.spec.init_containers)
+
+
+def init_done(
+    pod: Pod, container: Container, runtime: RuntimePod, sandbox: Sandbox, started: frozenset[str]
+) -> bool:
+    """Tell whether an init container has done its part in this sandbox; a sidecar, whether it is up."""
+    record = newest(runtime, container.name)
+    if record is None or record.sandbox_id != sandbox.id or superseded(pod, runtime, record):
+        return False
+    if container.sidecar:
+        return record.state is ContainerState.RUNNING and record.id in started
+    return ended(record) and record.exit_code == 0
+
+
+def ended(record: ContainerRecord) -> bool:
+    """Tell whether a container runs no more."""
+    return record.state is ContainerState.EXITED

@@ -1,0 +1,254 @@
+"""`sync_pod`, which decides what to do next for one pod. Pure.
+
+Its input is the pod as the API server has it (None: it is gone), the pod's containers in the
+runtime, and what the worker has kept; its output is a list of actions and the time of the next
+pass. It recomputes everything each time, so a lost or repeated event is harmless.
+
+    gone ------------------------> kill containers, stop and remove sandboxes
+    ending (deleted, finished,
+      deadline, rejected) -------> kill containers (see `termination`), stop sandboxes
+    no ready sandbox ------------> kill what is left of the old one, run the next attempt
+    ready sandbox ---------------> init containers in order, then app containers,
+                                   each restarted as `restart` says
+
+How long a crashed container waits (CrashLoopBackOff) is decided in `crash_loop`.
+"""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from wherry.agent.pod.lifecycle.crash_loop import next_backoff_s, restart_at
+from wherry.agent.pod.lifecycle.plan import (
+    Action,
+    KillContainer,
+    Plan,
+    RemoveContainer,
+    RemoveSandbox,
+    RunSandbox,
+    Snapshot,
+    StartContainer,
+    StopSandbox,
+)
+from wherry.agent.pod.lifecycle.resize import actual, same
+from wherry.agent.pod.lifecycle.resize_plan import resize_step
+from wherry.agent.pod.lifecycle.restart import current_round, rule_action, superseded
+from wherry.agent.pod.lifecycle.state import (
+    changed,
+    deadline,
+    ended,
+    ended_for_good,
+    ending,
+    init_done,
+    initialized,
+    newest,
+    usable_sandbox,
+)
+from wherry.agent.pod.lifecycle.termination import alive, next_kills
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, Sandbox
+from wherry.agent.spec.lifecycle_views import Probe
+from wherry.agent.spec.views import Container, Pod
+
+
+def sync_pod(snapshot: Snapshot) -> Plan:
+    """Decide the next actions for one pod."""
+    pod = snapshot.pod
+    if pod is None:
+        return _remove_all(snapshot)
+    if ending(snapshot) is not None:
+        return _end(snapshot)
+    sandbox = usable_sandbox(pod, snapshot.runtime)
+    plan = _replace_sandbox(snapshot, pod) if sandbox is None else _run(snapshot, pod, sandbox)
+    wakes = [t for t in (plan.wake_at, deadline(pod)) if t is not None]
+    garbage = tuple(_garbage(snapshot.runtime)) if not plan.actions else ()
+    return Plan((*plan.actions, *garbage), min(wakes, default=None), plan.settled)
+
+
+# -- ending -----------------------------------------------------------------------------
+
+
+def _remove_all(snapshot: Snapshot) -> Plan:
+    if kills := next_kills(snapshot):
+        return Plan(kills)
+    removals = [RemoveSandbox(s.id) for s in snapshot.runtime.sandboxes]
+    loose = {s.id for s in snapshot.runtime.sandboxes}
+    strays = [
+        RemoveContainer(c.id, c.name, c.attempt)
+        for c in snapshot.runtime.containers
+        if c.sandbox_id not in loose
+    ]
+    actions: tuple[Action, ...] = (*_stops(snapshot), *removals, *strays)
+    return Plan(actions, settled=not actions)
+
+
+def _end(snapshot: Snapshot) -> Plan:
+    if kills := next_kills(snapshot):
+        return Plan(kills)
+    stops = tuple(_stops(snapshot))
+    return Plan(stops, settled=not stops)
+
+
+def _stops(snapshot: Snapshot) -> Iterator[StopSandbox]:
+    for sandbox in snapshot.runtime.sandboxes:
+        if sandbox.ready or sandbox.id not in snapshot.stopped:
+            yield StopSandbox(sandbox.id)
+
+
+# -- running ----------------------------------------------------------------------------
+
+
+def _replace_sandbox(snapshot: Snapshot, pod: Pod) -> Plan:
+    runtime = snapshot.runtime
+    if left := alive(runtime):
+        message = "Pod sandbox changed, it will be killed and re-created."
+        return Plan(tuple(_kill(pod, record, message) for record in left))
+    failure = snapshot.failures.get("")
+    if failure is not None and snapshot.now < failure.retry_at:
+        return Plan(wake_at=failure.retry_at)
+    attempt = runtime.sandbox.attempt + 1 if runtime.sandbox is not None else 0
+    return Plan((*_stops(snapshot), RunSandbox(attempt)))
+
+
+def _kill(
+    pod: Pod, record: ContainerRecord, message: str, probe: Probe | None = None
+) -> KillContainer:
+    """Stop one container of a pod that goes on; a probe that failed may set the grace period."""
+    grace_s = probe.termination_grace_period_seconds if probe is not None else None
+    return KillContainer(
+        record.id, record.name, grace_s or pod.spec.termination_grace_period_seconds, message
+    )
+
+
+def _run(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
+    if old := [r for r in alive(snapshot.runtime) if superseded(pod, snapshot.runtime, r)]:
+        return Plan(tuple(KillContainer(r.id, r.name, 0, "Restarting all containers") for r in old))
+    steps = [_init_step(snapshot, pod, sandbox)]
+    steps += [_ephemeral_step(snapshot, pod, sandbox, c) for c in pod.spec.ephemeral_containers]
+    if initialized(pod, snapshot.runtime, snapshot.started):
+        apps = [c for c in pod.spec.containers if not ended_for_good(pod, snapshot, c)]
+        steps += [_container_step(snapshot, pod, sandbox, c, init=False) for c in apps]
+    steps.append(resize_step(snapshot, pod))
+    wakes = [s.wake_at for s in steps if s.wake_at is not None]
+    return Plan(tuple(a for s in steps for a in s.actions), min(wakes, default=None))
+
+
+def _init_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox) -> Plan:
+    """Restart sidecars that have ended, and start the next init container."""
+    steps: list[Plan] = []
+    past = initialized(pod, snapshot.runtime, snapshot.started)
+    for container in pod.spec.init_containers:
+        done = init_done(pod, container, snapshot.runtime, sandbox, snapshot.started)
+        if container.sidecar or not (done or past):
+            steps.append(_container_step(snapshot, pod, sandbox, container, init=True))
+        if not (done or past):
+            break
+    wakes = [s.wake_at for s in steps if s.wake_at is not None]
+    return Plan(tuple(a for s in steps for a in s.actions), min(wakes, default=None))
+
+
+def _ephemeral_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: Container) -> Plan:
+    """Start a container for debugging, once; it is never restarted, and is not waited for."""
+    record = newest(snapshot.runtime, container.name)
+    if record is not None and record.state is not ContainerState.CREATED:
+        return Plan()
+    target = container.target_container_name
+    if record is None and target and not _runs(newest(snapshot.runtime, target)):
+        return Plan()  # its processes are what is to be looked at
+    plan = _container_step(snapshot, pod, sandbox, container, init=False)
+    aimed = newest(snapshot.runtime, target) if target else None
+    if aimed is None:
+        return plan
+    actions = [
+        replace(a, target_id=aimed.id) if isinstance(a, StartContainer) else a for a in plan.actions
+    ]
+    return replace(plan, actions=tuple(actions))
+
+
+def _runs(record: ContainerRecord | None) -> bool:
+    return record is not None and record.state is ContainerState.RUNNING
+
+
+def _container_step(
+    snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: Container, *, init: bool
+) -> Plan:
+    """Take the next step to start or restart one container."""
+    name, round_ = container.name, current_round(pod, snapshot.runtime)
+    record = newest(snapshot.runtime, name)
+    if record is not None and record.sandbox_id == sandbox.id:
+        match record.state:
+            case ContainerState.RUNNING | ContainerState.UNKNOWN:
+                message = _why_killed(snapshot, container, record, init=init)
+                probe = _failed_probe(snapshot, container, record)
+                return Plan((_kill(pod, record, message, probe),) if message else ())
+            case ContainerState.CREATED:  # an agent died between create and start
+                again = StartContainer(name, record.attempt, record.backoff_s, init, round=round_)
+                return Plan((RemoveContainer(record.id, name, record.attempt), again))
+            case ContainerState.EXITED:
+                pass
+    # A container that is replaced has not crashed: neither it nor its successor waits.
+    crashed = record if record is not None and not changed(container, record) else None
+    if crashed is not None and crashed.round < round_ and not rule_action(container, crashed):
+        crashed = None
+    if crashed is not None and _resized(snapshot, pod, container, crashed):
+        crashed = None
+    not_before = restart_at(crashed, snapshot.now) if crashed is not None else 0.0
+    failure = snapshot.failures.get(name)
+    if failure is not None:
+        not_before = max(not_before, failure.retry_at)
+    if snapshot.now < not_before:
+        return Plan(wake_at=not_before)
+    attempt = record.attempt + 1 if record is not None else _first_attempt(pod, name)
+    return Plan((StartContainer(name, attempt, next_backoff_s(crashed), init, round=round_),))
+
+
+def _resized(snapshot: Snapshot, pod: Pod, container: Container, record: ContainerRecord) -> bool:
+    """Tell whether the next attempt gets other resources, such as more memory after an OOM kill."""
+    had = actual(pod, record, snapshot.applied)
+    return not (had is None or same(had, container.resources) or snapshot.resize_pending(pod)[0])
+
+
+def _why_killed(
+    snapshot: Snapshot, container: Container, record: ContainerRecord, *, init: bool
+) -> str:
+    """Return why a container is killed and started anew, "" if it is left alone."""
+    if record.state is ContainerState.UNKNOWN:
+        return f"Container {record.name} is in unknown state, try killing it before restart"
+    if record.id in snapshot.unhealthy:
+        return snapshot.unhealthy[record.id]
+    if changed(container, record) and (container.sidecar or not init):
+        return f"Container {record.name} definition changed, will be restarted"
+    return ""
+
+
+def _failed_probe(
+    snapshot: Snapshot, container: Container, record: ContainerRecord
+) -> Probe | None:
+    if record.id not in snapshot.unhealthy:
+        return None
+    starting = container.startup_probe is not None and record.id not in snapshot.started
+    return container.startup_probe if starting else container.liveness_probe
+
+
+def _first_attempt(pod: Pod, name: str) -> int:
+    """Return the attempt of a container that the runtime knows nothing of.
+
+    If the pod's status says that it ran before, the runtime has lost it, and its count continues.
+    """
+    ran = pod.container_status(name)
+    return 0 if ran is None or not ran.container_id else ran.restart_count + 1
+
+
+def _garbage(runtime: RuntimePod) -> Iterator[Action]:
+    """Keep of each name the newest container and the one before it (`logs --previous`)."""
+    kept: dict[str, int] = {}
+    homes: set[str] = set()
+    for record in runtime.containers:
+        kept[record.name] = kept.get(record.name, 0) + 1
+        if kept[record.name] <= 2 or not ended(record):
+            homes.add(record.sandbox_id)
+        else:
+            yield RemoveContainer(record.id, record.name, record.attempt)
+    for sandbox in runtime.sandboxes[1:]:
+        if sandbox.id not in homes:
+            if sandbox.ready:
+                yield StopSandbox(sandbox.id)
+            yield RemoveSandbox(sandbox.id)

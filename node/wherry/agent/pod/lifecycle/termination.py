@@ -1,0 +1,59 @@
+"""When a terminating pod's time is up, and which of its containers stop next. Pure.
+
+A pod has one end time, which preStop hooks, app containers and sidecars share. With sidecars s1 and
+s2, and a deletion at 0 s with a grace period of 30 s:
+
+     0 s  the apps get SIGTERM and 30 s; they end at 12 s
+    12 s  s2 gets SIGTERM and 18 s; it ignores the signal
+    30 s  s2 is killed; all sidecars that are left get SIGTERM together, and `LEAST_GRACE_S`
+
+The end time of a deleted pod is its `deletionTimestamp`, so a restarted agent keeps it.
+"""
+
+import math
+from typing import Final
+
+from wherry.agent.pod.lifecycle.plan import KillContainer, Snapshot
+from wherry.agent.runtime.config import GRACE_ANNOTATION
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
+from wherry.api.times import parse_time
+
+LEAST_GRACE_S: Final = 2.0
+"""Every container has this long between SIGTERM and SIGKILL, as under the kubelet."""
+
+
+def alive(runtime: RuntimePod) -> list[ContainerRecord]:
+    """Return the containers that may have processes."""
+    states = (ContainerState.RUNNING, ContainerState.UNKNOWN)
+    return [c for c in runtime.containers if c.state in states]
+
+
+def next_kills(snapshot: Snapshot) -> tuple[KillContainer, ...]:
+    """Return the containers of a terminating pod to stop now, together."""
+    records = alive(snapshot.runtime)
+    if not records:
+        return ()
+    left_s = float(max(math.ceil(_end_time(snapshot, records[0]) - snapshot.now), 0))
+    pod = snapshot.pod or snapshot.last_seen
+    sidecars = [c.name for c in pod.spec.sidecars] if pod is not None else []
+    due = [r for r in records if r.name not in sidecars]
+    if not left_s:
+        due = records
+    elif not due:
+        due = [max(records, key=lambda r: sidecars.index(r.name))]
+    return tuple(KillContainer(r.id, r.name, left_s, f"Stopping container {r.name}") for r in due)
+
+
+def _end_time(snapshot: Snapshot, record: ContainerRecord) -> float:
+    since = snapshot.now if snapshot.ending_since is None else snapshot.ending_since
+    pod, rejection = snapshot.pod or snapshot.last_seen, snapshot.rejection
+    if pod is None:
+        return since + float(record.annotations.get(GRACE_ANNOTATION, "30"))
+    meta = pod.metadata
+    end = since + pod.spec.termination_grace_period_seconds
+    if meta.deletion_timestamp is not None and meta.deletion_grace_period_seconds is not None:
+        # The second term holds on a node whose clock is behind that of the API server.
+        end = min(parse_time(meta.deletion_timestamp), since + meta.deletion_grace_period_seconds)
+    if rejection is not None and rejection.grace_s is not None:
+        end = min(end, since + rejection.grace_s)
+    return end

@@ -1,0 +1,91 @@
+"""Resizes the containers of one pod, and keeps the pod's cgroup large enough for them.
+
+cgroup v1 refuses a container's cpu quota above its pod's, and a pod's memory limit below its containers'
+would kill them. While a resize is in progress the pod therefore gets the larger of its old and its new
+limits: from 200m and 1Gi to 400m and 512Mi it passes through 400m and 1Gi.
+"""
+
+from dataclasses import replace
+
+from wherry.agent.pod.actions import NodeServices, PodEvents
+from wherry.agent.pod.failures import Failures
+from wherry.agent.pod.lifecycle.plan import ResizeContainer, Snapshot
+from wherry.agent.pod.lifecycle.resize import NodeSize, as_running, resize_key, wanted
+from wherry.agent.pod.lifecycle.state import ended, ending
+from wherry.agent.resources.cgroups.values import container_resources, memory_bytes
+from wherry.agent.runtime.interface import RuntimePod, RuntimeRefusedError
+from wherry.agent.spec.views import Container, Pod
+from wherry.api.objects import ResourceRequirements
+
+
+class Resizer:
+    """See the module; `applied` is what the runtime was told, by container id."""
+
+    def __init__(self, node: NodeServices, events: PodEvents, failures: Failures) -> None:
+        self._node = node
+        self._events = events
+        self._failures = failures
+        self.granted: Pod | None = None
+        """The pod of the last plan without a pending resize: a restart does not get around that."""
+        self._replaced: set[str] = set()
+        self.applied: dict[str, ResourceRequirements] = {}
+
+    def others(self, pod: Pod | None, runtime: RuntimePod) -> NodeSize:
+        """Return the resources reserved by the node's other pods, if this one wants a resize."""
+        if pod is None or as_running(pod, runtime, self.applied) is pod:
+            return NodeSize()
+        return self._node.others(pod.metadata.uid)
+
+    async def fit(self, snapshot: Snapshot) -> None:
+        """Set the limits of the pod's cgroup; called before the actions of each plan."""
+        if (pod := snapshot.pod) is None or ending(snapshot) is not None:
+            return
+        known = {c.id for c in snapshot.runtime.containers}
+        self.applied = {i: r for i, r in self.applied.items() if i in known}
+        running = as_running(pod, snapshot.runtime, self.applied)
+        granted = running
+        if running is not pod and not snapshot.resize_pending(pod)[0]:
+            granted = pod
+            changes = wanted(pod, snapshot.runtime, self.applied)
+            self._replaced = (self._replaced & known) | {c.record.id for c in changes if c.restart}
+        self.granted = granted
+        await self._node.host.limit(granted, running)
+
+    def mark(self, runtime: RuntimePod) -> RuntimePod:
+        """Mark containers that were stopped for a resize: they have neither finished nor crashed."""
+        if not self._replaced:
+            return runtime
+        marked = (
+            replace(c, replaced=c.id in self._replaced and ended(c)) for c in runtime.containers
+        )
+        return replace(runtime, containers=tuple(marked))
+
+    async def resize(self, action: ResizeContainer) -> None:
+        """Give a running container its granted resources, or record why that failed."""
+        pod = self.granted
+        if pod is None or (container := pod.container(action.name)) is None:
+            return
+        if failure := await self._update(pod, container, action.id):
+            self._failures.add(resize_key(action.id), "Error", failure)
+            self._events.container(pod, container, "Warning", "ResizeError", failure)
+            return
+        self._failures.end(resize_key(action.id))
+        self.applied[action.id] = container.resources
+        text = f"Container {container.name} was resized"
+        self._events.container(pod, container, "Normal", "Resized", text)
+
+    async def _update(self, pod: Pod, container: Container, container_id: str) -> str:
+        runtime, limit = self._node.runtime, memory_bytes(container.resources.limits)
+        resources = container_resources(pod, container, self._node.settings.node_memory_bytes)
+        try:
+            for stats in await runtime.stats() if limit else ():
+                if stats.id == container_id and stats.memory_working_set_bytes > limit:
+                    return (
+                        "cannot decrease memory limits: attempting to set container "
+                        f'"{container.name}" memory limit ({limit}) below current usage '
+                        f"({stats.memory_working_set_bytes})"
+                    )
+            await runtime.update_resources(container_id, resources)
+        except RuntimeRefusedError as error:
+            return str(error)
+        return ""

@@ -1,0 +1,142 @@
+"""Renders the conditions of a pod's status. Pure."""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from wherry.agent.pod.lifecycle.plan import Snapshot
+from wherry.agent.pod.lifecycle.resize_plan import resize_conditions
+from wherry.agent.pod.lifecycle.restart import can_restart_all, superseded
+from wherry.agent.pod.lifecycle.state import (
+    initialized,
+    usable_sandbox,
+)
+from wherry.agent.pod.lifecycle.termination import alive
+from wherry.agent.spec.views import Pod
+from wherry.api.times import format_time
+
+Json = dict[str, Any]
+
+OURS: Final = (
+    "PodReadyToStartContainers",
+    "Initialized",
+    "Ready",
+    "ContainersReady",
+    "PodScheduled",
+    "AllContainersRestarting",
+    "PodResizePending",
+    "PodResizeInProgress",
+)
+"""The conditions that the agent owns; others (readiness gates) are passed on as they are."""
+
+
+def render_conditions(
+    pod: Pod, snapshot: Snapshot, phase: str, inits: list[Json], apps: list[Json]
+) -> list[Json]:
+    """Return the agent's conditions, then those of others; `inits` and `apps` are statuses."""
+    sandboxed = usable_sandbox(pod, snapshot.runtime) is not None
+    serving = [s for s, c in zip(inits, pod.spec.init_containers, strict=True) if c.sidecar] + apps
+    wanted = [
+        ("PodReadyToStartContainers", sandboxed, "", ""),
+        ("Initialized", *_initialized(pod, snapshot, phase, inits)),
+        ("Ready", *_ready(pod, phase, serving)),
+        ("ContainersReady", *_containers_ready(phase, serving)),
+        ("PodScheduled", True, "", ""),
+    ]
+    wanted += resize_conditions(pod, snapshot)
+    if can_restart_all(pod):
+        wanted.append(("AllContainersRestarting", *_restarting(pod, snapshot)))
+    if snapshot.rejection is not None and snapshot.rejection.disruption:
+        wanted.append(
+            ("DisruptionTarget", True, "TerminationByKubelet", snapshot.rejection.message)
+        )
+    before = {c.type: c for c in pod.status.conditions}
+    result: list[Json] = []
+    for kind, holds, reason, message in wanted:
+        value = "True" if holds else "False"
+        old = before.get(kind)
+        since = old.last_transition_time if old is not None and old.status == value else None
+        condition: Json = {
+            "type": kind,
+            "status": value,
+            "lastProbeTime": None,
+            "lastTransitionTime": since or format_time(snapshot.now),
+        }
+        if pod.metadata.generation:
+            condition["observedGeneration"] = pod.metadata.generation
+        if reason:
+            condition["reason"] = reason
+        if message:
+            condition["message"] = message
+        result.append(condition)
+    own = {*OURS, *(c["type"] for c in result)}
+    return result + [_foreign(c) for c in pod.status.conditions if c.type not in own]
+
+
+def _foreign(condition: Any) -> Json:
+    fields = {
+        "type": condition.type,
+        "status": condition.status,
+        "reason": condition.reason,
+        "message": condition.message,
+        "lastProbeTime": condition.last_probe_time,
+        "lastTransitionTime": condition.last_transition_time,
+        "observedGeneration": condition.observed_generation,
+    }
+    return {k: v for k, v in fields.items() if v or k == "lastProbeTime"}
+
+
+Verdict = tuple[bool, str, str]
+
+
+def _initialized(pod: Pod, snapshot: Snapshot, phase: str, inits: list[Json]) -> Verdict:
+    if phase == "Succeeded":
+        return True, "PodCompleted", ""
+    if initialized(pod, snapshot.runtime, snapshot.started):
+        return True, "", ""
+    if any(c.type == "Initialized" and c.status == "True" for c in pod.status.conditions):
+        return True, "", ""  # also while init containers run again
+    names = [s["name"] for s in inits if not s["ready"]]
+    return False, "ContainersNotInitialized", f"containers with incomplete status: {_go(names)}"
+
+
+def _restarting(pod: Pod, snapshot: Snapshot) -> Verdict:
+    if any(superseded(pod, snapshot.runtime, record) for record in alive(snapshot.runtime)):
+        return True, "RestartAllContainersStarted", "container exited with restart policy rule"
+    return False, "", ""
+
+
+def _containers_ready(phase: str, apps: list[Json]) -> Verdict:
+    if phase == "Succeeded":
+        return False, "PodCompleted", ""
+    if phase == "Failed":
+        return False, "PodFailed", ""
+    unready = [s["name"] for s in apps if not s["ready"]]
+    if unready:
+        return False, "ContainersNotReady", f"containers with unready status: {_go(unready)}"
+    return True, "", ""
+
+
+def _ready(pod: Pod, phase: str, apps: list[Json]) -> Verdict:
+    holds, reason, message = _containers_ready(phase, apps)
+    if not holds:
+        return holds, reason, message
+    conditions = {c.type: c.status for c in pod.status.conditions}
+    missing = [
+        g.condition_type
+        for g in pod.spec.readiness_gates
+        if conditions.get(g.condition_type) != "True"
+    ]
+    if not missing:
+        return True, "", ""
+    parts = [
+        f'corresponding condition of pod readiness gate "{gate}" does not exist.'
+        if gate not in conditions
+        else f'the status of pod readiness gate "{gate}" is not "True", but {conditions[gate]}'
+        for gate in missing
+    ]
+    return False, "ReadinessGatesNotReady", ", ".join(parts)
+
+
+def _go(names: Iterable[str]) -> str:
+    """Print a list as Go's %v does, which is what users know."""
+    return f"[{' '.join(names)}]"

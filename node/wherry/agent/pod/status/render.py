@@ -1,0 +1,291 @@
+"""Renders a pod's `.status` from spec, runtime and probe results. Pure.
+
+`render_status` is a pure function: the same input gives the same text, so one comparison tells whether
+anything changed. A condition keeps its `lastTransitionTime` while its value stays. Source of the rules: the kubelet's `generateAPIPodStatus`,
+`getPhase`, `convertStatusToAPIStatus` and its status package's condition generators.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from wherry.agent.pod.lifecycle.crash_loop import restart_at
+from wherry.agent.pod.lifecycle.plan import Snapshot
+from wherry.agent.pod.lifecycle.resize_plan import resource_fields
+from wherry.agent.pod.lifecycle.restart import current_round, superseded, will_restart
+from wherry.agent.pod.lifecycle.state import (
+    changed,
+    ended_for_good,
+    ending,
+    initialized,
+    newest,
+    usable_sandbox,
+)
+from wherry.agent.pod.status.conditions import render_conditions
+from wherry.agent.resources.cgroups.values import qos_class
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState
+from wherry.agent.spec.views import Container, ContainerStatus, Pod
+from wherry.agent.storage.runtime_mounts import mount_statuses
+from wherry.api.times import format_time
+
+Json = dict[str, Any]
+
+MOST_MESSAGE: Final = 4096
+LOST_EXIT_CODE: Final = 137
+
+
+@dataclass(frozen=True, slots=True)
+class Observed:
+    """What a status needs besides the snapshot.
+
+    `ready`: ids of running containers whose readiness probe passes, or that have none.
+    `messages`: termination messages by container id. `runtime_name`: prefix of container ids.
+    `settled`: nothing of the pod runs any more.
+    """
+
+    host_ips: tuple[str, ...]
+    runtime_name: str
+    ready: frozenset[str] = frozenset()
+    messages: Mapping[str, str] = field(default_factory=dict)
+    settled: bool = False
+
+
+def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
+    """Return the pod's status as JSON."""
+    inits = _statuses(pod.spec.init_containers, pod, snapshot, observed, init=True)
+    apps = _statuses(pod.spec.containers, pod, snapshot, observed)
+    ephemeral = _statuses(pod.spec.ephemeral_containers, pod, snapshot, observed, ephemeral=True)
+    phase = _phase(pod, snapshot, inits, apps, settled=observed.settled)
+    why = ending(snapshot) if phase == "Failed" else None
+    pod_ips = _pod_ips(pod, snapshot, observed)
+    began = min((s.created_at for s in snapshot.runtime.sandboxes), default=snapshot.now)
+    status: Json = {
+        "phase": phase,
+        "conditions": render_conditions(pod, snapshot, phase, inits, apps),
+        "hostIP": observed.host_ips[0],
+        "hostIPs": [{"ip": ip} for ip in observed.host_ips],
+        "startTime": pod.status.start_time or format_time(began),
+        "containerStatuses": sorted(apps, key=lambda each: each["name"]),
+        "qosClass": qos_class(pod),
+    }
+    if pod.metadata.generation:
+        status["observedGeneration"] = pod.metadata.generation
+    if inits:
+        status["initContainerStatuses"] = inits
+    if ephemeral:
+        status["ephemeralContainerStatuses"] = ephemeral
+    if pod_ips:
+        status |= {"podIP": pod_ips[0], "podIPs": [{"ip": ip} for ip in pod_ips]}
+    if why is not None and why.reason:
+        status |= {"reason": why.reason, "message": why.message}
+        if not pod.status.container_statuses and not snapshot.runtime.sandboxes:
+            # It was not admitted. `kubectl get` would show a container's reason in place of this one.
+            del status["containerStatuses"]
+            status.pop("initContainerStatuses", None)
+    return status
+
+
+def _pod_ips(pod: Pod, snapshot: Snapshot, observed: Observed) -> tuple[str, ...]:
+    if pod.spec.host_network:
+        return observed.host_ips
+    sandbox = usable_sandbox(pod, snapshot.runtime)
+    if sandbox is not None:
+        return sandbox.ips
+    # A sandbox that was stopped has lost its address; the last one stays visible.
+    last = (pod.status.pod_ip, *(each.ip for each in pod.status.pod_ips[1:]))
+    return last if last[0] and snapshot.runtime.sandboxes else ()
+
+
+# -- containers -------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class _Subject:
+    """One container and all that its status is made from."""
+
+    container: Container
+    init: bool
+    ephemeral: bool
+    pod: Pod
+    snapshot: Snapshot
+    observed: Observed
+    record: ContainerRecord | None
+    before: ContainerStatus | None
+
+
+def _statuses(
+    containers: Iterable[Container],
+    pod: Pod,
+    snapshot: Snapshot,
+    observed: Observed,
+    *,
+    init: bool = False,
+    ephemeral: bool = False,
+) -> list[Json]:
+    result = []
+    for container in containers:
+        record, before = (
+            newest(snapshot.runtime, container.name),
+            pod.container_status(container.name),
+        )
+        subject = _Subject(container, init, ephemeral, pod, snapshot, observed, record, before)
+        result.append(_status(subject))
+    return result
+
+
+def _status(of: _Subject) -> Json:
+    record, before, container = of.record, of.before, of.container
+    state = _state(of)
+    started = "running" in state and record is not None and record.id in of.snapshot.started
+    ready = started and record is not None and record.id in of.observed.ready
+    if of.init and not container.sidecar:
+        ready = state.get("terminated", {}).get("exitCode") == 0
+        started = "running" in state
+    if of.ephemeral:
+        ready = started = False
+    status: Json = {
+        "name": container.name,
+        "state": state,
+        "lastState": _last_state(of, state),
+        "ready": ready,
+        **mount_statuses(container, record),
+        "restartCount": record.attempt if record else (before.restart_count if before else 0),
+        "image": _image(container, record),
+        "imageID": record.image_ref if record else "",
+        **({} if of.ephemeral else {"started": started}),
+    }
+    if record is not None:
+        status["containerID"] = f"{of.observed.runtime_name}://{record.id}"
+    if record is not None and record.user:
+        uid, gid, *groups = record.user
+        status["user"] = {"linux": {"uid": uid, "gid": gid, "supplementalGroups": groups}}
+    return status if of.ephemeral else status | resource_fields(of.pod, container, of.snapshot)
+
+
+def _image(container: Container, record: ContainerRecord | None) -> str:
+    if record is None or not record.image or record.image.startswith("sha256:"):
+        return container.image
+    return record.image
+
+
+def _state(of: _Subject) -> Json:
+    record = of.record
+    if record is not None and record.state is ContainerState.RUNNING:
+        return {"running": {"startedAt": format_time(record.started_at)}}
+    if record is not None and record.state is ContainerState.EXITED:
+        return _ended_state(of, record)
+    removed = record is None and of.init and not of.container.sidecar
+    if removed and initialized(of.pod, of.snapshot.runtime, of.snapshot.started):
+        return _completed(of.before)
+    if of.observed.settled and _had_its_turn(of):
+        return _lost(of.before)
+    return {"waiting": _waiting(of)}
+
+
+def _had_its_turn(of: _Subject) -> bool:
+    """Tell whether a container may have run; behind an init container that failed, none has."""
+    return (
+        of.container in of.pod.spec.init_containers[:1]
+        or (of.before is not None and "waiting" not in of.before.state)
+        or initialized(of.pod, of.snapshot.runtime, of.snapshot.started)
+    )
+
+
+def _ended_state(of: _Subject, record: ContainerRecord) -> Json:
+    runtime = of.snapshot.runtime
+    if not ended_for_good(of.pod, of.snapshot, of.container) and ending(of.snapshot) is None:
+        if restart_at(record, of.snapshot.now) > of.snapshot.now:
+            message = crash_loop_message(of.container.name, of.pod, record.backoff_s)
+            return {"waiting": {"reason": "CrashLoopBackOff", "message": message}}
+        replaced = changed(of.container, record) and not will_restart(of.pod, record)
+        if replaced or of.container.name in of.snapshot.failures:
+            return {"waiting": _waiting(of)}
+        if superseded(of.pod, runtime, record):
+            return {"waiting": {"reason": "RestartingAllContainers"}}
+    return {"terminated": terminated(record, of.observed)}
+
+
+def _waiting(of: _Subject) -> Json:
+    failure = of.snapshot.failures.get(of.container.name)
+    if failure is not None:
+        named = {"reason": failure.reason, "message": failure.message}
+        return {key: text for key, text in named.items() if text}
+    return {"reason": "PodInitializing" if of.pod.spec.init_containers else "ContainerCreating"}
+
+
+def _completed(before: ContainerStatus | None) -> Json:
+    """Return the state of an init container that was removed after the app containers began."""
+    if before is not None and before.state.get("terminated", {}).get("exitCode") == 0:
+        return before.state
+    return {
+        "terminated": {"reason": "Completed", "exitCode": 0, "startedAt": None, "finishedAt": None}
+    }
+
+
+def _lost(before: ContainerStatus | None) -> Json:
+    """Return the state of a container that was not found after its pod ended: not "waiting"."""
+    if before is not None and "terminated" in before.state:
+        return before.state
+    return {
+        "terminated": {
+            "reason": "ContainerStatusUnknown",
+            "message": "The container could not be located when the pod was terminated",
+            "exitCode": LOST_EXIT_CODE,
+            "startedAt": None,
+            "finishedAt": None,
+        }
+    }
+
+
+def crash_loop_message(name: str, pod: Pod, backoff_s: float) -> str:
+    """Return the kubelet's words, the delay as Go prints durations."""
+    minutes, seconds = divmod(int(backoff_s), 60)
+    delay = f"{minutes}m{seconds}s" if minutes else f"{seconds}s"
+    return f"back-off {delay} restarting failed container={name} pod={pod.full_name}"
+
+
+def terminated(record: ContainerRecord, observed: Observed) -> Json:
+    """Return the state of a container that has ended."""
+    state: Json = {
+        "exitCode": record.exit_code,
+        "reason": record.reason or ("Completed" if record.exit_code == 0 else "Error"),
+        "startedAt": format_time(record.started_at or record.created_at),
+        "finishedAt": format_time(record.finished_at),
+        "containerID": f"{observed.runtime_name}://{record.id}",
+    }
+    message = observed.messages.get(record.id) or record.message
+    if message:
+        state["message"] = message[:MOST_MESSAGE]
+    return state
+
+
+def _last_state(of: _Subject, state: Json) -> Json:
+    attempts = of.snapshot.runtime.attempts(of.container.name)
+    dead = [r for r in attempts if r.state is ContainerState.EXITED]
+    current = state.get("terminated", {}).get("containerID")
+    for record in dead:
+        if f"{of.observed.runtime_name}://{record.id}" != current:
+            return {"terminated": terminated(record, of.observed)}
+    return of.before.last_state if of.before is not None and not dead else {}
+
+
+# -- phase ------------------------------------------------------------------------------
+
+
+def _phase(
+    pod: Pod, snapshot: Snapshot, inits: list[Json], apps: list[Json], *, settled: bool
+) -> str:
+    if pod.status.phase in ("Succeeded", "Failed"):
+        return pod.status.phase
+    why = ending(snapshot)
+    if why is not None and settled:
+        succeeded = all(s["state"].get("terminated", {}).get("exitCode") == 0 for s in apps)
+        return "Succeeded" if succeeded and not why.reason else "Failed"
+    if pod.status.phase == "Running" and current_round(pod, snapshot.runtime):
+        return "Running"
+    plain = [s for s, c in zip(inits, pod.spec.init_containers, strict=True) if not c.sidecar]
+    if why is None and not initialized(pod, snapshot.runtime, snapshot.started):
+        return "Pending"
+    if any("waiting" in s["state"] and not s["lastState"] for s in (*plain, *apps)):
+        return "Pending"
+    return "Running"

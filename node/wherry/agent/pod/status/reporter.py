@@ -1,0 +1,79 @@
+"""Reports a pod's status to the API server, and remembers what it reported.
+
+A written status comes back by the watch some time later. Until then the reporter's copy is used, so
+that no decision is based on a status older than the last one.
+"""
+
+from collections.abc import Callable
+
+import msgspec
+
+from wherry.agent.pod.actions import NodeServices
+from wherry.agent.pod.lifecycle.plan import Plan, Snapshot
+from wherry.agent.pod.status.conditions import OURS
+from wherry.agent.pod.status.render import Observed, render_status
+from wherry.agent.probe.prober import Prober
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.interface import ContainerState, RuntimePod
+from wherry.agent.spec.views import Pod, PodStatus
+
+
+class PodReporter:
+    """Reports one pod's status; `conflicted` is called when it was rendered from an old pod."""
+
+    def __init__(
+        self, ref: PodRef, node: NodeServices, prober: Prober, conflicted: Callable[[], None]
+    ) -> None:
+        self._ref = ref
+        self._node = node
+        self._prober = prober
+        self._conflicted = conflicted
+        self._own: PodStatus | None = None
+        self._messages: dict[str, str] = {}
+
+    def seen(self, pod: Pod) -> None:
+        """Take the pod as the API server has it now."""
+        ours = {c.type: c.status for c in pod.status.conditions if c.type in OURS}
+        revision = int(pod.metadata.resource_version or 0)
+        self._node.statuses.seen(self._ref.uid, revision, ours)
+
+    def current(self, pod: Pod) -> Pod:
+        """Return `pod` with the status reported last and the conditions of other writers."""
+        if self._own is None:
+            return pod
+        foreign = [c for c in pod.status.conditions if c.type not in OURS]
+        ours = [c for c in self._own.conditions if c.type in OURS]
+        status = msgspec.structs.replace(self._own, conditions=[*ours, *foreign])
+        return msgspec.structs.replace(pod, status=status)
+
+    async def report(self, snapshot: Snapshot, pod: Pod, plan: Plan) -> None:
+        """Render the status, and have it written."""
+        await self._read_messages(pod, snapshot.runtime)
+        observed = Observed(
+            host_ips=self._node.host_ips,
+            runtime_name=self._node.runtime_name,
+            ready=self._prober.ready,
+            messages=self._messages,
+            settled=plan.settled,
+        )
+        status = render_status(pod, snapshot, observed)
+        self._own = msgspec.convert(status, PodStatus)
+        guarded = pod.spec.readiness_gates or any(c.type not in OURS for c in pod.status.conditions)
+        self._node.statuses.set(
+            self._ref,
+            status,
+            revision=pod.metadata.resource_version if guarded else "",
+            remove=plan.settled and pod.metadata.deleting,
+            starting=bool(plan.actions) and status["phase"] == "Pending",
+            static=pod.static,
+            conflicted=self._conflicted,
+        )
+
+    async def _read_messages(self, pod: Pod, runtime: RuntimePod) -> None:
+        """Read each container's termination message once."""
+        for record in runtime.containers:
+            if record.state is ContainerState.EXITED and record.id not in self._messages:
+                text = await self._node.host.termination_message(pod, record)
+                self._messages[record.id] = text
+        known = {c.id for c in runtime.containers}
+        self._messages = {i: m for i, m in self._messages.items() if i in known}

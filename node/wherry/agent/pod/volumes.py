@@ -1,0 +1,95 @@
+"""Decides when a pod's volumes are set up, and when they are updated.
+
+Volumes are set up before the sandbox runs, and updated when it has an address (/etc/hosts and the
+downward API show it), when a source has changed, and periodically.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from typing import Final
+
+from wherry.agent.pod.actions import PodEvents
+from wherry.agent.pod.host import PodHost
+from wherry.agent.runtime.interface import Sandbox
+from wherry.agent.spec.views import Pod
+from wherry.agent.storage.projection import MountError
+from wherry.api.clock import Clock
+
+REFRESH_S: Final = 60.0
+"""How often volumes are refreshed without an event, because tokens expire."""
+_TOKEN_VOLUME: Final = "kube-api-access-"  # noqa: S105 - the start of its name
+
+
+class PodVolumes:
+    """The volumes of one pod."""
+
+    def __init__(self, host: PodHost, clock: Clock, events: PodEvents) -> None:
+        self._host = host
+        self._clock = clock
+        self._events = events
+        self._prepared_at = float("-inf")
+        self._outdated = False
+        self._prepared_for: str | None = None
+
+    def outdate(self) -> None:
+        """Note that an object in the volumes has changed, even while they are being set up."""
+        self._outdated = True
+
+    def made_for(self, sandbox: Sandbox) -> bool:
+        """Tell whether the volumes were made while `sandbox` was there."""
+        return self._prepared_for == sandbox.id
+
+    async def prepare(self, pod: Pod, sandbox: Sandbox | None, pod_ips: tuple[str, ...]) -> None:
+        """Make the pod's volumes; what stands in the way becomes an event, and is raised.
+
+        Raises:
+            MountError: a volume cannot be made.
+        """
+        self._prepared_at, self._outdated = self._clock.now(), False
+        try:
+            await self._host.prepare(pod, pod_ips)
+        except MountError as error:
+            self._events.pod("Warning", "FailedMount", str(error))
+            raise
+        self._prepared_for = sandbox.id if sandbox is not None else None
+
+    @contextlib.asynccontextmanager
+    async def for_sandbox(
+        self, pod: Pod, before: Sandbox | None, pod_ips: tuple[str, ...]
+    ) -> AsyncIterator[None]:
+        """Make the volumes before the block, which makes a sandbox in place of `before`.
+
+        A pod whose volume is missing takes no address. The ServiceAccount's volume alone is made
+        beside the sandbox; if that fails, the first container tries again and reports it.
+
+        Raises:
+            MountError: another volume cannot be made.
+        """
+        volumes = pod.spec.volumes
+        if len(volumes) != 1 or not volumes[0].name.startswith(_TOKEN_VOLUME):
+            await self.prepare(pod, before, pod_ips)
+            yield
+            return
+        beside = asyncio.ensure_future(self._try(pod, pod_ips))
+        try:
+            yield
+        except asyncio.CancelledError:
+            beside.cancel()
+            raise
+        finally:
+            await beside  # also after a refusal: the next attempt must not write beside it
+
+    async def _try(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
+        with contextlib.suppress(MountError):
+            await self._host.prepare(pod, pod_ips)
+
+    async def refresh(
+        self, pod: Pod, sandbox: Sandbox, pod_ips: tuple[str, ...], now: float
+    ) -> float:
+        """Make the volumes again if it is time or the clock was set back; return the next time."""
+        set_back = now < self._prepared_at - REFRESH_S
+        if self._outdated or set_back or now >= self._prepared_at + REFRESH_S:
+            with contextlib.suppress(MountError):  # the event has been written
+                await self.prepare(pod, sandbox, pod_ips)
+        return now if self._outdated else self._prepared_at + REFRESH_S

@@ -1,0 +1,400 @@
+"""One pod's worker, in a loop: read the state, decide, report, act, wait.
+
+A change of the pod in the API, an event of the runtime, a probe's result or a timer wakes the worker,
+and it reads the whole state again. Its actions can be interrupted when the pod is deleted (a pull may
+take minutes) or its grace period becomes shorter; the next pass finds what was half done.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from wherry.agent.images.puller import ImageError
+from wherry.agent.plugins.interface import PrepareError
+from wherry.agent.pod.actions import ContainerActions, NodeServices, PodEvents, StartError
+from wherry.agent.pod.backoff_event import CrashLoops, begin_image_backoff
+from wherry.agent.pod.failures import Failures
+from wherry.agent.pod.lifecycle.changes import ends_sooner, only_status, other_images, volatile
+from wherry.agent.pod.lifecycle.plan import (
+    Action,
+    KillContainer,
+    Plan,
+    Rejection,
+    RemoveContainer,
+    RemoveSandbox,
+    ResizeContainer,
+    RunSandbox,
+    Snapshot,
+    StartContainer,
+    StopSandbox,
+)
+from wherry.agent.pod.lifecycle.resize import NodeSize, as_reported, size_of
+from wherry.agent.pod.lifecycle.state import ending
+from wherry.agent.pod.lifecycle.sync import sync_pod
+from wherry.agent.pod.lifecycle.termination import alive
+from wherry.agent.pod.resizer import Resizer
+from wherry.agent.pod.status.reporter import PodReporter
+from wherry.agent.pod.volumes import PodVolumes
+from wherry.agent.probe.prober import Prober
+from wherry.agent.runtime.cache import RuntimeCache
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.interface import RuntimePod
+from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.spec.views import Container, Pod
+from wherry.agent.storage.projection import MountError
+from wherry.api.errors import WherryError
+
+log = logging.getLogger(__name__)
+RETRY_S: Final = 2.0
+MOST_RETRY_S: Final = 30.0
+_ORDINARY: Final = (WherryError, OSError)
+"""Ordinary failures: no answer, a refusal, a missing file, a full disk."""
+
+
+class PodWorker:
+    """See the module; `run` ends when the pod is gone from the API and from the node."""
+
+    def __init__(self, ref: PodRef, node: NodeServices, seen: Callable[[RuntimePod], None]) -> None:
+        self.ref = ref
+        self._node = node
+        self._seen = seen
+        self._pod: Pod | None = None
+        self._last_seen: Pod | None = None
+        self._ending_since: float | None = None
+        self._wake = asyncio.Event()
+        self._interrupt = asyncio.Event()
+        self._failures = Failures(node.clock)
+        self._rejection: Rejection | None = None
+        self._stopped: set[str] = set()
+        self._events = PodEvents(ref, node.event)
+        self._resizer = Resizer(node, self._events, self._failures)
+        self._crash_loops = CrashLoops(self._events)
+        self._volumes = PodVolumes(node.host, node.clock, self._events)
+        self._tasks = asyncio.TaskGroup()
+        self._containers = ContainerActions(node, self._events, self._tasks)
+        self._prober = Prober(node.probes, node.clock, node.rng, self._container_event, self.wake)
+        self.probe_counts = self._prober.counts
+        self._reporter = PodReporter(ref, node, self._prober, self.wake)
+        self.runtime = RuntimePod(ref)
+        self.released = asyncio.Event()  # nothing of the pod runs, and the plugins have released it
+        self._removed = False
+        self.cache = RuntimeCache(node.runtime, ref)
+
+    @property
+    def pod(self) -> Pod | None:
+        """Return the pod as last seen, None when it is gone from the API."""
+        return self._pod
+
+    @property
+    def rejection(self) -> Rejection | None:
+        """Return why this node has refused the pod, if it has."""
+        return self._rejection
+
+    @property
+    def promised(self) -> NodeSize:
+        """Return the resources that the pod reserves; none once it has ended."""
+        pod = self._pod
+        if pod is None or pod.status.phase in ("Succeeded", "Failed"):
+            return NodeSize()
+        return size_of(self._resizer.granted or as_reported(pod))
+
+    def update(self, pod: Pod | None) -> None:
+        """Take the pod as the API server has it now; None: it is gone."""
+        old, self._pod = self._pod, pod
+        self._last_seen = pod or self._last_seen
+        if pod is not None:
+            self._reporter.seen(pod)
+        if old is not None and ends_sooner(old, pod):
+            self._interrupt.set()
+        if pod is not None and old is not None:
+            if volatile(old) != volatile(pod):
+                self._volumes.outdate()
+            for name in other_images(old, pod):
+                self._failures.end(name)  # the pod has another image now: try at once
+        if not only_status(old, pod):
+            self.cache.outdate()
+        self._wake.set()
+
+    def reject(self, rejection: Rejection) -> None:
+        """End the pod as Failed, unless it has ended or was rejected before."""
+        if self._rejection is None and not self.released.is_set():
+            self._rejection = rejection
+            self._interrupt.set()
+            self.wake()
+
+    def wake(self) -> None:
+        """Make the worker run another pass soon."""
+        self.cache.outdate()
+        self._wake.set()
+
+    def references_changed(self) -> None:
+        """A ConfigMap or Secret that the pod uses has changed."""
+        self._volumes.outdate()
+        self._failures.references_changed()
+        self.wake()
+
+    async def run(self) -> None:
+        """Work until the pod is gone."""
+        retry_s, said = RETRY_S, ""
+        async with self._tasks:
+            while True:
+                self._wake.clear()
+                try:
+                    wake_at = await self._pass()
+                    retry_s, said = RETRY_S, ""
+                except _ORDINARY as error:
+                    pod = f"{self.ref.namespace}/{self.ref.name}"
+                    line = f"pod {pod}: {error}; again in {retry_s:.0f} s"
+                    if said != (said := line):  # a lasting failure is not logged at each attempt
+                        log.warning("%s", line)
+                    if self._pod is not None:
+                        self._events.pod("Warning", "FailedSync", str(error))
+                    wake_at = self._node.clock.now() + retry_s
+                    retry_s = min(retry_s * 2, MOST_RETRY_S)
+                except Exception:  # a bug that one pod meets must not stop the others
+                    log.exception("pod %s/%s", self.ref.namespace, self.ref.name)
+                    wake_at = self._node.clock.now() + MOST_RETRY_S
+                if self._removed:
+                    break
+                await self._wait(wake_at)
+
+    async def _wait(self, wake_at: float | None) -> None:
+        timeout_s = None if wake_at is None else max(wake_at - self._node.clock.now(), 0.0)
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._wake.wait()
+        except TimeoutError:
+            self.cache.outdate()
+
+    # -- look and decide ----------------------------------------------------------------
+
+    async def _pass(self) -> float | None:
+        """Act until nothing is left to do now; return when to look again."""
+        while True:
+            await self._look()
+            if self._pod is not None:
+                await self._node.checkpoint.save_pod(self._pod, self._rejection)
+            self._interrupt.clear()  # the snapshot covers all requests until now
+            snapshot = self._observe()
+            plan = sync_pod(snapshot)
+            await self._resizer.fit(snapshot)
+            if plan.settled and not self.released.is_set():
+                for plugin in reversed(self._node.plugins):
+                    await plugin.release(self.ref)
+                self.released.set()
+            if snapshot.pod is not None:
+                await self._reporter.report(snapshot, snapshot.pod, plan)
+            elif plan.settled:
+                await self._cleanup()
+                return None
+            if not plan.actions:
+                return await self._idle(snapshot, plan)
+            await self._perform(plan)
+
+    async def _look(self) -> None:
+        if (found := await self.cache.refresh()) is not self.runtime:
+            self.runtime = self._resizer.mark(found)
+            self._seen(self.runtime)
+
+    def _observe(self) -> Snapshot:
+        """Start and stop probes and hooks to fit what runs; return the snapshot after that."""
+        snapshot, pod = self._snapshot(), self._last_seen
+        why = ending(snapshot)
+        if self._ending_since is not None:  # the clock may have been set back
+            self._ending_since = min(self._ending_since, snapshot.now)
+        if why is not None and self._ending_since is None:
+            self._ending_since = snapshot.now
+            if pod is not None and why.reason == "DeadlineExceeded" != pod.status.reason:
+                self._events.pod("Normal", why.reason, why.message)
+        if pod is not None:
+            pod_ip, running = self._pod_ip(pod), alive(self.runtime)
+            self._prober.reconcile(self._tasks, pod, self.runtime, pod_ip, stop=why is not None)
+            self._containers.keep_pre_stops({record.id for record in running})
+            for record in running if why is not None else ():  # of sidecars too, before their turn
+                self._containers.begin_pre_stop(pod, record.name, record.id, pod_ip)
+        if why or snapshot.unhealthy or snapshot.started != self._prober.started:
+            snapshot = self._snapshot()
+        self._crash_loops.note(snapshot)
+        return snapshot
+
+    def _snapshot(self) -> Snapshot:
+        now = self._node.clock.now()
+        return Snapshot(
+            pod=self._reporter.current(self._pod) if self._pod is not None else None,
+            runtime=self.runtime,
+            now=now,
+            failures=self._failures.all,
+            unhealthy=dict(self._prober.unhealthy),
+            started=self._prober.started,
+            stopped=frozenset(self._stopped),
+            rejection=self._rejection,
+            last_seen=self._last_seen,
+            ending_since=self._ending_since,
+            applied=dict(self._resizer.applied),
+            size=self._node.settings.allocatable,
+            others=self._resizer.others(self._pod, self.runtime),
+        )
+
+    def _pod_ips(self, pod: Pod) -> tuple[str, ...]:
+        if pod.spec.host_network:
+            return self._node.host_ips
+        return self.runtime.sandbox.ips if self.runtime.sandbox is not None else ()
+
+    def _pod_ip(self, pod: Pod) -> str:
+        return next(iter(self._pod_ips(pod)), "")
+
+    async def _idle(self, snapshot: Snapshot, plan: Plan) -> float | None:
+        """Keep volumes fresh while there is nothing to do; return when to look again."""
+        pod = snapshot.pod
+        if pod is None or plan.settled or ending(snapshot) is not None:
+            return plan.wake_at
+        refresh_at, sandbox = None, self.runtime.sandbox
+        if pod.spec.volumes and sandbox is not None and self._node.settings.refreshes_volumes:
+            refresh_at = await self._volumes.refresh(pod, sandbox, self._pod_ips(pod), snapshot.now)
+        backoff_at = begin_image_backoff(pod, self._failures, self._events, self._node.clock.now())
+        times = [t for t in (plan.wake_at, refresh_at, backoff_at) if t]
+        return min(times, default=None)
+
+    # -- act ----------------------------------------------------------------------------
+
+    async def _perform(self, plan: Plan) -> None:
+        """Perform the plan's actions; an interrupt ends them early."""
+        if self._interrupt.is_set():
+            return
+        errors: list[WherryError | OSError] = []
+        async with asyncio.TaskGroup() as tasks:
+            work = tasks.create_task(self._perform_all(plan.actions, errors))
+            interrupted = tasks.create_task(self._report_until_interrupt(plan))
+            await asyncio.wait({work, interrupted}, return_when=asyncio.FIRST_COMPLETED)
+            work.cancel()
+            interrupted.cancel()
+        if errors:
+            raise errors[0]
+
+    async def _report_until_interrupt(self, plan: Plan) -> None:
+        """Keep the status true during a long action, such as a pull or a grace period."""
+        while not self._interrupt.is_set():
+            await self._wake.wait()
+            self._wake.clear()
+            with contextlib.suppress(*_ORDINARY):  # the next pass meets it again
+                # A container that is being started must not be seen before its postStart hook ends.
+                if all(isinstance(action, KillContainer) for action in plan.actions):
+                    await self._look()
+                if alive(self.runtime) and (snapshot := self._observe()).pod is not None:
+                    await self._reporter.report(snapshot, snapshot.pod, plan)
+
+    async def _perform_all(
+        self, actions: tuple[Action, ...], errors: list[WherryError | OSError]
+    ) -> None:
+        try:
+            kills = [a for a in actions if isinstance(a, KillContainer)]
+            async with asyncio.TaskGroup() as tasks:
+                for kill in kills:
+                    tasks.create_task(self._kill(kill, errors))
+            for action in actions:
+                if not isinstance(action, KillContainer) and not await self._act(action):
+                    return
+        except _ORDINARY as error:
+            errors.append(error)
+        finally:
+            self.cache.acted(len(actions))
+
+    async def _act(self, action: Action) -> bool:
+        """Perform one action; False ends the plan (look again first)."""
+        runtime = self._node.runtime
+        match action:
+            case RunSandbox(attempt):
+                return await self._run_sandbox(attempt)
+            case StartContainer():
+                return await self._start(action)
+            case StopSandbox(sandbox_id):
+                await runtime.stop_sandbox(sandbox_id)
+                self._stopped.add(sandbox_id)
+            case RemoveSandbox(sandbox_id):
+                await runtime.remove_sandbox(sandbox_id)
+            case RemoveContainer(container_id, name, attempt):
+                await runtime.remove_container(container_id)
+                await self._node.host.remove_log(self.ref, name, attempt)
+            case ResizeContainer():
+                await self._resizer.resize(action)
+                self._volumes.outdate()
+            case KillContainer():
+                raise AssertionError("kills are performed together, before")
+        return True
+
+    async def _run_sandbox(self, attempt: int) -> bool:
+        pod = self._pod
+        if pod is None:
+            return False
+        if attempt > 0:
+            self._events.pod(
+                "Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created."
+            )
+        try:
+            for plugin in self._node.plugins:
+                await plugin.prepare(pod)
+            before = self.runtime.sandbox
+            async with self._volumes.for_sandbox(pod, before, self._pod_ips(pod)):
+                made = await self._containers.run_sandbox(pod, attempt, before)
+            if before is None:
+                self.cache.made(made)
+        except MountError as error:
+            self._failures.add("", "FailedMount", str(error))
+        except PrepareError as error:
+            self._events.pod("Warning", error.reason, str(error))
+            self._failures.add("", error.reason, str(error))
+        else:
+            self._failures.end("")
+        return False
+
+    async def _start(self, action: StartContainer) -> bool:
+        """Start a container; its failure does not keep the pod's other containers waiting."""
+        name = action.name
+        pod, sandbox = self._resizer.granted, self.runtime.sandbox
+        container = pod.container(name) if pod is not None else None
+        if pod is None or sandbox is None or container is None:
+            return False
+        try:
+            if all(each.sandbox_id != sandbox.id for each in self.runtime.containers):
+                for plugin in self._node.plugins:
+                    await plugin.sandbox_ready(pod, sandbox)
+            late = container in pod.spec.ephemeral_containers
+            # Again with the address: /etc/hosts, downward API.
+            if late or not self._volumes.made_for(sandbox):
+                await self._volumes.prepare(pod, sandbox, self._pod_ips(pod))
+            made = await self._containers.start(pod, sandbox, container, action, self._pod_ips(pod))
+            self.cache.made(made)
+        except ImageError as error:
+            retry_at = self._node.images.retry_at(self.ref.uid, container.image)
+            self._failures.add_pull(name, error.reason, str(error), retry_at)
+        except MountError:
+            self._failures.add(name, "ContainerCreating", "")
+        except ContainerConfigError as error:
+            self._failures.add(name, "CreateContainerConfigError", str(error))
+            self._container_event(container, "Warning", "Failed", f"Error: {error}")
+        except StartError as error:
+            self._failures.add(name, error.reason, str(error), error.retry_at)
+            self._container_event(container, "Warning", "Failed", f"Error: {error}")
+        else:
+            self._failures.end(name)
+        return True
+
+    async def _kill(self, action: KillContainer, errors: list[WherryError | OSError]) -> None:
+        pod = self._last_seen
+        try:
+            await self._containers.kill(pod, action, self._pod_ip(pod) if pod is not None else "")
+        except _ORDINARY as error:
+            errors.append(error)
+
+    async def _cleanup(self) -> None:
+        await self._node.host.cleanup(self.ref)
+        await self._node.checkpoint.forget_pod(self.ref.uid)
+        self._node.images.forget(self.ref.uid)
+        self._node.statuses.forget(self.ref.uid)
+        self._removed = True
+
+    def _container_event(self, container: Container, type_: str, reason: str, message: str) -> None:
+        if self._pod is not None:
+            self._events.container(self._pod, container, type_, reason, message)

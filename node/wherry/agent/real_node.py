@@ -1,0 +1,312 @@
+"""A real node: an `Agent` with containerd, files and cgroups, and the tasks beside it."""
+
+import asyncio
+import ssl
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from random import Random
+from typing import Final
+
+from wherry.agent.images.node_registries import NodeRegistries, RegistryFlags
+from wherry.agent.node.agent import Agent, AgentConfig, AgentParts
+from wherry.agent.node.heartbeat import Heartbeats
+from wherry.agent.node.known_services import KnownServices
+from wherry.agent.node.objects import NodeIdentity, pressure_problem
+from wherry.agent.node.orphans import Orphans
+from wherry.agent.node.resources import NodeResources, ResourceSettings
+from wherry.agent.node.shutdown.graceful import GracefulShutdown, ShutdownFlags
+from wherry.agent.node.shutdown.logind import Logind
+from wherry.agent.node.static.mirror import MirrorPods, WithoutMirrors
+from wherry.agent.node.static.pods import StaticPods
+from wherry.agent.plugins.policy_gate import PolicyGate
+from wherry.agent.pod.checkpoint import DiskCheckpoint
+from wherry.agent.pod.configure import PodSettings
+from wherry.agent.pod.host import LinuxPodHost
+from wherry.agent.pod.isolation.plugin import has_apparmor
+from wherry.agent.pod.references import ReferenceCache
+from wherry.agent.pod.status.writer import StatusWriter
+from wherry.agent.probe.runner import LinuxProbeRunner
+from wherry.agent.resources.cgroups.cgroupfs import Cgroups, LinuxCgroups
+from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
+from wherry.agent.resources.cgroups.values import STORAGE, pod_cgroup
+from wherry.agent.resources.dra.claims import ResourceClaims
+from wherry.agent.resources.dra.drivers import Drivers
+from wherry.agent.resources.machine import LinuxMachine, Machine
+from wherry.agent.runtime.config import CgroupDriver
+from wherry.agent.runtime.interface import Runtime
+from wherry.agent.runtime.log_files import LogFiles
+from wherry.agent.server.routes import listen
+from wherry.agent.spec.environment import NodeFacts
+from wherry.agent.spec.pod_json import decode_pod
+from wherry.agent.spec.views import Pod
+from wherry.agent.stats.kernel import KernelCounters
+from wherry.agent.storage.disk_check import DiskCheck
+from wherry.agent.storage.mounts import LinuxMounter, Mounter
+from wherry.agent.storage.node_storage import NodeStorage, StorageFlags
+from wherry.agent.storage.tokens import TokenSource
+from wherry.api.clock import Clock
+from wherry.api.kinds import NODE, POD, SERVICE
+from wherry.api.objects import Node, Service
+from wherry.client.api import Api
+from wherry.client.events import EventRecorder
+from wherry.client.informer import Informer
+from wherry.host.resolver import ResolvConf
+from wherry.process.health import Health
+from wherry.process.memory import Turnover
+from wherry.process.side_task import keep_running
+
+_STATUS_GATHER_S: Final = 0.0001
+"""A status waits one turn of the event loop, unless its pod is starting."""
+_POD_CHANGE_BYTES: Final = 32 << 10
+ALONE_S: Final = 15.0
+"""After this time without a master, pods start without ServiceAccount tokens."""
+ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - the API server connects from other hosts, by mTLS
+
+
+@dataclass(frozen=True, slots=True)
+class NodeConfig:
+    """Settings of a real node.
+
+    `tls` None starts no server (tests); `host` is the address that it listens on; `resolv_conf` None
+    is the machine's own.
+    """
+
+    identity: NodeIdentity
+    root: Path
+    log_root: Path
+    cluster_dns: tuple[str, ...] = ("10.96.0.10",)
+    cluster_domain: str = "cluster.local"
+    cgroup_root: str = ""
+    seccomp_default: str = "RuntimeDefault"
+    host: str = ANY_ADDRESS
+    tls: ssl.SSLContext | None = None
+    resolv_conf: Path | None = None
+    proxy_state_dir: Path | None = None
+    pod_manifest_path: Path | None = None
+    allowed_unsafe_sysctls: tuple[str, ...] = ()
+    registries: RegistryFlags = field(default_factory=RegistryFlags)
+    shutdown: ShutdownFlags = field(default_factory=ShutdownFlags)
+    resources: ResourceSettings = field(default_factory=ResourceSettings)
+    storage: StorageFlags = field(default=StorageFlags(kubelet_dir=None))
+
+
+@dataclass(frozen=True, slots=True)
+class NodeAdapters:
+    """What touches the machine; tests may give others."""
+
+    machine: Machine
+    mounter: Mounter = field(default_factory=LinuxMounter)
+    cgroups: Cgroups = field(default_factory=LinuxCgroups)
+
+
+class NodeAgent:
+    """Everything of `wherry agent --runtime cri`.
+
+    Args:
+        config: The node's settings.
+        api: The API server.
+        runtime: containerd; opened and closed by the caller.
+        clock: Time.
+        rng: Chance.
+        adapters: The machine; default: this one.
+    """
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        api: Api,
+        runtime: Runtime,
+        clock: Clock,
+        rng: Random,
+        adapters: NodeAdapters | None = None,
+    ) -> None:
+        adapters = adapters or NodeAdapters(
+            LinuxMachine(config.root, ResolvConf(config.resolv_conf))
+        )
+        identity, machine = config.identity, adapters.machine
+        info = machine.info()
+        offer = config.resources.offer(info)
+        self._pods = Informer(
+            api, POD, Pod, fields=f"spec.nodeName={identity.name}", rng=rng, decode=decode_pod
+        )
+        self._nodes = Informer(api, NODE, Node, fields=f"metadata.name={identity.name}", rng=rng)
+        self._services = Informer(api, SERVICE, Service, rng=rng)
+        self._recorder = EventRecorder(api, clock, "kubelet", identity.name, rng=rng, gather_s=0.5)
+        self._statuses = StatusWriter(api, rng, gather_s=_STATUS_GATHER_S, writers=32)
+        checkpoint = self._checkpoint = DiskCheckpoint(config.root, adapters.mounter)
+        self._disks = DiskCheck([config.root, config.log_root])
+        tokens = TokenSource(api, clock)
+        self.storage = NodeStorage(
+            config.storage,
+            config.root,
+            identity.name,
+            api=api,
+            nodes=self._nodes,
+            mounter=adapters.mounter,
+            tokens=tokens,
+            memory_bytes=lambda pod: (
+                pod_cgroup(pod, "", CgroupDriver.CGROUPFS).memory_limit_bytes
+                or offer.size.memory_bytes
+            ),
+            event=self._recorder.event,
+            rng=rng,
+        )
+        volumes = self.storage.volumes
+        identity = replace(identity, local_path_dir=str(self.storage.local_path_dir))
+        self._references = ReferenceCache(api, checkpoint, rng, self._references_changed)
+        self._known_services = KnownServices(self._services, checkpoint)
+        self._clock = clock
+        self._began = clock.monotonic()
+        settings = PodSettings(
+            log_root=str(config.log_root),
+            cluster_dns=config.cluster_dns,
+            cluster_domain=config.cluster_domain,
+            cgroup_root=config.cgroup_root,
+            node_memory_bytes=info.memory_bytes,
+            allocatable=offer.size,
+            oom_group=config.resources.oom_group and KernelCounters().unified,
+            seccomp_default=config.seccomp_default,
+            seccomp_root=str(config.root.absolute() / "seccomp"),
+            apparmor=has_apparmor(),
+            allowed_unsafe_sysctls=config.allowed_unsafe_sysctls,
+        )
+        facts = NodeFacts(
+            identity.name,
+            identity.ip,
+            offer.size.cpu_millicores,
+            offer.size.memory_bytes,
+            storage_bytes=offer.allocatable[STORAGE],
+            additional_ips=identity.additional_ips,
+        )
+        cgroups = NodeCgroups(
+            adapters.cgroups,
+            runtime.cgroup_driver,
+            lambda: self.agent.active_pods(),
+            config.cgroup_root,
+            config.resources.limits(machine),
+        )
+        host = LinuxPodHost(
+            volumes,
+            cgroups,
+            self._references,
+            self._known_services.values,
+            tokens,
+            settings,
+            facts,
+            self._alone,
+        )
+        self._registries = NodeRegistries(
+            config.registries, config.root, api, runtime, clock, rng, self._warn
+        )
+        parts = AgentParts(
+            runtime=runtime,
+            host=host,
+            probes=LinuxProbeRunner(runtime),
+            machine=machine,
+            offer=lambda: self.resources.offer(),
+            checkpoint=checkpoint,
+            statuses=self._statuses,
+            logins=self._registries.logins,
+            disk_problem=self._disks.problem,
+            event=self._recorder.event,
+        )
+        agent_config = AgentConfig(identity, settings)
+        self.agent = Agent(
+            agent_config, api, clock, rng, parts, WithoutMirrors(self._pods), self._nodes
+        )
+        mirrors = MirrorPods(api, self._pods, self.agent, self._statuses)
+        self._pods.add_listener(mirrors.pod_changed)
+        manifests = config.pod_manifest_path or config.root / "pod-manifests"
+        self._static = StaticPods(manifests, self.agent, mirrors)
+        self._shutdown = GracefulShutdown(config.shutdown, self.agent, Logind())
+        self.agent.plugins.append(self._shutdown)
+        self.agent.plugins.append(self.storage)
+        self._dra = self.storage.plugin_handlers["DRAPlugin"] = Drivers(api, identity.name)
+        self.agent.plugins.append(ResourceClaims(config.root, api, self._dra, runtime))
+        if config.proxy_state_dir is not None:
+            gate = PolicyGate(config.proxy_state_dir, identity.name, self.agent.pods)
+            self.agent.plugins.append(gate)
+        self._heartbeats = Heartbeats([self.agent.heartbeat], rng)
+        self.resources: NodeResources = NodeResources(
+            config.resources, config.root, self.agent, self.storage, self._recorder.event, clock
+        )
+        self._orphans = Orphans(
+            runtime,
+            volumes,
+            LogFiles(config.log_root),
+            cgroups,
+            checkpoint,
+            self._alive,
+            self._pods.synced,
+        )
+        self.server = (
+            listen(
+                [self.agent],
+                api,
+                clock,
+                host=config.host,
+                port=identity.port,
+                tls=config.tls,
+                resources=self.resources,
+            )
+            if config.tls is not None
+            else None
+        )
+
+    def _alone(self) -> bool:
+        """Tell whether no master has answered for `ALONE_S` since the agent started."""
+        return not self._pods.synced.is_set() and self._clock.monotonic() - self._began > ALONE_S
+
+    def _warn(self, reason: str, message: str) -> None:
+        self.agent.node_event("Warning", reason, message)
+
+    def _references_changed(self, uid: str) -> None:
+        self.agent.references_changed(uid)
+
+    def _alive(self) -> dict[str, Pod]:
+        return {p.metadata.uid: p for p in (*self._pods.values(), *self.agent.pods())}
+
+    def unready(self) -> str | None:
+        """Return why the agent is not ready yet; masters that die later do not change that."""
+        return None if self._pods.synced.is_set() else "the node's pods have not been listed yet"
+
+    def report_to(self, health: Health) -> None:
+        """Add the agent's readiness and problems."""
+        health.add_check("pods", self.unready)
+        health.add_problem("node", self.agent.heartbeat.problem)
+        health.add_problem("runtime", self.agent.runtime_problem)
+        health.add_problem("disk", self._disks.problem)
+        health.add_problem("pressure", lambda: pressure_problem(self.resources.pressures))
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            for component in (
+                self._disks,
+                self._checkpoint,
+                self._references,
+                self._pods,
+                self._nodes,
+                self._services,
+                self._known_services,
+                self._recorder,
+                self._statuses,
+                self._heartbeats,
+                self.resources,
+                self.storage,
+                self.agent,
+            ):
+                tasks.create_task(component.run(), name=type(component).__name__)
+            for part in (self._registries, self._static, self._shutdown, self._orphans, self._dra):
+                tasks.create_task(keep_running(part.run), name=type(part).__name__)
+            tasks.create_task(self._give_back_memory(), name="memory")
+            if self.server is not None:
+                tasks.create_task(self.server.run(), name="server")
+
+    async def _give_back_memory(self) -> None:
+        """After a burst of pods, free their workers' reference cycles and the buffers of calls."""
+        turnover = Turnover(2 << 20)
+        self._pods.add_listener(lambda _old, _new: turnover.let_go(_POD_CHANGE_BYTES))
+        while True:
+            await asyncio.sleep(1)
+            turnover.sweep()

@@ -1,0 +1,1 @@
+"""What the node offers and its pods get: allocatable resources, cgroups and devices."""

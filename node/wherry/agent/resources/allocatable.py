@@ -1,0 +1,104 @@
+"""What a node offers to pods, and the check that a new pod fits into it. Pure.
+
+    allocatable = capacity - kube-reserved - system-reserved - hard eviction threshold
+
+Memory that the kernel has set aside as huge pages is allocatable under their name only.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from wherry.agent.plugins.interface import PodPlugin
+from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.pod.lifecycle.resize import NodeSize, as_reported
+from wherry.agent.resources.cgroups.values import (
+    HUGEPAGES,
+    STORAGE,
+    amount,
+    format_bytes,
+    pod_requests,
+)
+from wherry.agent.resources.machine import MachineInfo
+from wherry.agent.spec.views import Pod
+from wherry.api.objects import Node
+
+
+@dataclass(frozen=True, slots=True)
+class Offer:
+    """Amounts by resource name (cpu in millicores); `pressures` are conditions like DiskPressure."""
+
+    capacity: Mapping[str, int]
+    allocatable: Mapping[str, int]
+    pressures: frozenset[str] = frozenset()
+
+    @property
+    def size(self) -> NodeSize:
+        """Return the allocatable cpu and memory."""
+        return NodeSize(self.allocatable["cpu"], self.allocatable["memory"])
+
+
+def machine_offer(info: MachineInfo, withheld: Mapping[str, int]) -> Offer:
+    """Return what is left of a machine for pods."""
+    pages = {f"{HUGEPAGES}{format_bytes(size)}": size * count for size, count in info.hugepages}
+    capacity = {
+        "cpu": info.cpu_millicores,
+        "memory": info.memory_bytes,
+        STORAGE: info.disk_bytes,
+        **pages,
+    }
+    left = Counter(capacity) - Counter(withheld) - Counter(memory=sum(pages.values()))
+    return Offer(capacity, {name: left[name] for name in capacity})
+
+
+def is_extended(name: str) -> bool:
+    """Tell whether a resource is one that Kubernetes does not define, like `nvidia.com/gpu`."""
+    return "/" in name and "kubernetes.io/" not in name and not name.startswith("requests.")
+
+
+def quantities(amounts: Mapping[str, int]) -> dict[str, str]:
+    """Write amounts as a Node's status has them."""
+    return {name: _quantity(name, value) for name, value in amounts.items()}
+
+
+def _quantity(name: str, value: int) -> str:
+    if name == "cpu":
+        return f"{value}m" if value % 1000 else str(value // 1000)
+    if name in ("memory", STORAGE):
+        return f"{value // 1024}Ki"
+    return format_bytes(value) if name.startswith(HUGEPAGES) else str(value)
+
+
+def advertised(node: Node) -> dict[str, str | None]:
+    """Return a patch of `allocatable` for extended resources that others write into `capacity`."""
+    names = (*node.status.capacity, *node.status.allocatable)
+    return {name: node.status.capacity.get(name) for name in names if is_extended(name)}
+
+
+class Fit(PodPlugin):
+    """Refuses a pod that came without the scheduler, or by two schedulers, and has no room."""
+
+    def __init__(self, offer: Callable[[], Offer], node: Callable[[], Node | None]) -> None:
+        self._offer = offer
+        self._node = node
+
+    def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:
+        """Compare requests; an extended resource that the node does not list is not its matter."""
+        asked = {name: value for name, value in pod_requests(pod).items() if value}
+        if not asked or pod.critical:
+            return None
+        node = self._node()
+        listed = advertised(node) if node is not None else {}
+        has = {name: amount(name, text) for name, text in listed.items() if text}
+        has |= self._offer().allocatable
+        used = Counter[str]()
+        for other in others:
+            used.update(pod_requests(as_reported(other)))
+        for name, value in sorted(asked.items()):
+            if (name in has or not is_extended(name)) and used[name] + value > has.get(name, 0):
+                return Rejection(
+                    f"OutOf{name}",
+                    f"Pod was rejected: Node didn't have enough resource: {name}, "
+                    f"requested: {value}, used: {used[name]}, capacity: {has.get(name, 0)}",
+                )
+        return None

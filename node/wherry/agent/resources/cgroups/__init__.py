@@ -1,0 +1,1 @@
+"""The cgroups of pods and of their QoS classes."""

@@ -1,0 +1,179 @@
+"""The cgroups of pods: `<root>/kubepods/<qos>/pod<uid>`, on cgroup v1 and v2.
+
+The runtime makes the container's own cgroup below it. A cgroup whose name ends in `.slice` is
+made by systemd (see `systemd`), every other one here. A limit that cannot be set (no such controller,
+no permission in a nested machine) is logged once; the containers' own limits still hold.
+"""
+
+import logging
+import os
+import signal
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, Protocol
+
+from wherry.agent.resources.cgroups.systemd import Call, Slices, SystemdError
+from wherry.agent.resources.cgroups.values import PERIOD_US, PodCgroup, cpu_weight
+from wherry.agent.resources.machine import read_text
+
+log = logging.getLogger(__name__)
+_KILL_ROUNDS: Final = 60
+_V1: Final = ("cpu", "cpuacct", "memory", "pids")
+
+
+class Cgroups(Protocol):
+    """Pod cgroups."""
+
+    def ensure(self, cgroup: PodCgroup) -> None:
+        """Make the cgroup and set its bounds."""
+        ...
+
+    def remove(self, path: str) -> None:
+        """Remove the cgroup and what is left below it."""
+        ...
+
+    def kill(self, path: str) -> None:
+        """Kill the processes in the cgroup and below."""
+        ...
+
+    def children(self, path: str) -> list[str]:
+        """Return the paths of the cgroups right below this one."""
+        ...
+
+
+class LinuxCgroups:
+    """The kernel's cgroups below `base`.
+
+    Args:
+        base: Where the hierarchy, or hierarchies, are mounted.
+        call: Asks systemd; default: by busctl.
+    """
+
+    def __init__(self, base: Path = Path("/sys/fs/cgroup"), call: Call | None = None) -> None:
+        self._base = base
+        self._unified = (base / "cgroup.controllers").exists()
+        self._tops = [str(top) for top in ([base] if self._unified else base.glob("*"))]
+        self._slices = Slices(unified=self._unified, call=call)
+        self._made: dict[str, PodCgroup] = {}
+        self._complained: set[str] = set()
+
+    def ensure(self, cgroup: PodCgroup) -> None:
+        """Make the cgroup and set its bounds."""
+        if cgroup.path.endswith(".slice"):
+            self._ensure_slice(cgroup)
+        elif self._unified:
+            self._ensure_v2(cgroup)
+        else:
+            self._ensure_v1(cgroup)
+        if cgroup.hugepage_limits:
+            self._limit_hugepages(cgroup)
+
+    def _limit_hugepages(self, cgroup: PodCgroup) -> None:
+        """Write the files, also those of a slice: systemd does not know this controller."""
+        if self._unified:
+            path, file = self._make_v2(cgroup.path, "+hugetlb"), "max"
+        else:
+            path, file = self._base / "hugetlb" / cgroup.path.lstrip("/"), "limit_in_bytes"
+            if (self._base / "hugetlb").is_dir():
+                self._mkdir(path)
+        for size, limit in cgroup.hugepage_limits:
+            self._write(path / f"hugetlb.{size}.{file}", limit)
+
+    def _ensure_slice(self, cgroup: PodCgroup) -> None:
+        """Create the slice by systemd, unless it exists with the same limits."""
+        if self._made.get(cgroup.path) == cgroup and self._directories(cgroup.path):
+            return
+        if self._attempt(lambda: self._slices.ensure(cgroup)):
+            self._made[cgroup.path] = cgroup
+
+    def _ensure_v1(self, cgroup: PodCgroup) -> None:
+        relative = cgroup.path.lstrip("/")
+        for controller in _V1:
+            if (self._base / controller).is_dir():
+                self._mkdir(self._base / controller / relative)
+        cpu, memory = self._base / "cpu" / relative, self._base / "memory" / relative
+        self._write(cpu / "cpu.shares", cgroup.cpu_shares)
+        self._write(cpu / "cpu.cfs_quota_us", cgroup.cpu_quota_us or -1)
+        self._write(memory / "memory.limit_in_bytes", cgroup.memory_limit_bytes or -1)
+        self._write(self._base / "pids" / relative / "pids.max", cgroup.pids or "max")
+
+    def _make_v2(self, cgroup: str, controllers: str) -> Path:
+        path = self._base
+        for part in cgroup.strip("/").split("/"):
+            self._write(path / "cgroup.subtree_control", controllers)
+            path /= part
+            self._mkdir(path)
+        return path
+
+    def _ensure_v2(self, cgroup: PodCgroup) -> None:
+        path = self._make_v2(cgroup.path, "+cpu +memory +pids")
+        self._write(path / "pids.max", cgroup.pids or "max")
+        self._write(path / "cpu.weight", cpu_weight(cgroup.cpu_shares))
+        quota = str(cgroup.cpu_quota_us) if cgroup.cpu_quota_us else "max"
+        self._write(path / "cpu.max", f"{quota} {PERIOD_US}")
+        self._write(path / "memory.max", cgroup.memory_limit_bytes or "max")
+
+    def remove(self, path: str) -> None:
+        """Remove the cgroup in every hierarchy, deepest first."""
+        directories = self._directories(path)
+        self._made.pop(path, None)
+        if (
+            directories
+            and path.endswith(".slice")
+            and not self._attempt(lambda: self._slices.stop(path))
+        ):
+            return  # systemd is busy: the next sweep finds it again
+        for top in directories:
+            # Others remove cgroups as well: a directory that is gone is as good as removed.
+            for directory, _, _ in os.walk(top, topdown=False):
+                self._attempt(Path(directory).rmdir, missing_ok=True)
+
+    def children(self, path: str) -> list[str]:
+        """Return the paths of the cgroups right below this one."""
+        found = (child for top in self._directories(path) for child in top.iterdir())
+        return sorted({f"{path}/{child.name}" for child in found if child.is_dir()})
+
+    def kill(self, path: str) -> None:
+        """Kill until none is left, for a few seconds; what survives keeps `remove` from succeeding."""
+        directories = [d for top in self._directories(path) for d, _, _ in os.walk(top)]
+        for _ in range(_KILL_ROUNDS):
+            listed = {pid for d in directories for pid in read_text(f"{d}/cgroup.procs").split()}
+            pids = listed - {"0"}  # a process of another pid namespace
+            if not pids:
+                return
+            for pid in pids:
+                with suppress(ProcessLookupError):
+                    os.kill(int(pid), signal.SIGKILL)
+            time.sleep(0.05)
+
+    def _directories(self, path: str) -> list[Path]:
+        """Return where the cgroup is: one place on cgroup v2, one a hierarchy on v1."""
+        return [Path(top + path) for top in self._tops if os.access(top + path, os.F_OK)]
+
+    def _mkdir(self, path: Path) -> None:
+        self._attempt(lambda: path.mkdir(parents=True, exist_ok=True))
+
+    def _write(self, path: Path, value: int | str) -> None:
+        self._attempt(lambda: path.write_text(str(value)))
+
+    def _attempt(self, act: Callable[[], object], *, missing_ok: bool = False) -> bool:
+        """Return whether a file operation worked; a failure is logged once for each reason."""
+        try:
+            act()
+        except SystemdError as error:
+            self._complain(str(error), str(error))
+        except OSError as error:
+            if missing_ok and isinstance(error, FileNotFoundError):
+                return True
+            reason = f"{Path(error.filename or '').name}: {error.strerror}"
+            self._complain(reason, f"{error.filename}: {error.strerror}")
+        else:
+            return True
+        return False
+
+    def _complain(self, reason: str, message: str) -> None:
+        if reason not in self._complained:
+            self._complained.add(reason)
+            log.warning("cgroup not set up fully: %s", message)

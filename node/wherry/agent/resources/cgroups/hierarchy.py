@@ -1,0 +1,112 @@
+"""The cgroups of all pods of a node, and of the QoS classes above them.
+
+    kubepods                 what the node has beyond its reservations
+      pod<uid>               Guaranteed pods
+      burstable/pod<uid>     as much cpu as all Burstable pods ask for together
+      besteffort/pod<uid>    the least share
+
+Without shares of their own both classes would weigh as much as a whole core: one BestEffort pod
+could slow down a Guaranteed one that has half a core.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+
+from wherry.agent.pod.lifecycle.resize import as_reported
+from wherry.agent.resources.cgroups.cgroupfs import Cgroups
+from wherry.agent.resources.cgroups.values import (
+    UNLIMITED,
+    NodeLimits,
+    PodCgroup,
+    class_cgroups,
+    class_paths,
+    pod_cgroup,
+    pod_cgroups,
+)
+from wherry.agent.runtime.config import CgroupDriver
+from wherry.agent.spec.views import Pod
+
+
+class NodeCgroups:
+    """See the module.
+
+    Args:
+        cgroups: The kernel's, or systemd's.
+        driver: Returns the runtime's cgroup driver.
+        pods: Returns the pods that are to run here.
+        root: What stands before `/kubepods`.
+        limits: What pods may use.
+    """
+
+    def __init__(
+        self,
+        cgroups: Cgroups,
+        driver: Callable[[], Awaitable[CgroupDriver]],
+        pods: Callable[[], list[Pod]],
+        root: str = "",
+        limits: NodeLimits = UNLIMITED,
+    ) -> None:
+        self._cgroups = cgroups
+        self._driver = driver
+        self._pods = pods
+        self._root = root
+        self._limits = limits
+        self._written: dict[str, PodCgroup] = {}
+        self._made_from: dict[str, object] = {}  # by uid: a worker asks in each of its passes
+        self._lock = asyncio.Lock()
+
+    async def ensure(self, pod: Pod, before: Pod) -> None:
+        """Make or update the pod's cgroup and those above; `before` is the pod before a resize."""
+        driver = await self._driver()
+        inputs = (driver, pod.spec, before.spec)
+        if self._made_from.get(pod.metadata.uid) == inputs:
+            return
+        cgroup = pod_cgroup(pod, self._root, driver, self._limits)
+        if before is not pod:
+            cgroup = cgroup.covering(pod_cgroup(before, self._root, driver))
+        if self._written.get(cgroup.path) != cgroup:
+            await self._change(make=[cgroup])
+        self._made_from[pod.metadata.uid] = inputs
+
+    async def remove(self, uid: str) -> None:
+        """Remove the cgroup of a pod that is gone, under either driver's name.
+
+        A containerd that died while it made a container leaves `runc init` in there.
+        """
+        self._made_from.pop(uid, None)
+        paths = pod_cgroups(uid, self._root)
+        await asyncio.to_thread(self._kill, paths)
+        await self._change(remove=paths)
+
+    def _kill(self, paths: Sequence[str]) -> None:
+        for path in paths:
+            self._cgroups.kill(path)
+
+    async def sweep(self, alive: Callable[[], Iterable[str]]) -> None:
+        """Remove the cgroups of pods that are not among these uids: an agent may have died meanwhile."""
+        parents = class_paths(self._root)
+        there = await asyncio.to_thread(
+            lambda: [c for p in parents for c in self._cgroups.children(p)]
+        )
+        # Asked for after the look at what is there: a pod that begins now must not lose its own.
+        wanted = {path for uid in alive() for path in pod_cgroups(uid, self._root)}
+        of_pods = (p for p in there if "pod" in p.rpartition("/")[2].replace("kubepods", ""))
+        await self._change(remove=[path for path in of_pods if path not in wanted])
+
+    async def _change(self, *, make: Sequence[PodCgroup] = (), remove: Sequence[str] = ()) -> None:
+        """Change cgroups of pods, and bring the shares of their classes up to date."""
+        driver = await self._driver()
+        async with self._lock:
+            classes = class_cgroups(
+                map(as_reported, self._pods()), self._limits, self._root, driver
+            )
+            await asyncio.to_thread(self._write, [*classes, *make], remove)
+
+    def _write(self, make: Sequence[PodCgroup], remove: Sequence[str]) -> None:
+        for path in remove:
+            self._written.pop(path, None)
+            self._cgroups.remove(path)
+        for cgroup in make:
+            if self._written.get(cgroup.path) != cgroup:
+                self._cgroups.ensure(cgroup)
+                self._written[cgroup.path] = cgroup

@@ -1,0 +1,316 @@
+"""Converts requests and limits to QoS class, cgroup values and cgroup paths. Pure.
+
+Source of the figures: the kubelet's `cm` and `qos` packages (MilliCPUToShares,
+MilliCPUToQuota, GetContainerOOMScoreAdjust).
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Final, Literal
+
+from wherry.agent.runtime.config import CgroupDriver, Resources
+from wherry.agent.spec.views import Container, Pod
+from wherry.agent.spec.volume_views import Quantity
+from wherry.api.objects import ResourceRequirements
+from wherry.api.quantity import cpu_millicores, whole
+
+Qos = Literal["Guaranteed", "Burstable", "BestEffort"]
+
+MIN_SHARES: Final = 2
+MAX_SHARES: Final = 262_144
+MIN_QUOTA_US: Final = 1_000
+PERIOD_US: Final = 100_000
+GUARANTEED_OOM_SCORE: Final = -997
+BEST_EFFORT_OOM_SCORE: Final = 1000
+STORAGE: Final = "ephemeral-storage"
+HUGEPAGES: Final = "hugepages-"
+_CLASSES: Final[tuple[Qos, ...]] = ("Guaranteed", "Burstable", "BestEffort")
+_NONE: Final = ResourceRequirements()
+
+
+def amount(resource: str, quantity: Quantity) -> int:
+    """Return a quantity in millicores for cpu, in whole units for all else."""
+    return cpu_millicores(str(quantity)) if resource == "cpu" else whole(str(quantity))
+
+
+def format_bytes(count: int) -> str:
+    """Write a quantity with the largest binary suffix that keeps it whole."""
+    for shift, suffix in ((40, "Ti"), (30, "Gi"), (20, "Mi"), (10, "Ki")):
+        if count and not count % (1 << shift):
+            return f"{count >> shift}{suffix}"
+    return str(count)
+
+
+def millicores(amounts: dict[str, Quantity]) -> int:
+    """Return the cpu of a resource list, 0 where it is not named."""
+    return cpu_millicores(str(amounts.get("cpu", "0")))
+
+
+def memory_bytes(amounts: dict[str, Quantity]) -> int:
+    """Return the memory of a resource list, 0 where it is not named."""
+    return whole(str(amounts.get("memory", "0")))
+
+
+def requested(container: Container) -> dict[str, Quantity]:
+    """Return the requests, defaulted from the limits as the API server does."""
+    return {**container.resources.limits, **container.resources.requests}
+
+
+def container_limits(pod: Pod, container: Container) -> dict[str, Quantity]:
+    """Return a container's limits, and the pod's where it names none."""
+    return {**(pod.spec.resources or _NONE).limits, **container.resources.limits}
+
+
+def pod_requests(pod: Pod) -> Counter[str]:
+    """Return what a pod reserves: its own requests, else its containers', and its overhead."""
+    own = pod.spec.resources or _NONE
+    return Counter({**_peak(pod, requested), **_amounts(own.requests)}) + _amounts(
+        pod.spec.overhead
+    )
+
+
+def pod_limits(pod: Pod) -> Counter[str]:
+    """Return the pod's own limits, else the sum of those that containers have, and its overhead."""
+    own, overhead = pod.spec.resources or _NONE, _amounts(pod.spec.overhead)
+    limits = {**_peak(pod, lambda c: c.resources.limits), **_amounts(own.limits)}
+    return Counter({name: value + overhead[name] for name, value in limits.items() if value})
+
+
+def _amounts(quantities: Mapping[str, Quantity]) -> Counter[str]:
+    return Counter({name: amount(name, quantity) for name, quantity in quantities.items()})
+
+
+def _peak(pod: Pod, of: Callable[[Container], Mapping[str, Quantity]]) -> Counter[str]:
+    """Return the most at any one time; init containers run one by one, beside earlier sidecars."""
+    running, peak = Counter[str](), Counter[str]()
+    for container in pod.spec.init_containers:
+        if container.sidecar:
+            running += _amounts(of(container))
+        else:
+            peak |= running + _amounts(of(container))
+    for container in pod.spec.containers:
+        running += _amounts(of(container))
+    return peak | running
+
+
+def qos_class(pod: Pod) -> Qos:
+    """Return the pod's quality of service.
+
+    Guaranteed: every container has limits for cpu and memory and requests no less;
+    BestEffort: no container names either; Burstable: the rest. Pod-level resources decide alone.
+    """
+    containers = (*pod.spec.containers, *pod.spec.init_containers)
+    amounts = [(requested(c), c.resources.limits) for c in containers]
+    if (own := pod.spec.resources) is not None and (own.requests or own.limits):
+        amounts = [({**own.limits, **own.requests}, own.limits)]
+    if not any(_named(r) or _named(li) for r, li in amounts):
+        return "BestEffort"
+    guaranteed = all(
+        millicores(r) == millicores(li) > 0 and memory_bytes(r) == memory_bytes(li) > 0
+        for r, li in amounts
+    )
+    return "Guaranteed" if guaranteed else "Burstable"
+
+
+def _named(amounts: dict[str, Quantity]) -> bool:
+    return millicores(amounts) > 0 or memory_bytes(amounts) > 0
+
+
+def cpu_shares(request_millicores: int) -> int:
+    """Return cpu.shares of a request: 1024 a core, at least 2."""
+    return max(MIN_SHARES, min(request_millicores * 1024 // 1000, MAX_SHARES))
+
+
+def cpu_weight(shares: int) -> int:
+    """Return the cpu.weight (1 to 10000) of cgroup v2 that stands for shares of v1."""
+    return 1 + (max(shares, MIN_SHARES) - MIN_SHARES) * 9999 // (MAX_SHARES - MIN_SHARES)
+
+
+def cpu_quota_us(limit_millicores: int) -> int:
+    """Return the quota per 100 ms of a limit, 0 for none."""
+    if not limit_millicores:
+        return 0
+    return max(MIN_QUOTA_US, limit_millicores * PERIOD_US // 1000)
+
+
+def container_resources(
+    pod: Pod, container: Container, node_memory_bytes: int, *, oom_group: bool = False
+) -> Resources:
+    """Return the cgroup values of one container.
+
+    With `oom_group`, which needs cgroup v2, the kernel kills all of its processes or none.
+    """
+    limits = container_limits(pod, container)
+    return replace(
+        _values(_amounts({**limits, **container.resources.requests}), _amounts(limits)),
+        oom_score_adj=oom_score_adj(pod, container, node_memory_bytes),
+        unified=(("memory.oom.group", "1"),) if oom_group else (),
+    )
+
+
+def sandbox_resources(pod: Pod) -> tuple[Resources, Resources | None]:
+    """Return the values of all containers together, and those of the pod's overhead."""
+    overhead = _amounts(pod.spec.overhead)
+    inside = _values(pod_requests(pod) - overhead, pod_limits(pod) - overhead)
+    return inside, _values(overhead, overhead) if overhead else None
+
+
+def _values(requests: Counter[str], limits: Counter[str]) -> Resources:
+    return Resources(
+        cpu_shares=cpu_shares(requests["cpu"]),
+        cpu_quota_us=cpu_quota_us(limits["cpu"]),
+        cpu_period_us=PERIOD_US,
+        memory_limit_bytes=limits["memory"],
+        hugepage_limits=_hugepages(limits),
+    )
+
+
+def _hugepages(limits: Counter[str], sizes: Iterable[int] = ()) -> tuple[tuple[str, int], ...]:
+    """Return limits by the kernel's names of page sizes (`2MB`); 0 for other `sizes`."""
+    asked = {
+        whole(name.removeprefix(HUGEPAGES)): limit
+        for name, limit in limits.items()
+        if name.startswith(HUGEPAGES)
+    }
+    return tuple(
+        (format_bytes(size).replace("i", "B"), asked.get(size, 0))
+        for size in sorted({*sizes, *asked})
+    )
+
+
+def oom_score_adj(pod: Pod, container: Container, node_memory_bytes: int) -> int:
+    """Return oom_score_adj: the smaller the memory request, the earlier the kernel kills.
+
+    A sidecar goes no earlier than the first app container. What a pod requests beyond the requests
+    of its containers counts for all of them in equal parts.
+    """
+    qos, spec = qos_class(pod), pod.spec
+    if qos == "Guaranteed" or spec.priority_class_name == "system-node-critical":
+        return GUARANTEED_OOM_SCORE
+    if qos == "BestEffort":
+        return BEST_EFFORT_OOM_SCORE
+    request = memory_bytes(requested(container))
+    if container in spec.sidecars:
+        request = max(request, min(memory_bytes(requested(c)) for c in spec.containers))
+    if spec.resources is not None:
+        rest = memory_bytes(spec.resources.requests) - _peak(pod, requested)["memory"]
+        request += max(rest, 0) // (len(spec.containers) + len(spec.init_containers))
+    share = 1000 * request // max(node_memory_bytes, 1)
+    return min(max(1000 - share, 1000 + GUARANTEED_OOM_SCORE), BEST_EFFORT_OOM_SCORE - 1)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeLimits:
+    """What all pods together may use, and the pids of each (0: no limit); the node's huge pages."""
+
+    cpu_millicores: int = 0
+    memory_bytes: int = 0
+    pids: int = 0
+    pod_pids: int = 0
+    page_sizes: tuple[int, ...] = ()
+
+
+UNLIMITED: Final = NodeLimits()
+
+
+@dataclass(frozen=True, slots=True)
+class PodCgroup:
+    """A cgroup of a pod, or above pods: its path below the hierarchy's root, and its bounds (0: none).
+
+    A path that ends in `.slice` belongs to systemd.
+    """
+
+    path: str
+    cpu_shares: int
+    cpu_quota_us: int = 0
+    memory_limit_bytes: int = 0
+    pids: int = 0
+    hugepage_limits: tuple[tuple[str, int], ...] = ()
+
+    def covering(self, other: "PodCgroup") -> "PodCgroup":
+        """Return this cgroup with limits that are no lower than the other's."""
+        quotas = (self.cpu_quota_us, other.cpu_quota_us)
+        limits = (self.memory_limit_bytes, other.memory_limit_bytes)
+        return replace(
+            self,
+            cpu_quota_us=max(quotas) if all(quotas) else 0,
+            memory_limit_bytes=max(limits) if all(limits) else 0,
+        )
+
+
+def pod_cgroup_path(pod: Pod, root: str, driver: CgroupDriver) -> str:
+    """Return `<root>/kubepods/<qos>/pod<uid>` in the driver's form."""
+    return driver_path(f"{cgroup_of_class(qos_class(pod), root)}/pod{pod.metadata.uid}", driver)
+
+
+def pod_cgroup(
+    pod: Pod, root: str, driver: CgroupDriver, node: NodeLimits = UNLIMITED
+) -> PodCgroup:
+    """Return the cgroup above the pod's containers.
+
+    A limit binds the pod if it is the pod's own, or if every container has one.
+    """
+    spec, limits = pod.spec, pod_limits(pod)
+    every = [c.resources.limits for c in (*spec.containers, *spec.init_containers)]
+    for name, of in (("cpu", millicores), ("memory", memory_bytes)):
+        if not of((spec.resources or _NONE).limits) and not all(map(of, every)):
+            del limits[name]
+    return PodCgroup(
+        path=pod_cgroup_path(pod, root, driver),
+        cpu_shares=cpu_shares(pod_requests(pod)["cpu"]),
+        cpu_quota_us=cpu_quota_us(limits["cpu"]),
+        memory_limit_bytes=limits["memory"],
+        pids=node.pod_pids,
+        hugepage_limits=_hugepages(limits, node.page_sizes),
+    )
+
+
+def class_cgroups(
+    pods: Iterable[Pod], node: NodeLimits, root: str, driver: CgroupDriver
+) -> list[PodCgroup]:
+    """Return the cgroups above those of these pods, outermost first."""
+    burstable = sum(
+        pod_requests(p)["cpu"]
+        for p in pods
+        if qos_class(p) == "Burstable" and p.status.phase not in ("Succeeded", "Failed")
+    )
+    top, middle, lowest = (driver_path(cgroup_of_class(qos, root), driver) for qos in _CLASSES)
+    return [
+        PodCgroup(top, cpu_shares(node.cpu_millicores), 0, node.memory_bytes, node.pids),
+        PodCgroup(middle, cpu_shares(burstable)),
+        PodCgroup(lowest, MIN_SHARES),
+    ]
+
+
+def pod_cgroups(uid: str, root: str) -> list[str]:
+    """Return where a pod's cgroup may be, for a pod of which only the uid is known.
+
+    Both drivers' names are among them: the runtime may have had the other one when the pod began.
+    """
+    paths = [f"{cgroup_of_class(qos, root)}/pod{uid}" for qos in _CLASSES]
+    return [driver_path(path, driver) for driver in CgroupDriver for path in paths]
+
+
+def class_paths(root: str) -> list[str]:
+    """Return where cgroups of pods may be, for both drivers."""
+    paths = [cgroup_of_class(qos, root) for qos in _CLASSES]
+    return [driver_path(path, driver) for driver in CgroupDriver for path in paths]
+
+
+def driver_path(path: str, driver: CgroupDriver) -> str:
+    """Return a cgroup's path as the driver names it.
+
+    systemd finds a slice's parents in its name, where "-" separates them:
+    `/kubepods/burstable/pod1-2` is `/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod1_2.slice`.
+    """
+    if driver is CgroupDriver.CGROUPFS:
+        return path
+    parts = [part.replace("-", "_") for part in path.strip("/").split("/")]
+    return "".join(f"/{'-'.join(parts[: n + 1])}.slice" for n in range(len(parts)))
+
+
+def cgroup_of_class(qos: Qos, root: str) -> str:
+    """Return `<root>/kubepods`, `.../burstable` or `.../besteffort`."""
+    base = f"{root.rstrip('/')}/kubepods"
+    return base if qos == "Guaranteed" else f"{base}/{qos.lower()}"

@@ -1,0 +1,165 @@
+"""Has the drivers prepare a pod's ResourceClaims, and gives its containers their CDI devices.
+
+A claim is prepared for its first pod on the node and unprepared after its last. Its file in
+`<root>/dra` is written before the first call to a driver and removed after the last, so a restarted
+agent undoes whatever may have happened. Source: the kubelet's `cm/dra`.
+"""
+
+import asyncio
+import logging
+from pathlib import Path
+from typing import Final
+from weakref import WeakValueDictionary
+
+import msgspec
+
+from wherry.agent.plugins.interface import ContainerEdits, PodPlugin, PrepareError
+from wherry.agent.resources.dra.drivers import Drivers
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.interface import Runtime
+from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.spec.views import Container, Pod
+from wherry.api.errors import WherryError
+from wherry.api.kinds import RESOURCE_CLAIM
+from wherry.api.objects import ObjectReference
+from wherry.api.objects.pod import PodResourceClaim, not_made_for
+from wherry.api.objects.resource_claim import ResourceClaim, claim_name
+from wherry.client.api import Api
+from wherry.process.files import atomic_write
+
+log = logging.getLogger(__name__)
+FAILED: Final = "FailedPrepareDynamicResources"
+_NO_CDI: Final = (
+    "the container runtime has no CDI devices: it needs containerd 1.7 with enable_cdi, or 2.0"
+)
+
+
+class _Device(msgspec.Struct):
+    requests: list[str]
+    """Empty if the device is for all requests."""
+    cdi_ids: list[str]
+
+
+class _Record(msgspec.Struct):
+    claim: ObjectReference
+    drivers: list[str]
+    pods: set[str] = set()
+    devices: list[_Device] | None = None
+
+
+class ResourceClaims(PodPlugin):
+    """See the module."""
+
+    def __init__(self, root: Path, api: Api, drivers: Drivers, runtime: Runtime) -> None:
+        self._directory = root / "dra"
+        self._api = api
+        self._drivers = drivers
+        self._runtime = runtime
+        self._records: dict[str, _Record] = {}
+        self._prepared: set[str] = set()
+        """By this process: after a reboot the files are there, but the devices are not prepared."""
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        for path in self._directory.glob("*.json"):
+            try:
+                self._records[path.stem] = msgspec.json.decode(path.read_bytes(), type=_Record)
+            except (OSError, msgspec.DecodeError) as error:
+                log.warning("%s is ignored: %s", path, error)
+
+    async def prepare(self, pod: Pod) -> None:
+        """Prepare all claims of the pod, also those that no container names."""
+        try:
+            for entry in pod.spec.resource_claims:
+                if record := await self._find(pod, entry):
+                    await self._prepare(record, pod.metadata.uid)
+        except (WherryError, OSError) as error:
+            raise PrepareError(FAILED, f"Failed to prepare dynamic resources: {error}") from error
+
+    async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
+        """Return the devices of the claims, or of their single requests, that the container names."""
+        if not container.resources.claims:
+            return None
+        try:
+            ids = [i for e in pod.spec.resource_claims for i in await self._ids(pod, e, container)]
+        except (WherryError, OSError) as error:
+            raise ContainerConfigError(str(error)) from error
+        if ids and not (await self._runtime.features()).cdi:
+            raise ContainerConfigError(_NO_CDI)
+        return ContainerEdits(cdi_devices=tuple(dict.fromkeys(ids)))
+
+    async def release(self, pod: PodRef) -> None:
+        """Unprepare the claims that no other pod of the node uses."""
+        for uid in [uid for uid, record in self._records.items() if pod.uid in record.pods]:
+            async with self._locks.setdefault(uid, asyncio.Lock()):
+                record = self._records.get(uid)
+                if record is None:
+                    continue
+                if others := record.pods - {pod.uid}:
+                    self._save(msgspec.structs.replace(record, pods=others))
+                    continue
+                self._prepared.discard(uid)
+                for driver in record.drivers:
+                    await self._drivers.unprepare(driver, record.claim)
+                self._path(uid).unlink(missing_ok=True)
+                del self._records[uid]
+
+    async def _ids(self, pod: Pod, entry: PodResourceClaim, container: Container) -> list[str]:
+        wanted = {each.request for each in container.resources.claims if each.name == entry.name}
+        if not wanted or (record := await self._find(pod, entry)) is None:
+            return []
+        if record.devices is None:  # the sandbox is of an older agent, or the file was damaged
+            record = await self._prepare(record, pod.metadata.uid)
+        return [
+            cdi_id
+            for device in record.devices or ()
+            if "" in wanted or not device.requests or wanted.intersection(device.requests)
+            for cdi_id in device.cdi_ids
+        ]
+
+    async def _find(self, pod: Pod, entry: PodResourceClaim) -> _Record | None:
+        """Return the record of a claim; only at the pod's first use is a master needed."""
+        meta, name = pod.metadata, claim_name(entry, pod.status.resource_claim_statuses)
+        if name is None:
+            raise WherryError(f'pod "{meta.key}": ResourceClaim not created yet')
+        if not name:
+            return None
+        for record in self._records.values():
+            if meta.uid in record.pods and record.claim.name == name:
+                return record
+        raw = await self._api.get(RESOURCE_CLAIM, name, meta.namespace)
+        claim = msgspec.json.decode(raw, type=ResourceClaim)
+        foreign = not_made_for(meta, "ResourceClaim", claim.metadata)
+        if foreign and entry.resource_claim_template_name:
+            raise WherryError(foreign)
+        if not claim.is_reserved_for(meta.uid):
+            why = "it is not reserved for the pod"
+            raise WherryError(f"pod {meta.name} is not allowed to use ResourceClaim {name}: {why}")
+        # A record would hold back the pod's deletion until the driver is installed.
+        drivers = sorted({self._drivers.find(result.driver).name for result in claim.results})
+        ref = ObjectReference(namespace=meta.namespace, name=name, uid=claim.metadata.uid)
+        return _Record(ref, drivers)
+
+    async def _prepare(self, found: _Record, pod_uid: str) -> _Record:
+        uid = found.claim.uid
+        async with self._locks.setdefault(uid, asyncio.Lock()):
+            record = self._records.get(uid, found)
+            if pod_uid not in record.pods:
+                record = msgspec.structs.replace(record, pods=record.pods | {pod_uid})
+                self._save(record)
+            if uid not in self._prepared:
+                record.devices = [
+                    _Device([n.partition("/")[0] for n in d.request_names], list(d.cdi_device_ids))
+                    for driver in record.drivers
+                    for d in await self._drivers.prepare(driver, record.claim)
+                ]
+                self._save(record)
+                self._prepared.add(uid)
+            return record
+
+    def _path(self, uid: str) -> Path:
+        return self._directory / f"{uid}.json"
+
+    def _save(self, record: _Record) -> None:
+        """Write without a thread: one would go on writing after the caller is cancelled."""
+        self._directory.mkdir(mode=0o750, parents=True, exist_ok=True)
+        atomic_write(self._path(record.claim.uid), msgspec.json.encode(record), mode=0o600)
+        self._records[record.claim.uid] = record

@@ -1,0 +1,245 @@
+"""Facts about the machine for its Node object: size, versions, disk.
+
+`LinuxMachine` reads them; `HollowMachine` makes them up, the same for every hollow node.
+"""
+
+import os
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from wherry.agent.runtime.config import DnsSettings
+from wherry.host.resolver import ResolvConf
+
+
+@dataclass(frozen=True, slots=True)
+class MachineInfo:
+    """What rarely changes while the machine is up."""
+
+    cpu_millicores: int
+    memory_bytes: int
+    disk_bytes: int
+    machine_id: str
+    system_uuid: str
+    boot_id: str
+    kernel_version: str
+    os_image: str
+    architecture: str
+    operating_system: str = "linux"
+    booted_at: float = 0.0
+    hugepages: tuple[tuple[int, int], ...] = ()
+    """For each page size in bytes, how many pages the kernel has set aside."""
+
+
+class Supply(NamedTuple):
+    """How much there is of something, and how much of it is left."""
+
+    capacity: int
+    available: int
+
+
+@dataclass(frozen=True, slots=True)
+class Filesystem:
+    """A file system; blocks that are reserved for root are neither used nor available."""
+
+    bytes: Supply
+    inodes: Supply
+    used_bytes: int = 0
+    device: int = 0
+
+
+def filesystem(path: Path) -> Filesystem:
+    """Read the file system that `path` is on."""
+    fs = os.statvfs(path)
+    size = Supply(fs.f_blocks * fs.f_frsize, fs.f_bavail * fs.f_frsize)
+    used = (fs.f_blocks - fs.f_bfree) * fs.f_frsize
+    return Filesystem(size, Supply(fs.f_files, fs.f_ffree), used, path.stat().st_dev)
+
+
+class Machine(Protocol):
+    """Where the agent runs."""
+
+    def info(self) -> MachineInfo:
+        """Return its facts."""
+        ...
+
+    def memory(self) -> Supply:
+        """Return its memory in bytes."""
+        ...
+
+    def disk(self) -> Filesystem:
+        """Return the file system of the agent's directory."""
+        ...
+
+    def pids(self) -> Supply:
+        """Return its process ids; each thread takes one."""
+        ...
+
+    def cpu_usage_ns(self) -> int | None:
+        """Return the cpu time used since the machine is up; None: that of its containers counts."""
+        ...
+
+    def dns(self) -> DnsSettings:
+        """Return the machine's own resolver settings."""
+        ...
+
+
+class HollowMachine:
+    """A simulated machine of any size, without processes."""
+
+    def __init__(self, cpus: int = 32, memory_bytes: int = 64 << 30) -> None:
+        self._info = MachineInfo(
+            cpu_millicores=cpus * 1000,
+            memory_bytes=memory_bytes,
+            disk_bytes=1 << 40,
+            machine_id="hollow",
+            system_uuid="hollow",
+            boot_id="hollow",
+            kernel_version="0.0.0-hollow",
+            os_image="Wherry hollow node",
+            architecture="amd64",
+        )
+
+    def info(self) -> MachineInfo:
+        """Return its facts."""
+        return self._info
+
+    def memory(self) -> Supply:
+        """Return that all is free."""
+        return Supply(self._info.memory_bytes, self._info.memory_bytes)
+
+    def disk(self) -> Filesystem:
+        """Return an empty disk."""
+        size = self._info.disk_bytes
+        return Filesystem(Supply(size, size), Supply(1 << 26, 1 << 26))
+
+    def pids(self) -> Supply:
+        """Return that all are free."""
+        return Supply(1 << 22, 1 << 22)
+
+    def cpu_usage_ns(self) -> int | None:
+        """Return None: only containers use the cpu."""
+        return None
+
+    def dns(self) -> DnsSettings:
+        """Return no settings."""
+        return DnsSettings()
+
+
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+
+
+class LinuxMachine:
+    """This machine.
+
+    Args:
+        root: A path on the file system whose space counts.
+        resolv_conf: The node's resolver settings; default: those of the host.
+    """
+
+    def __init__(self, root: Path, resolv_conf: ResolvConf | None = None) -> None:
+        self._root = root
+        self._resolv_conf = resolv_conf or ResolvConf()
+
+    def info(self) -> MachineInfo:
+        """Read its facts."""
+        uname = os.uname()
+        return MachineInfo(
+            cpu_millicores=(os.cpu_count() or 1) * 1000,
+            memory_bytes=_meminfo("MemTotal"),
+            disk_bytes=self.disk().bytes.capacity,
+            machine_id=read_text("/etc/machine-id"),
+            system_uuid=read_text("/sys/class/dmi/id/product_uuid") or read_text("/etc/machine-id"),
+            boot_id=read_text("/proc/sys/kernel/random/boot_id"),
+            kernel_version=uname.release,
+            os_image=_os_image(),
+            architecture=_ARCHITECTURES.get(uname.machine, uname.machine),
+            booted_at=_number_after("btime", "/proc/stat"),
+            hugepages=hugepages(Path("/sys/kernel/mm/hugepages")),
+        )
+
+    def memory(self) -> Supply:
+        """Read the kernel's estimate, for which page cache counts as available."""
+        return Supply(_meminfo("MemTotal"), _meminfo("MemAvailable"))
+
+    def disk(self) -> Filesystem:
+        """Read the file system."""
+        return filesystem(self._root)
+
+    def pids(self) -> Supply:
+        """Read the lower of both limits, and the number of threads."""
+        limits = (read_text(f"/proc/sys/kernel/{name}") for name in ("pid_max", "threads-max"))
+        most = min((int(limit) for limit in limits if limit), default=1 << 15)
+        return Supply(most, most - _number_after("/", "/proc/loadavg"))
+
+    def cpu_usage_ns(self) -> int | None:
+        """Read /proc/stat: all that is not idle."""
+        return cpu_ns_of_stat(read_text("/proc/stat"), os.sysconf("SC_CLK_TCK"))
+
+    def dns(self) -> DnsSettings:
+        """Read resolv.conf."""
+        return parse_resolv_conf(self._resolv_conf.read())
+
+
+def cpu_ns_of_stat(text: str, ticks_per_s: int) -> int | None:
+    """Return the busy time in the first line of /proc/stat, None where it is not as expected.
+
+    user nice system idle iowait irq softirq steal; a guest's time is in user's already.
+    """
+    words = text.partition("\n")[0].split()
+    if words[:1] != ["cpu"] or len(words) < 9:
+        return None
+    user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, words[1:9])
+    return (user + nice + system + irq + softirq + steal) * 1_000_000_000 // ticks_per_s
+
+
+def parse_resolv_conf(text: str) -> DnsSettings:
+    """Read a resolv.conf; the last `search` counts."""
+    servers: list[str] = []
+    searches: tuple[str, ...] = ()
+    options: list[str] = []
+    for line in text.splitlines():
+        words = line.split()
+        match words[:1]:
+            case ["nameserver"] if len(words) > 1:
+                servers.append(words[1])
+            case ["search"]:
+                searches = tuple(words[1:])
+            case ["options"]:
+                options += words[1:]
+            case _:
+                pass
+    return DnsSettings(tuple(servers), searches, tuple(options))
+
+
+def hugepages(directory: Path) -> tuple[tuple[int, int], ...]:
+    """Read sizes and counts from files like `hugepages-2048kB/nr_hugepages`."""
+    return tuple(
+        (int(size.name[len("hugepages-") : -2]) << 10, _number_after("", f"{size}/nr_hugepages"))
+        for size in sorted(directory.glob("hugepages-*kB"))
+    )
+
+
+def read_text(path: str) -> str:
+    """Return a file of the kernel, "" if it is not there."""
+    try:
+        return Path(path).read_text().strip()
+    except OSError:
+        return ""
+
+
+def _number_after(label: str, path: str) -> int:
+    found = re.search(rf"{label}\s*(\d+)", read_text(path))
+    return int(found[1]) if found else 0
+
+
+def _meminfo(name: str) -> int:
+    return _number_after(f"{name}:", "/proc/meminfo") << 10
+
+
+def _os_image() -> str:
+    for line in read_text("/etc/os-release").splitlines():
+        if line.startswith("PRETTY_NAME="):
+            return line.partition("=")[2].strip('"')
+    return "Linux"

@@ -1,0 +1,1 @@
+"""The runtime of a real node: containerd, through the Container Runtime Interface."""

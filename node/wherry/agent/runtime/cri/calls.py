@@ -1,0 +1,107 @@
+"""Waits for calls of the CRI, and converts gRPC's errors."""
+
+import asyncio
+from collections.abc import Awaitable
+from typing import Any, Final, TypeVar
+
+import grpc
+import grpc.aio
+
+from wherry.agent.runtime.interface import RuntimeRefusedError
+from wherry.api.errors import UnavailableError
+from wherry.wire.cri import runtime_pb2 as pb
+from wherry.wire.cri import runtime_pb2_grpc as rpc
+
+QUICK_TIMEOUT_S: Final = 10.0
+MOST_SETTLE_S: Final = 0.6
+_OWN_DEADLINE: Final = "Deadline Exceeded"
+"""What gRPC says when a call's timeout runs out here; containerd's own timeouts say more."""
+_STARTING: Final = "server is not initialized yet"
+"""The CRI plugin's answer while containerd restores its containers after a start."""
+
+T = TypeVar("T")
+
+
+async def reply_of(call: Awaitable[T]) -> T:
+    """Return the answer, or raise the errors of `Runtime`."""
+    try:
+        return await call
+    except grpc.aio.AioRpcError as error:
+        raise _refusal(error) from error
+
+
+async def uninterrupted(call: "grpc.aio.UnaryUnaryCall[Any, T]") -> T:
+    """Return the answer; a task that is cancelled meanwhile ends only when the call has ended.
+
+    When a call is cancelled between `runc create` and `runc start`, containerd forgets the task.
+    `runc init` then waits for ever, and the pod's cgroup cannot be removed.
+    """
+    done = asyncio.Event()
+    call.add_done_callback(lambda _: done.set())
+    try:
+        await done.wait()
+    except asyncio.CancelledError:
+        await done.wait()
+        raise
+    return await reply_of(call)
+
+
+async def gone_is_fine(call: Awaitable[pb.Empty]) -> None:
+    """Wait for a call that stops or removes something."""
+    try:
+        await reply_of(call)
+    except RuntimeRefusedError as error:
+        pass_not_found(error)
+
+
+def pass_not_found(error: RuntimeRefusedError) -> None:
+    """Raise the error again, unless it is NotFound."""
+    if error.code != "NotFound":
+        raise error
+
+
+def _refusal(error: grpc.aio.AioRpcError) -> UnavailableError | RuntimeRefusedError:
+    """Convert a gRPC error: either the runtime did not answer (retry), or it refused."""
+    code, details = error.code(), error.details() or ""
+    if code is grpc.StatusCode.UNAVAILABLE or details in (_OWN_DEADLINE, _STARTING):
+        return UnavailableError(f"the container runtime does not answer: {details}")
+    name = "".join(part.capitalize() for part in code.name.split("_"))  # as Go prints codes
+    return RuntimeRefusedError(name, details)
+
+
+async def exit_shown(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bool:
+    """Wait until the CRI shows the exit, too: its plugin learns of it by the same events.
+
+    That takes a few milliseconds, sometimes 30. A worker that was woken before would find the
+    container running, and nothing would wake it again. Returns False if it takes too long.
+    """
+    delay_s = 0.002
+    while delay_s < MOST_SETTLE_S:
+        try:
+            if not await _alive(runtime, subject):
+                return True
+        except (UnavailableError, RuntimeRefusedError):
+            return True  # the worker gets the same error, and retries
+        await asyncio.sleep(delay_s)
+        delay_s *= 2
+    return False
+
+
+async def _alive(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bool:
+    """Tell whether the CRI shows a container as not yet exited or a sandbox as ready."""
+    try:
+        request = pb.ContainerStatusRequest(container_id=subject)
+        reply = await reply_of(runtime.ContainerStatus(request, timeout=QUICK_TIMEOUT_S))
+    except RuntimeRefusedError as error:
+        pass_not_found(error)
+    else:
+        # A short process ends while StartContainer is under way: the CRI still shows it as
+        # created, then as running, and only then as exited.
+        return reply.status.state in (pb.CONTAINER_CREATED, pb.CONTAINER_RUNNING)
+    try:
+        sandbox = pb.PodSandboxStatusRequest(pod_sandbox_id=subject)
+        found = await reply_of(runtime.PodSandboxStatus(sandbox, timeout=QUICK_TIMEOUT_S))
+    except RuntimeRefusedError as error:
+        pass_not_found(error)
+        return False
+    return found.status.state == pb.SANDBOX_READY

@@ -1,0 +1,353 @@
+"""The runtime behind the CRI: containerd, over its Unix socket.
+
+One gRPC channel carries the CRI and containerd's own event stream; the channel re-connects by
+itself when containerd returns. Exits and OOM kills come from the event stream (containerd 1.6
+does not serve CRI's own); it loses what happens while it is cut off, so it begins with RESYNC.
+gRPC's errors are mapped in `cri_calls`. Conversions: `cri_values`, `cri_requests`.
+"""
+
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+import grpc
+import grpc.aio
+
+from wherry.agent.pod.configure import POD_UID
+from wherry.agent.runtime.config import (
+    CgroupDriver,
+    ContainerConfig,
+    PodRef,
+    Resources,
+    SandboxConfig,
+)
+from wherry.agent.runtime.cri import values as values
+from wherry.agent.runtime.cri.calls import (
+    QUICK_TIMEOUT_S,
+    exit_shown,
+    gone_is_fine,
+    reply_of,
+    uninterrupted,
+)
+from wherry.agent.runtime.cri.pods import PodReader
+from wherry.agent.runtime.cri.requests import (
+    auth_message,
+    container_message,
+    sandbox_message,
+    write_resources,
+)
+from wherry.agent.runtime.interface import (
+    ContainerStats,
+    ExecResult,
+    Image,
+    ImageAuth,
+    RuntimeEvent,
+    RuntimeEventKind,
+    RuntimeFeatures,
+    RuntimeHealth,
+    RuntimePod,
+    RuntimeRefusedError,
+    RuntimeVersion,
+    Sandbox,
+)
+from wherry.api.errors import UnavailableError
+from wherry.host.program import running
+from wherry.wire.containerd import events_pb2, events_pb2_grpc
+from wherry.wire.cri import runtime_pb2 as pb
+from wherry.wire.cri import runtime_pb2_grpc as rpc
+
+NAMESPACE: Final = "k8s.io"
+"""The containerd namespace in which its CRI plugin keeps everything."""
+CALL_TIMEOUT_S: Final = 120.0
+PULL_TIMEOUT_S: Final = 1800.0
+TASK_FILTER: Final = 'topic~="/tasks/(start|exit|oom)"'
+
+
+class CriRuntime:
+    """Implements `Runtime`; use as an async context manager, which owns the channel.
+
+    Args:
+        endpoint: `unix:///run/containerd/containerd.sock`.
+        cgroup_driver: None: that of the runtime's configuration.
+    """
+
+    def __init__(self, endpoint: str, cgroup_driver: CgroupDriver | None = None) -> None:
+        self._endpoint = endpoint
+        self.sandboxes_starting = 0
+        self._given_driver = self._driver = cgroup_driver
+        self._shown: values.Configuration | None = None
+        self._features: RuntimeFeatures | None = None
+        self._channel: grpc.aio.Channel | None = None
+        self._runtime: rpc.RuntimeServiceAsyncStub
+        self._pods: PodReader
+        self._images: rpc.ImageServiceAsyncStub
+        self._events: events_pb2_grpc.EventsAsyncStub
+
+    async def __aenter__(self) -> "CriRuntime":
+        options = [
+            ("grpc.max_receive_message_length", 16 << 20),
+            ("grpc.initial_reconnect_backoff_ms", 100),
+            ("grpc.min_reconnect_backoff_ms", 100),
+            ("grpc.max_reconnect_backoff_ms", 1000),
+            ("grpc.use_local_subchannel_pool", 1),
+            # Both cost CPU in every call, and neither helps on a Unix socket.
+            ("grpc.enable_channelz", 0),
+            ("grpc.http2.bdp_probe", 0),
+        ]
+        self._channel = grpc.aio.insecure_channel(self._endpoint, options=options)
+        self._runtime = rpc.RuntimeServiceStub(self._channel)
+        self._pods = PodReader(self._runtime)
+        self._images = rpc.ImageServiceStub(self._channel)
+        self._events = events_pb2_grpc.EventsStub(self._channel)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        if self._channel is not None:
+            await self._channel.close(None)
+
+    async def version(self) -> RuntimeVersion:
+        """Return name and version of the runtime."""
+        reply = await reply_of(self._runtime.Version(pb.VersionRequest(), timeout=QUICK_TIMEOUT_S))
+        return RuntimeVersion(reply.runtime_name, reply.runtime_version)
+
+    async def health(self) -> RuntimeHealth:
+        """Return the runtime's conditions as messages."""
+        reply = await reply_of(self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S))
+        bad = {
+            c.type: f"{c.type}=false reason:{c.reason} message:{c.message}"
+            for c in reply.status.conditions
+            if not c.status
+        }
+        return RuntimeHealth(bad.get("RuntimeReady", ""), bad.get("NetworkReady", ""))
+
+    async def features(self) -> RuntimeFeatures:
+        """Return what the runtime reports, and what its configuration and version imply."""
+        if self._features is None:
+            reply = await reply_of(
+                self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S)
+            )
+            self._features = values.features(
+                reply, await self.configuration(), await self.version(), self._endpoint
+            )
+        return self._features
+
+    async def cgroup_driver(self) -> CgroupDriver:
+        """Return the driver that was given, else the runtime's own.
+
+        containerd 2 has a call for it; 1.6 and 1.7 do not, but show their configuration.
+        """
+        if self._driver is None:
+            try:
+                reply = await reply_of(
+                    self._runtime.RuntimeConfig(pb.Empty(), timeout=QUICK_TIMEOUT_S)
+                )
+                self._driver = values.cgroup_driver(reply)
+            except RuntimeRefusedError as error:
+                if error.code != "Unimplemented":
+                    raise
+                self._driver = (await self.configuration()).cgroup_driver
+        return self._driver
+
+    async def configuration(self) -> values.Configuration:
+        """Return the runtime's configuration, read once after each of its starts."""
+        if self._shown is None:
+            request = pb.StatusRequest(verbose=True)
+            reply = await reply_of(self._runtime.Status(request, timeout=QUICK_TIMEOUT_S))
+            self._shown = values.configuration(reply.info.get("config", ""))
+        return self._shown
+
+    async def list_pods(self) -> list[RuntimePod]:
+        """Return all pods with the full status of each container."""
+        return await self._pods.read({})
+
+    async def pod_status(self, pod: PodRef) -> RuntimePod:
+        """Return the sandboxes and containers of one pod."""
+        found = await self._pods.read({POD_UID: pod.uid})
+        return next((p for p in found if p.pod.uid == pod.uid), RuntimePod(pod))
+
+    async def pod_status_after(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
+        """Read only what is new."""
+        return await self._pods.add(known, made)
+
+    async def sandbox_details(self) -> list[str]:
+        """Return the JSON in which containerd describes each sandbox, with its OCI spec."""
+        return await self._pods.details()
+
+    async def run_sandbox(self, config: SandboxConfig) -> str:
+        """Make and start a sandbox."""
+        request = pb.RunPodSandboxRequest(
+            config=sandbox_message(config), runtime_handler=config.runtime_handler
+        )
+        self.sandboxes_starting += 1
+        try:
+            call = self._runtime.RunPodSandbox(request, timeout=CALL_TIMEOUT_S)
+            return (await uninterrupted(call)).pod_sandbox_id
+        finally:
+            self.sandboxes_starting -= 1
+
+    async def stop_sandbox(self, sandbox_id: str) -> None:
+        """Stop the sandbox; succeed if it is gone."""
+        request = pb.StopPodSandboxRequest(pod_sandbox_id=sandbox_id)
+        await gone_is_fine(self._runtime.StopPodSandbox(request, timeout=CALL_TIMEOUT_S))
+
+    async def remove_sandbox(self, sandbox_id: str) -> None:
+        """Remove it; succeed if it is gone."""
+        request = pb.RemovePodSandboxRequest(pod_sandbox_id=sandbox_id)
+        await gone_is_fine(self._runtime.RemovePodSandbox(request, timeout=CALL_TIMEOUT_S))
+
+    async def create_container(
+        self, sandbox_id: str, config: ContainerConfig, sandbox: SandboxConfig
+    ) -> str:
+        """Make a container."""
+        request = pb.CreateContainerRequest(
+            pod_sandbox_id=sandbox_id,
+            config=container_message(config, sandbox),
+            sandbox_config=sandbox_message(sandbox),
+        )
+        reply = await uninterrupted(self._runtime.CreateContainer(request, timeout=CALL_TIMEOUT_S))
+        return reply.container_id
+
+    async def start_container(self, container_id: str) -> None:
+        """Start it."""
+        request = pb.StartContainerRequest(container_id=container_id)
+        await uninterrupted(self._runtime.StartContainer(request, timeout=CALL_TIMEOUT_S))
+
+    async def stop_container(self, container_id: str, grace_s: float) -> None:
+        """Stop it, waiting a little longer than the grace period."""
+        request = pb.StopContainerRequest(container_id=container_id, timeout=int(grace_s))
+        await gone_is_fine(self._runtime.StopContainer(request, timeout=CALL_TIMEOUT_S + grace_s))
+
+    async def remove_container(self, container_id: str) -> None:
+        """Remove it; succeed if it is gone."""
+        request = pb.RemoveContainerRequest(container_id=container_id)
+        await gone_is_fine(self._runtime.RemoveContainer(request, timeout=CALL_TIMEOUT_S))
+
+    async def update_resources(self, container_id: str, resources: Resources) -> None:
+        """Change the limits of its cgroup."""
+        request = pb.UpdateContainerResourcesRequest(container_id=container_id)
+        write_resources(resources, request.linux)
+        await reply_of(self._runtime.UpdateContainerResources(request, timeout=QUICK_TIMEOUT_S))
+
+    async def reopen_log(self, container_id: str) -> None:
+        """Reopen the log file."""
+        request = pb.ReopenContainerLogRequest(container_id=container_id)
+        await reply_of(self._runtime.ReopenContainerLog(request, timeout=QUICK_TIMEOUT_S))
+
+    async def exec_sync(
+        self, container_id: str, command: Sequence[str], timeout_s: float
+    ) -> ExecResult:
+        """Run a command; containerd ends it after the timeout."""
+        request = pb.ExecSyncRequest(
+            container_id=container_id, cmd=command, timeout=max(int(timeout_s), 1)
+        )
+        reply = await reply_of(self._runtime.ExecSync(request, timeout=timeout_s + QUICK_TIMEOUT_S))
+        return ExecResult(reply.exit_code, reply.stdout, reply.stderr)
+
+    async def exec_url(
+        self,
+        container_id: str,
+        command: Sequence[str],
+        *,
+        stdin: bool,
+        stdout: bool,
+        stderr: bool,
+        tty: bool,
+    ) -> str:
+        """Return the stream server's URL."""
+        request = pb.ExecRequest(
+            container_id=container_id,
+            cmd=command,
+            tty=tty,
+            stdin=stdin,
+            stdout=stdout,
+            stderr=stderr,
+        )
+        return (await reply_of(self._runtime.Exec(request, timeout=QUICK_TIMEOUT_S))).url
+
+    async def attach_url(
+        self, container_id: str, *, stdin: bool, stdout: bool, stderr: bool, tty: bool
+    ) -> str:
+        """Return the stream server's URL."""
+        request = pb.AttachRequest(
+            container_id=container_id, stdin=stdin, tty=tty, stdout=stdout, stderr=stderr
+        )
+        return (await reply_of(self._runtime.Attach(request, timeout=QUICK_TIMEOUT_S))).url
+
+    async def port_forward_url(self, sandbox_id: str, ports: Sequence[int]) -> str:
+        """Return the stream server's URL."""
+        request = pb.PortForwardRequest(pod_sandbox_id=sandbox_id, port=ports)
+        return (await reply_of(self._runtime.PortForward(request, timeout=QUICK_TIMEOUT_S))).url
+
+    async def pod_address(self, sandbox: Sandbox) -> str:
+        """Return the sandbox's address, to which the node has a route."""
+        return sandbox.ip
+
+    async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:
+        """Fetch an image."""
+        login = auth_message(auth) if auth else None
+        request = pb.PullImageRequest(image=pb.ImageSpec(image=image), auth=login)
+        return (await reply_of(self._images.PullImage(request, timeout=PULL_TIMEOUT_S))).image_ref
+
+    async def import_images(self, archive: AsyncIterator[bytes]) -> None:
+        """Pass the archive to containerd's `ctr`: the CRI has no call for it."""
+        ctr = ("ctr", "--address", self._endpoint.removeprefix("unix://"), "--namespace", NAMESPACE)
+        async with running(*ctr, "images", "import", "-") as program:
+            async for piece in archive:
+                await program.feed(piece)
+            await program.finish()
+
+    async def image(self, image: str) -> Image | None:
+        """Return the image if it is here."""
+        request = pb.ImageStatusRequest(image=pb.ImageSpec(image=image))
+        reply = await reply_of(self._images.ImageStatus(request, timeout=QUICK_TIMEOUT_S))
+        return values.image(reply.image) if reply.image.id else None
+
+    async def list_images(self) -> list[Image]:
+        """Return all images; the one of sandboxes is pinned, also where containerd does not say so."""
+        pause = (await self.configuration()).sandbox_image
+        reply = await reply_of(
+            self._images.ListImages(pb.ListImagesRequest(), timeout=QUICK_TIMEOUT_S)
+        )
+        images = [values.image(i) for i in reply.images]
+        return [replace(i, pinned=i.pinned or pause in i.tags + i.digests) for i in images]
+
+    async def remove_image(self, image_id: str) -> None:
+        """Delete an image."""
+        request = pb.RemoveImageRequest(image=pb.ImageSpec(image=image_id))
+        await gone_is_fine(self._images.RemoveImage(request, timeout=CALL_TIMEOUT_S))
+
+    async def image_directory(self) -> str:
+        """Return that of the snapshotter."""
+        reply = await reply_of(self._images.ImageFsInfo(pb.Empty(), timeout=QUICK_TIMEOUT_S))
+        return next((fs.fs_id.mountpoint for fs in reply.image_filesystems), "")
+
+    async def stats(self) -> list[ContainerStats]:
+        """Return the use of every running container."""
+        request = pb.ListContainerStatsRequest()
+        reply = await reply_of(self._runtime.ListContainerStats(request, timeout=CALL_TIMEOUT_S))
+        return [values.stats(s) for s in reply.stats if s.HasField("cpu")]  # the rest has ended
+
+    async def events(self) -> AsyncIterator[RuntimeEvent]:
+        """Yield starts, exits and OOM kills of tasks, which are containers and sandboxes."""
+        # containerd may have restarted with another configuration.
+        self._driver, self._shown, self._features = self._given_driver, None, None
+        request = events_pb2.SubscribeRequest(filters=[TASK_FILTER])
+        call = self._events.Subscribe(
+            request, metadata=(("containerd-namespace", NAMESPACE),), wait_for_ready=True
+        )
+        try:
+            yield RuntimeEvent(RuntimeEventKind.RESYNC)
+            async for envelope in call:
+                event = values.event(envelope)
+                if event is None:
+                    continue
+                if event.kind is RuntimeEventKind.EXITED and not await exit_shown(
+                    self._runtime, event.id
+                ):
+                    event = RuntimeEvent(RuntimeEventKind.RESYNC)
+                yield event
+        except grpc.aio.AioRpcError as error:
+            raise UnavailableError(f"containerd's event stream ended: {error.details()}") from error
+        finally:
+            call.cancel()
+        raise UnavailableError("containerd's event stream ended")

@@ -1,0 +1,67 @@
+"""Removes network namespaces that containerd made just before it died, and never recorded."""
+
+import asyncio
+import contextlib
+import logging
+from pathlib import Path
+
+from wherry.agent.runtime.cri.client import CriRuntime
+from wherry.agent.runtime.cri.shims import PERIOD_S
+from wherry.agent.storage.mounts import Mounter
+from wherry.api.errors import WherryError
+
+log = logging.getLogger(__name__)
+
+
+class ForgottenNamespaces:
+    """One is removed when two sweeps in a row find no process in it, and no sandbox names it.
+
+    Only a directory of containerd's own is swept: other runtimes use /var/run/netns too.
+    """
+
+    def __init__(self, runtime: CriRuntime, mounter: Mounter) -> None:
+        self._runtime = runtime
+        self._mounter = mounter
+        self._suspects: set[Path] = set()
+
+    async def run(self) -> None:
+        """Sweep until cancelled."""
+        while True:
+            await asyncio.sleep(PERIOD_S)
+            try:
+                await self.sweep()
+            except (WherryError, OSError) as error:
+                log.info("network namespaces not swept: %s", error)
+
+    async def sweep(self) -> None:
+        """Look at every namespace.
+
+        Raises:
+            WherryError: containerd does not answer or refuses, or a mount stays.
+            OSError: a mount point cannot be removed.
+        """
+        directory = (await self._runtime.configuration()).netns_directory
+        before = self._suspects
+        self._suspects = await asyncio.to_thread(_unused, Path(directory)) if directory else set()
+        # While its CNI plugins run, a sandbox has no process and is not listed.
+        if not before & self._suspects or self._runtime.sandboxes_starting:
+            return
+        details = await self._runtime.sandbox_details()
+        for path in before & self._suspects:
+            if not any(path.name in text for text in details):
+                await asyncio.to_thread(self._mounter.unmount, path)
+                path.unlink(missing_ok=True)
+                log.info("removed the network namespace %s, which no sandbox has", path.name)
+
+
+def _unused(directory: Path) -> set[Path]:
+    found = {_identity(path): path for path in directory.glob("cni-*")}
+    used = {_identity(process / "ns/net") for process in Path("/proc").glob("[0-9]*")}
+    return {path for identity, path in found.items() if identity and identity not in used}
+
+
+def _identity(path: Path) -> tuple[int, int] | None:
+    with contextlib.suppress(OSError):
+        found = path.stat()
+        return found.st_dev, found.st_ino
+    return None

@@ -1,0 +1,116 @@
+"""Reads sandboxes and containers from the CRI, with as few calls as their states allow."""
+
+from collections.abc import Sequence
+
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.cri import values as values
+from wherry.agent.runtime.cri.calls import QUICK_TIMEOUT_S, pass_not_found, reply_of
+from wherry.agent.runtime.interface import (
+    ContainerRecord,
+    RuntimePod,
+    RuntimeRefusedError,
+    Sandbox,
+    runtime_pod,
+)
+from wherry.wire.cri import runtime_pb2 as pb
+from wherry.wire.cri import runtime_pb2_grpc as rpc
+
+
+class PodReader:
+    """See the module."""
+
+    def __init__(self, runtime: "rpc.RuntimeServiceAsyncStub") -> None:
+        self._runtime = runtime
+        # The status of what runs does not change until a list shows another state.
+        self._networks: dict[str, pb.PodSandboxNetworkStatus] = {}
+        self._running: dict[str, ContainerRecord] = {}
+
+    async def read(self, labels: dict[str, str]) -> list[RuntimePod]:
+        """Return the pods with these labels."""
+        sandboxes = await reply_of(
+            self._runtime.ListPodSandbox(
+                pb.ListPodSandboxRequest(filter=pb.PodSandboxFilter(label_selector=labels)),
+                timeout=QUICK_TIMEOUT_S,
+            )
+        )
+        containers = await reply_of(
+            self._runtime.ListContainers(
+                pb.ListContainersRequest(filter=pb.ContainerFilter(label_selector=labels)),
+                timeout=QUICK_TIMEOUT_S,
+            )
+        )
+        if not labels:
+            ids = {s.id for s in sandboxes.items} | {c.id for c in containers.containers}
+            self._networks = {i: known for i, known in self._networks.items() if i in ids}
+            self._running = {i: known for i, known in self._running.items() if i in ids}
+        homes: dict[str, PodRef] = {}
+        found: dict[str, tuple[PodRef, list[Sandbox], list[ContainerRecord]]] = {}
+        for item in sandboxes.items:
+            sandbox = await self._sandbox(item)
+            entry = found.setdefault(sandbox.pod.uid, (sandbox.pod, [], []))
+            entry[1].append(sandbox)
+            homes[sandbox.id] = sandbox.pod
+        for listed in containers.containers:
+            pod = homes.get(listed.pod_sandbox_id) or values.pod_of_labels(listed.labels)
+            record = await self._record(listed)
+            if record is not None:
+                found.setdefault(pod.uid, (pod, [], []))[2].append(record)
+        return [runtime_pod(*entry) for entry in found.values()]
+
+    async def add(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
+        """See `Runtime.pod_status_after`."""
+        sandboxes, containers = list(known.sandboxes), list(known.containers)
+        for new in made:
+            if known.sandbox is None:
+                if (status := (await self._sandbox_status(new)).status).id:
+                    sandboxes.append(values.sandbox(status, status.network))
+            elif found := await self._record(pb.Container(id=new, pod_sandbox_id=known.sandbox.id)):
+                containers.append(found)
+        return runtime_pod(known.pod, sandboxes, containers)
+
+    async def details(self) -> list[str]:
+        """Return the verbose part of each sandbox's status."""
+        call = self._runtime.ListPodSandbox(pb.ListPodSandboxRequest(), timeout=QUICK_TIMEOUT_S)
+        return [
+            text
+            for item in (await reply_of(call)).items
+            for text in (await self._sandbox_status(item.id, verbose=True)).info.values()
+        ]
+
+    async def _sandbox(self, item: pb.PodSandbox) -> Sandbox:
+        if item.state != pb.SANDBOX_READY:
+            return values.sandbox(item, pb.PodSandboxNetworkStatus())
+        if item.id in self._networks:
+            return values.sandbox(item, self._networks[item.id])
+        return values.sandbox(item, (await self._sandbox_status(item.id)).status.network)
+
+    async def _sandbox_status(
+        self, sandbox_id: str, *, verbose: bool = False
+    ) -> pb.PodSandboxStatusResponse:
+        """Return the status; that of a removed sandbox is empty."""
+        request = pb.PodSandboxStatusRequest(pod_sandbox_id=sandbox_id, verbose=verbose)
+        try:
+            reply = await reply_of(self._runtime.PodSandboxStatus(request, timeout=QUICK_TIMEOUT_S))
+        except RuntimeRefusedError as error:
+            pass_not_found(error)
+            return pb.PodSandboxStatusResponse()
+        if reply.status.network.ip:
+            self._networks.setdefault(sandbox_id, reply.status.network)
+        return reply
+
+    async def _record(self, listed: pb.Container) -> ContainerRecord | None:
+        if listed.state == pb.CONTAINER_RUNNING and listed.id in self._running:
+            return self._running[listed.id]
+        try:
+            reply = await reply_of(
+                self._runtime.ContainerStatus(
+                    pb.ContainerStatusRequest(container_id=listed.id), timeout=QUICK_TIMEOUT_S
+                )
+            )
+        except RuntimeRefusedError as error:
+            pass_not_found(error)
+            return None
+        record = values.record(reply.status, listed.pod_sandbox_id)
+        if reply.status.state == pb.CONTAINER_RUNNING:
+            self._running[listed.id] = record
+        return record

@@ -1,0 +1,1 @@
+"""The runtime of a hollow node, which simulates containers in memory."""

@@ -1,0 +1,56 @@
+"""The images of a hollow runtime. As in containerd, id, tag and digest are three different names."""
+
+import hashlib
+from collections.abc import AsyncIterator
+from typing import Final
+
+from wherry.agent.runtime.interface import Image, ImageAuth, RuntimeRefusedError
+from wherry.api.errors import UnavailableError
+
+MISSING_PREFIX: Final = "does-not-exist/"
+MOST_IMAGES: Final = 256
+"""Beyond this the oldest is forgotten: a hollow node has no disk that would fill."""
+
+
+class HollowImages:
+    """The image calls of `Runtime`."""
+
+    def __init__(self) -> None:
+        self._images: dict[str, Image] = {}  # by each of their names
+
+    async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:  # noqa: ARG002
+        """Succeed at once, unless the image's name begins with `does-not-exist/`."""
+        if image.startswith(MISSING_PREFIX):
+            raise RuntimeRefusedError(
+                "NotFound",
+                f'failed to pull and unpack image "{image}": failed to resolve reference '
+                f'"{image}": {image}: not found',
+            )
+        path, slash, last = image.partition("@")[0].rpartition("/")
+        digest = f"{path}{slash}{last.partition(':')[0]}@{_sha256(image)}"
+        pulled = Image(_sha256(digest), (image,), (digest,), size_bytes=1 << 20)
+        self._images |= dict.fromkeys((pulled.id, image, digest), pulled)
+        if len(self._images) > 3 * MOST_IMAGES:
+            await self.remove_image(next(iter(self._images.values())).id)
+        return pulled.id
+
+    async def import_images(self, archive: AsyncIterator[bytes]) -> None:  # noqa: ARG002
+        """Refuse."""
+        raise UnavailableError("a hollow node keeps no images; it pretends to pull any")
+
+    async def image(self, image: str) -> Image | None:
+        """Return the image if it was pulled."""
+        return self._images.get(image)
+
+    async def list_images(self) -> list[Image]:
+        """Return the images that were pulled."""
+        return [image for name, image in self._images.items() if name == image.id]
+
+    async def remove_image(self, image_id: str) -> None:
+        """Forget an image, also one that containers use."""
+        gone = self._images.get(image_id)
+        self._images = {name: image for name, image in self._images.items() if image is not gone}
+
+
+def _sha256(text: str) -> str:
+    return f"sha256:{hashlib.sha256(text.encode()).hexdigest()}"

@@ -1,0 +1,99 @@
+"""A load that hollow pods share, as requests to a Service: with more pods each uses less CPU. Pure.
+
+    wherry.io/hollow-load: "3"      pods with the same labels use 3 CPUs together
+
+An autoscaler can thus find the number of pods that the load needs. The pods may run on any hollow
+node of the process.
+
+A container's counter of CPU time has to grow evenly while the number of pods changes. Each group
+therefore counts what one container would have used since the first began; a container's own is what
+was added since its start. Example: 3 CPUs, one pod for 10 s, then two for 10 s: one container has
+30 s + 15 s = 45 s, so the first pod used 45 s and the second 15 s.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from wherry.agent.runtime.config import SandboxConfig
+from wherry.agent.runtime.interface import RuntimeRefusedError
+from wherry.api.errors import InvalidQuantityError
+from wherry.api.quantity import parse_quantity
+
+LOAD: Final = "wherry.io/hollow-load"
+_OF_ONE_POD: Final = (
+    "apps.kubernetes.io/pod-index",
+    "controller-revision-hash",
+    "io.kubernetes.pod.name",
+    "io.kubernetes.pod.uid",
+    "pod-template-hash",
+    "statefulset.kubernetes.io/pod-name",
+)
+"""Labels that pods of one workload do not share."""
+Group = frozenset[tuple[str, str]]
+
+
+def load_of(annotations: Mapping[str, str]) -> float | None:
+    """Return the CPUs that a pod's group uses, None where nothing is said.
+
+    Raises:
+        RuntimeRefusedError: the annotation is no quantity.
+    """
+    text = annotations.get(LOAD)
+    if text is None:
+        return None
+    try:
+        cpus = float(parse_quantity(text))
+    except InvalidQuantityError:
+        cpus = -1.0
+    if cpus < 0:
+        message = f'annotation {LOAD}: "{text}" is not a number of CPUs'
+        raise RuntimeRefusedError("InvalidArgument", message)
+    return cpus
+
+
+def group_of(config: SandboxConfig) -> Group:
+    """Return with which pods a pod shares its load."""
+    return frozenset(each for each in config.labels.items() if each[0] not in _OF_ONE_POD)
+
+
+@dataclass(slots=True)
+class _Use:
+    """`each_s`: CPU time of a container that runs from the beginning on, until `at`."""
+
+    cpus: float = 0.0
+    running: int = 0
+    at: float = 0.0
+    each_s: float = 0.0
+
+    def advance(self, now: float) -> float:
+        if self.running:
+            self.each_s += self.cpus * (now - self.at) / self.running
+        self.at = now
+        return self.each_s
+
+
+class SharedLoad:
+    """The loads of all groups."""
+
+    def __init__(self) -> None:
+        self._groups: dict[Group, _Use] = {}
+
+    def start(self, group: Group, cpus: float, now: float) -> float:
+        """Let one more container take part; return the group's time, from which on its own counts."""
+        use = self._groups.setdefault(group, _Use())
+        began = use.advance(now)
+        use.cpus, use.running = cpus, use.running + 1
+        return began
+
+    def end(self, group: Group, now: float) -> None:
+        """Let one container less take part."""
+        use = self._groups[group]
+        use.advance(now)
+        use.running -= 1
+        if not use.running:
+            del self._groups[group]
+
+    def used_s(self, group: Group, began: float, now: float) -> float:
+        """Return the CPU time of a running container that has taken part since `began`."""
+        return self._groups[group].advance(now) - began

@@ -1,0 +1,1 @@
+"""The agent's HTTPS server on port 10250: logs, exec, port-forward, statistics and metrics."""

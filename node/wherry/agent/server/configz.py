@@ -1,0 +1,69 @@
+"""`/configz`: the agent's settings under the names of a KubeletConfiguration."""
+
+from typing import Any
+
+from wherry.agent.node.agent import Agent
+from wherry.agent.node.eviction.thresholds import Amount
+from wherry.agent.node.resources import ResourceSettings
+from wherry.agent.resources.allocatable import quantities
+from wherry.agent.resources.cgroups.values import format_bytes
+from wherry.agent.server.access import ALLOWED_S, AUTHENTICATED_S, REFUSED_S
+
+Json = dict[str, Any]
+
+
+async def configz(agent: Agent, resources: ResourceSettings | None) -> Json:
+    """Return the page; a hollow node has no `resources`."""
+    identity, pods = agent.config.identity, agent.config.settings
+    cached = {"cacheAuthorizedTTL": f"{ALLOWED_S}s", "cacheUnauthorizedTTL": f"{REFUSED_S}s"}
+    config = {
+        "apiVersion": "kubelet.config.k8s.io/v1beta1",
+        "kind": "KubeletConfiguration",
+        "port": identity.port,
+        "maxPods": identity.max_pods,
+        "clusterDNS": pods.cluster_dns,
+        "clusterDomain": pods.cluster_domain,
+        "podLogsDir": pods.log_root,
+        "cgroupRoot": pods.cgroup_root,
+        "cgroupDriver": await agent.runtime.cgroup_driver(),
+        "cgroupsPerQOS": True,
+        "seccompDefault": pods.seccomp_default == "RuntimeDefault",
+        "singleProcessOOMKill": not pods.oom_group,
+        "authentication": {
+            "anonymous": {"enabled": False},
+            "webhook": {"enabled": True, "cacheTTL": f"{AUTHENTICATED_S}s"},
+        },
+        "authorization": {"mode": "Webhook", "webhook": cached},
+    }
+    return {"kubeletconfig": config | (_resources(agent, resources) if resources else {})}
+
+
+def _resources(agent: Agent, settings: ResourceSettings) -> Json:
+    eviction, images, disk = settings.eviction, settings.images, agent.machine.disk()
+    hard = [t for t in eviction.thresholds if t.grace_s is None]
+    soft = [t for t in eviction.thresholds if t.grace_s is not None]
+
+    def shown(signal: str, value: Amount) -> str:
+        """Of a default's percentage and cap, show the one that holds on the node's disk."""
+        size = (disk.inodes if signal.endswith("inodesFree") else disk.bytes).capacity
+        capped = value.percent is None or value.of(size) == value.quantity
+        return format_bytes(value.quantity or 0) if capped else f"{value.percent:g}%"
+
+    return {
+        "systemReserved": quantities(settings.system_reserved),
+        "kubeReserved": quantities(settings.kube_reserved),
+        "enforceNodeAllocatable": ["pods"],
+        "podPidsLimit": settings.pod_pids or -1,
+        "evictionHard": {t.signal: shown(t.signal, t.least) for t in hard},
+        "evictionSoft": {t.signal: shown(t.signal, t.least) for t in soft},
+        "evictionSoftGracePeriod": {t.signal: f"{t.grace_s:.0f}s" for t in soft},
+        "evictionMinimumReclaim": {t.signal: shown(t.signal, t.reclaim) for t in hard + soft},
+        "evictionMaxPodGracePeriod": eviction.most_grace_s,
+        "evictionPressureTransitionPeriod": f"{eviction.transition_s:.0f}s",
+        "imageGCHighThresholdPercent": images.high_percent,
+        "imageGCLowThresholdPercent": images.low_percent,
+        "imageMinimumGCAge": f"{images.least_age_s:.0f}s",
+        "imageMaximumGCAge": f"{images.most_age_s:.0f}s",
+        "containerLogMaxSize": format_bytes(settings.log_bytes),
+        "containerLogMaxFiles": settings.log_files,
+    }

@@ -1,0 +1,351 @@
+"""The agent's HTTPS server, with the kubelet's paths.
+
+    GET  /containerLogs/{namespace}/{pod}/{container}  ?follow previous tailLines ...
+    any  /exec/... /attach/... /portForward/{namespace}/{pod}  upgrades, passed on unchanged
+    GET  /dial/{namespace}/{pod}  ?port; becomes a TCP connection to the pod's address
+    POST /images  ?bytes; becomes the upload of an image archive
+    GET  /pods /stats/summary /configz /healthz
+    GET  /metrics /metrics/resource /metrics/cadvisor /metrics/probes
+
+Where one process is several nodes, ?node or X-Node-Name chooses. `access` decides who gets in.
+Refusals are Kubernetes Status objects.
+"""
+
+import logging
+import ssl
+from collections.abc import Sequence
+from typing import Any, Final
+from urllib.parse import unquote
+
+import orjson
+
+from wherry.agent.node.agent import Agent
+from wherry.agent.node.resources import NodeResources
+from wherry.agent.pod.lifecycle.restart import will_restart
+from wherry.agent.pod.worker import PodWorker
+from wherry.agent.runtime.interface import (
+    ContainerRecord,
+    ContainerState,
+    RuntimeRefusedError,
+)
+from wherry.agent.runtime.logs import LogOptions
+from wherry.agent.server.access import Access
+from wherry.agent.server.configz import configz
+from wherry.agent.server.image_load import load_images
+from wherry.agent.server.stats_pages import StatsPages
+from wherry.agent.server.streaming import dial, splice
+from wherry.agent.spec.pod_json import pod_json
+from wherry.agent.stats.inspector import Inspector
+from wherry.api.clock import Clock
+from wherry.api.dialing import NODE_HEADER
+from wherry.api.errors import (
+    BadRequestError,
+    InternalError,
+    MethodNotAllowedError,
+    NotFoundError,
+    NotImplementedStatusError,
+    ServiceUnavailableError,
+    StatusError,
+    UnavailableError,
+)
+from wherry.api.times import parse_time
+from wherry.client.api import Api
+from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream, Upgrade
+from wherry.http.message import TEXT, Query, status_response
+
+log = logging.getLogger(__name__)
+LIMITS: Final = Limits(
+    body_bytes=64 * 1024, connections=1000, in_flight=0, mutating_in_flight=0, drain_s=2.0
+)
+"""Logs and streams last for as long as the API server's clients like, so they are not counted."""
+_PROMETHEUS: Final = "text/plain; version=0.0.4; charset=utf-8"
+
+
+class Asked:
+    """A request with its path and its parameters read."""
+
+    def __init__(self, request: Request) -> None:
+        path, _, query = request.target.partition("?")
+        self.whole = request
+        self.method = request.method
+        self.headers = request.headers
+        self.parts = unquote(path).strip("/").split("/")
+        self._query = Query(query)
+
+    def text(self, name: str) -> str:
+        """Return the first value of a parameter, "" where it is absent."""
+        return self._query.text(name)
+
+    def texts(self, name: str) -> Sequence[str]:
+        """Return all values of a parameter."""
+        return self._query.texts(name)
+
+    def flag(self, *names: str) -> bool:
+        """Tell whether one of the parameters says yes."""
+        return any(self.text(name).lower() in ("1", "true") for name in names)
+
+
+class AgentServer:
+    """Answers for the agents of one process.
+
+    Args:
+        agents: All of them; pods are found by name among them.
+        api: For reviews of clients.
+        clock: For `sinceSeconds`.
+        resources: Those of a real node.
+    """
+
+    def __init__(
+        self, agents: Sequence[Agent], api: Api, clock: Clock, resources: NodeResources | None
+    ) -> None:
+        self._agents = agents
+        self._clock = clock
+        self._access = Access(api, clock, agents[0].name if len(agents) == 1 else "")
+        self._settings = resources.settings if resources else None
+        inspector = resources.inspector if resources else Inspector()
+        self._pages = {a: StatsPages(a, inspector, clock) for a in agents}
+
+    async def handle(self, request: Request) -> Reply:
+        """Answer one request."""
+        try:
+            asked = Asked(request)
+            await self._access.check(request, asked.parts[0])
+            return await self._route(asked)
+        except StatusError as error:
+            return status_response(error)
+        except UnavailableError as error:
+            return status_response(ServiceUnavailableError(str(error)))
+        except RuntimeRefusedError as error:
+            if error.code == "Unimplemented":
+                message = str(error).rpartition(" desc = ")[2]
+                return status_response(NotImplementedStatusError(message))
+            return status_response(InternalError(str(error)))
+
+    async def _route(self, request: Asked) -> Reply:  # noqa: PLR0911 - one for each path
+        parts = request.parts
+        match parts:
+            case ["healthz"]:
+                return Response(200, b"ok", TEXT)
+            case ["metrics"] | ["metrics", "resource" | "cadvisor" | "probes"]:
+                text = await self._pages[self._node(request)].metrics(parts[-1])
+                return Response(200, text, _PROMETHEUS)
+            case ["pods"]:
+                return _json({"kind": "PodList", "apiVersion": "v1", "items": self._pods(request)})
+            case ["stats", "summary"]:
+                pages, brief = self._pages[self._node(request)], request.flag("only_cpu_and_memory")
+                return _json(await pages.summary(only_cpu_and_memory=brief))
+            case ["configz"]:
+                return _json(await configz(self._node(request), self._settings))
+            case ["images"]:
+                return load_images(
+                    request.whole, request.text("bytes"), self._node(request).runtime
+                )
+            case [_, namespace, pod, *rest]:
+                return await self._pod_route(request, parts[0], namespace, pod, rest)
+            case _:
+                raise _no_such_path()
+
+    async def _pod_route(
+        self, request: Asked, verb: str, namespace: str, pod: str, rest: list[str]
+    ) -> Reply:
+        """Route what is about one pod; the kubelet's paths may name its uid before the container."""
+        match verb, rest:
+            case "containerLogs", [container]:
+                if request.method != "GET":
+                    raise MethodNotAllowedError("logs are read by GET")
+                return await self._logs(request, namespace, pod, container)
+            case "exec", [*_, container] if len(rest) <= 2:
+                return await self._exec(request, namespace, pod, container)
+            case "attach", [*_, container] if len(rest) <= 2:
+                return await self._attach(request, namespace, pod, container)
+            case "portForward", [] | [_]:
+                return await self._port_forward(request, namespace, pod)
+            case "dial", []:
+                return await self._dial(request, namespace, pod)
+            case _:
+                raise _no_such_path()
+
+    def _find(self, namespace: str, pod: str) -> tuple[Agent, PodWorker]:
+        for agent in self._agents:
+            worker = agent.find(namespace, pod)
+            if worker is not None:
+                return agent, worker
+        raise NotFoundError(
+            f'pod "{pod}" not found in namespace "{namespace}"', name=pod, kind="pods"
+        )
+
+    # -- logs -------------------------------------------------------------------------------
+
+    async def _logs(self, request: Asked, namespace: str, name: str, container: str) -> Reply:
+        agent, worker = self._find(namespace, name)
+        previous = request.flag("previous")
+        record = _record_for_logs(worker, container, previous=previous)
+        options = log_options(request, self._clock.now())
+
+        async def running() -> bool:
+            current = next((c for c in worker.runtime.containers if c.id == record.id), None)
+            return current is not None and current.state is ContainerState.RUNNING
+
+        pieces = agent.host.read_log(worker.ref, record, options, running)
+        return Stream(pieces, content_type="text/plain")
+
+    # -- upgrades ---------------------------------------------------------------------------
+
+    async def _exec(self, request: Asked, namespace: str, name: str, container: str) -> Reply:
+        agent, worker = self._find(namespace, name)
+        _require_upgrade(request)
+        record = _running(worker, container)
+        command = request.texts("command")
+        if not command:
+            raise BadRequestError("you must specify at least one command for the container")
+        tty = request.flag("tty")
+        url = await agent.runtime.exec_url(
+            record.id,
+            command,
+            stdin=request.flag("input", "stdin"),
+            stdout=request.flag("output", "stdout"),
+            stderr=request.flag("error", "stderr") and not tty,
+            tty=tty,
+        )
+        return _tunnel(request, url)
+
+    async def _attach(self, request: Asked, namespace: str, name: str, container: str) -> Reply:
+        agent, worker = self._find(namespace, name)
+        _require_upgrade(request)
+        record = _running(worker, container)
+        pod = worker.pod
+        spec = pod.container(container) if pod is not None else None
+        tty = spec.tty if spec is not None else request.flag("tty")
+        url = await agent.runtime.attach_url(
+            record.id,
+            stdin=request.flag("input", "stdin"),
+            stdout=request.flag("output", "stdout"),
+            stderr=request.flag("error", "stderr") and not tty,
+            tty=tty,
+        )
+        return _tunnel(request, url)
+
+    async def _port_forward(self, request: Asked, namespace: str, name: str) -> Reply:
+        agent, worker = self._find(namespace, name)
+        _require_upgrade(request)
+        sandbox = worker.runtime.sandbox
+        if sandbox is None or not sandbox.ready:
+            raise BadRequestError(f"unable to forward port because pod {name} is not running")
+        texts = [t for text in request.texts("port") for t in text.split(",") if t]
+        if not all(t.isdigit() for t in texts):
+            raise BadRequestError(f"unable to parse ports {texts}")
+        url = await agent.runtime.port_forward_url(sandbox.id, [int(t) for t in texts])
+        return _tunnel(request, url)
+
+    async def _dial(self, request: Asked, namespace: str, name: str) -> Reply:
+        """Connect to a port of the pod's address: for the API server's proxy, not only loopback."""
+        agent, worker = self._find(namespace, name)
+        _require_upgrade(request)
+        sandbox = worker.runtime.sandbox
+        if sandbox is None or not sandbox.ready:
+            raise BadRequestError(f"unable to dial because pod {name} is not running")
+        port = request.text("port")
+        if not port.isdigit():
+            raise BadRequestError(f"unable to parse port {port!r}")
+        address = await agent.runtime.pod_address(sandbox)
+        return Upgrade(await dial(address or agent.ip, int(port)))
+
+    # -- what runs ---------------------------------------------------------------------------
+
+    def _pods(self, request: Asked) -> list[Any]:
+        asked = NODE_HEADER in request.headers
+        agents = [self._node(request)] if asked else self._agents
+        return [pod_json(pod) for agent in agents for pod in agent.pods()]
+
+    def _node(self, request: Asked) -> Agent:
+        """Return the agent of the requested node; without a name, the first one."""
+        name = request.text("node") or request.headers.get(NODE_HEADER, "")
+        for agent in self._agents:
+            if name in ("", agent.name):
+                return agent
+        raise NotFoundError(f'nodes "{name}" not found', name=name, kind="nodes")
+
+
+def listen(
+    agents: Sequence[Agent],
+    api: Api,
+    clock: Clock,
+    *,
+    host: str,
+    port: int,
+    tls: ssl.SSLContext | None,
+    resources: NodeResources | None = None,
+) -> HttpServer:
+    """Return the server that answers for `agents`, to be run."""
+    handler = AgentServer(agents, api, clock, resources).handle
+    return HttpServer(handler, host=host, port=port, clock=clock, tls=tls, limits=LIMITS)
+
+
+def _no_such_path() -> NotFoundError:
+    return NotFoundError("the server could not find the requested resource")
+
+
+def log_options(request: Asked, now: float) -> LogOptions:
+    """Read the parameters of a log request.
+
+    Raises:
+        BadRequestError: one of them makes no sense.
+    """
+    try:
+        since = 0.0
+        if text := request.text("sinceSeconds"):
+            since = now - int(text)
+        elif text := request.text("sinceTime"):
+            since = parse_time(text)
+        return LogOptions(
+            follow=request.flag("follow"),
+            tail_lines=int(request.text("tailLines") or -1),
+            since=since,
+            timestamps=request.flag("timestamps"),
+            limit_bytes=int(request.text("limitBytes") or -1),
+            stream={"Stdout": "stdout", "Stderr": "stderr"}.get(request.text("stream"), ""),
+        )
+    except ValueError as error:
+        raise BadRequestError(f"invalid log options: {error}") from error
+
+
+def _record_for_logs(worker: PodWorker, container: str, *, previous: bool) -> ContainerRecord:
+    pod = worker.pod
+    name = worker.ref.name
+    attempts = worker.runtime.attempts(container)
+    if not attempts and (pod is None or pod.container(container) is None):
+        raise NotFoundError(f'container "{container}" in pod "{name}" is not available')
+    written = [a for a in attempts if a.state is not ContainerState.CREATED]
+    if previous:
+        dead = [a for a in written if a.state is ContainerState.EXITED]
+        if dead and dead[0] is attempts[0] and not (pod is not None and will_restart(pod, dead[0])):
+            dead = dead[1:]  # the newest has ended and is not restarted: it is the current one
+        if not dead:
+            raise BadRequestError(
+                f'previous terminated container "{container}" in pod "{name}" not found'
+            )
+        return dead[0]
+    if not written:
+        state = "terminated" if worker.released.is_set() else "waiting to start: ContainerCreating"
+        raise BadRequestError(f'container "{container}" in pod "{name}" is {state}')
+    return written[0]
+
+
+def _running(worker: PodWorker, container: str) -> ContainerRecord:
+    for record in worker.runtime.attempts(container):
+        if record.state is ContainerState.RUNNING:
+            return record
+    raise NotFoundError(f'container not found ("{container}")')
+
+
+def _require_upgrade(request: Asked) -> None:
+    if "upgrade" not in request.headers.get("connection", "").lower():
+        raise BadRequestError("Upgrade request required")
+
+
+def _tunnel(request: Asked, url: str) -> Reply:
+    return Upgrade(lambda client: splice(request.whole, url, client))
+
+
+def _json(value: Any) -> Reply:
+    return Response(200, orjson.dumps(value))

@@ -1,0 +1,91 @@
+"""Measures one node for each page of statistics that its server is asked for."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from prometheus_client import REGISTRY, generate_latest
+
+from wherry.agent.node.agent import Agent
+from wherry.agent.runtime.interface import ContainerStats
+from wherry.agent.spec.views import Pod
+from wherry.agent.stats import metrics
+from wherry.agent.stats.inspector import Inspector, Placed
+from wherry.agent.stats.model import CgroupStats
+from wherry.agent.stats.summary import Json, NodeStats, summary
+from wherry.agent.stats.usage import UsageMeter
+from wherry.api.clock import Clock
+from wherry.api.objects import ObjectMeta
+
+
+class StatsPages:
+    """See the module; what asks the runtime raises `UnavailableError` while that does not answer."""
+
+    def __init__(self, agent: Agent, inspector: Inspector, clock: Clock) -> None:
+        self._agent = agent
+        self._inspector = inspector
+        self._clock = clock
+        self._meter = UsageMeter(agent.runtime, agent.machine, clock)
+
+    async def summary(self, *, only_cpu_and_memory: bool) -> Json:
+        """Return `/stats/summary`, after a second if there is no earlier sample for its rates."""
+        rates = await self._meter.measure()
+        node = await self._measure(rates.containers)
+        if not only_cpu_and_memory:
+            node = replace(node, pods=await self._inspector.with_files(node.pods))
+        return summary(node, rates, only_cpu_and_memory=only_cpu_and_memory)
+
+    async def metrics(self, page: str) -> bytes:
+        """Return `/metrics` or a page below it, by the last part of its path."""
+        if page == "metrics":
+            return await self._own_metrics()
+        if page == "probes":
+            return metrics.probe_metrics((w.ref, w.probe_counts) for w in self._agent.workers())
+        render = metrics.resource_metrics if page == "resource" else metrics.cadvisor_metrics
+        return render(await self._measure(await self._agent.runtime.stats()))
+
+    async def _own_metrics(self) -> bytes:
+        agent = self._agent
+        claims = {
+            (pod.metadata.namespace, volume.claim): volume
+            for pod in agent.active_pods()
+            if any(v.claim_name(pod.metadata.name) for v in pod.spec.volumes)
+            for volume in (await self._inspector.files(pod)).volumes
+            if volume.claim
+        }
+        pods = [w.runtime for w in agent.workers()]
+        return generate_latest(REGISTRY) + metrics.kubelet_metrics(agent.name, pods, claims)
+
+    async def _measure(self, containers: Sequence[ContainerStats]) -> NodeStats:
+        machine, inspector = self._agent.machine, self._inspector
+        placed = await self._placed(containers)
+        memory, disk = machine.memory(), machine.disk()
+        of_containers = sum(c.memory_working_set_bytes for c in containers)
+        return NodeStats(
+            name=self._agent.name,
+            at=self._clock.now(),
+            info=machine.info(),
+            whole=CgroupStats(
+                cpu_ns=machine.cpu_usage_ns() or sum(c.cpu_usage_ns for c in containers),
+                working_set_bytes=max(memory.capacity - memory.available, of_containers),
+                limit_bytes=memory.capacity,
+            ),
+            pods=[p for p in await inspector.pods(placed, containers) if p.containers],
+            all_pods=await inspector.all_pods(),
+            pids=machine.pids(),
+            disk=disk,
+            image_disk=await inspector.image_filesystem() or disk,
+            network=inspector.network(),
+        )
+
+    async def _placed(self, containers: Sequence[ContainerStats]) -> list[Placed]:
+        """Return the containers' pods; also those that no worker knows yet, or the API any more."""
+        workers = {w.ref: w for w in self._agent.workers()}
+        placed = []
+        for ref in dict.fromkeys(c.pod for c in containers):
+            worker = workers.get(ref)
+            if worker and worker.pod and worker.runtime.containers:
+                placed.append((worker.pod, worker.runtime))
+            else:
+                meta = ObjectMeta(namespace=ref.namespace, name=ref.name, uid=ref.uid)
+                placed.append((Pod(metadata=meta), await self._agent.runtime.pod_status(ref)))
+        return placed

@@ -1,0 +1,292 @@
+"""The agent's views of Pods, ConfigMaps and Secrets. Pure."""
+
+from typing import Any, Final
+
+import msgspec
+
+from wherry.agent.spec.lifecycle_views import Lifecycle, Probe, RestartRule
+from wherry.agent.spec.security_views import PodSecurityContext, SecurityContext
+from wherry.agent.spec.volume_views import FieldRef, ResourceFieldRef, Volume, VolumeDevice
+from wherry.api.objects import (
+    Affinity,
+    Condition,
+    ContainerPort,
+    ObjectMeta,
+    ResourceRequirements,
+    Toleration,
+    View,
+)
+from wherry.api.objects.pod import PodIP, PodResourceClaim
+
+CONFIG_SOURCE: Final = "kubernetes.io/config.source"
+CRITICAL_PRIORITY: Final = 2_000_000_000
+
+
+class LocalObjectReference(View, frozen=True, kw_only=True):
+    """The name of an object in the pod's namespace."""
+
+    name: str = ""
+
+
+class KeySelector(View, frozen=True, kw_only=True):
+    """`configMapKeyRef` and `secretKeyRef`."""
+
+    name: str = ""
+    key: str = ""
+    optional: bool = False
+
+
+class FileKeySelector(View, frozen=True, kw_only=True):
+    """`fileKeyRef`: a variable of a file in an emptyDir."""
+
+    volume_name: str = ""
+    path: str = ""
+    key: str = ""
+    optional: bool = False
+
+
+class EnvVarSource(View, frozen=True, kw_only=True):
+    """Where an environment variable's value comes from; one is set."""
+
+    config_map_key_ref: KeySelector | None = None
+    secret_key_ref: KeySelector | None = None
+    file_key_ref: FileKeySelector | None = None
+    field_ref: FieldRef | None = None
+    resource_field_ref: ResourceFieldRef | None = None
+
+
+class EnvVar(View, frozen=True, kw_only=True):
+    """Entry of `.env`."""
+
+    name: str = ""
+    value: str = ""
+    value_from: EnvVarSource | None = None
+
+
+class EnvSource(View, frozen=True, kw_only=True):
+    """`configMapRef` or `secretRef` of an `.envFrom`."""
+
+    name: str = ""
+    optional: bool = False
+
+
+class EnvFrom(View, frozen=True, kw_only=True):
+    """Entry of `.envFrom`: every key of an object, with a prefix."""
+
+    prefix: str = ""
+    config_map_ref: EnvSource | None = None
+    secret_ref: EnvSource | None = None
+
+
+class VolumeMount(View, frozen=True, kw_only=True):
+    """Entry of `.volumeMounts`."""
+
+    name: str = ""
+    mount_path: str = ""
+    sub_path: str = ""
+    sub_path_expr: str = ""
+    read_only: bool = False
+    mount_propagation: str = ""
+    recursive_read_only: str = ""
+
+
+class ResizePolicy(View, frozen=True, kw_only=True):
+    """Entry of `.resizePolicy`: NotRequired or RestartContainer, for cpu or memory."""
+
+    resource_name: str = ""
+    restart_policy: str = "NotRequired"
+
+
+class Container(View, frozen=True, kw_only=True):
+    """A container, whole."""
+
+    name: str = ""
+    image: str = ""
+    image_pull_policy: str = ""
+    command: list[str] = []
+    args: list[str] = []
+    working_dir: str = ""
+    ports: list[ContainerPort] = []
+    env: list[EnvVar] = []
+    env_from: list[EnvFrom] = []
+    resources: ResourceRequirements = ResourceRequirements()
+    resize_policy: list[ResizePolicy] = []
+    volume_mounts: list[VolumeMount] = []
+    volume_devices: list[VolumeDevice] = []
+    liveness_probe: Probe | None = None
+    readiness_probe: Probe | None = None
+    startup_probe: Probe | None = None
+    lifecycle: Lifecycle = Lifecycle()
+    security_context: SecurityContext = SecurityContext()
+    termination_message_path: str = "/dev/termination-log"
+    termination_message_policy: str = "File"
+    stdin: bool = False
+    stdin_once: bool = False
+    tty: bool = False
+    restart_policy: str | None = None
+    restart_policy_rules: list[RestartRule] = []
+    target_container_name: str = ""
+
+    @property
+    def sidecar(self) -> bool:
+        """Tell whether an init container is one that keeps running."""
+        return self.restart_policy == "Always"
+
+
+class DnsOption(View, frozen=True, kw_only=True):
+    """Entry of `.dnsConfig.options`."""
+
+    name: str = ""
+    value: str | None = None
+
+
+class PodDnsConfig(View, frozen=True, kw_only=True):
+    """`.dnsConfig`."""
+
+    nameservers: list[str] = []
+    searches: list[str] = []
+    options: list[DnsOption] = []
+
+
+class HostAlias(View, frozen=True, kw_only=True):
+    """Entry of `.hostAliases`: a line of /etc/hosts."""
+
+    ip: str = ""
+    hostnames: list[str] = []
+
+
+class ReadinessGate(View, frozen=True, kw_only=True):
+    """A condition that another component sets, and that Ready waits for."""
+
+    condition_type: str = ""
+
+
+class PodSpec(View, frozen=True, kw_only=True):
+    """A Pod's `.spec`."""
+
+    node_name: str = ""
+    containers: list[Container] = []
+    init_containers: list[Container] = []
+    ephemeral_containers: list[Container] = []
+    volumes: list[Volume] = []
+    resource_claims: tuple[PodResourceClaim, ...] = ()
+    restart_policy: str = "Always"
+    termination_grace_period_seconds: int = 30
+    active_deadline_seconds: int | None = None
+    dns_policy: str = "ClusterFirst"
+    dns_config: PodDnsConfig | None = None
+    host_network: bool = False
+    host_pid: bool = msgspec.field(name="hostPID", default=False)
+    host_ipc: bool = msgspec.field(name="hostIPC", default=False)
+    share_process_namespace: bool = False
+    security_context: PodSecurityContext = PodSecurityContext()
+    image_pull_secrets: list[LocalObjectReference] = []
+    hostname: str = ""
+    hostname_override: str = ""
+    subdomain: str = ""
+    set_hostname_as_fqdn: bool = msgspec.field(name="setHostnameAsFQDN", default=False)
+    host_aliases: list[HostAlias] = []
+    enable_service_links: bool = True
+    service_account_name: str = ""
+    node_selector: dict[str, str] = {}
+    readiness_gates: list[ReadinessGate] = []
+    affinity: Affinity | None = None
+    tolerations: list[Toleration] = []
+    priority: int = 0
+    priority_class_name: str = ""
+    overhead: dict[str, str | int | float] = {}
+    resources: ResourceRequirements | None = None
+    runtime_class_name: str = ""
+    host_users: bool = True
+    os: dict[str, str] = {}
+
+    @property
+    def sidecars(self) -> list[Container]:
+        """Return the init containers that keep running, in their order."""
+        return [c for c in self.init_containers if c.sidecar]
+
+
+class ContainerStatus(View, frozen=True, kw_only=True):
+    """What was last said of a container; states stay as they were written."""
+
+    name: str = ""
+    ready: bool = False
+    started: bool | None = None
+    restart_count: int = 0
+    container_id: str = msgspec.field(name="containerID", default="")
+    state: dict[str, Any] = {}
+    last_state: dict[str, Any] = {}
+    resources: ResourceRequirements | None = None
+
+
+class PodStatus(View, frozen=True, kw_only=True):
+    """A Pod's `.status`, as far as the next one is made from it."""
+
+    phase: str = ""
+    reason: str = ""
+    message: str = ""
+    conditions: list[Condition] = []
+    pod_ip: str = msgspec.field(name="podIP", default="")
+    pod_ips: tuple[PodIP, ...] = msgspec.field(name="podIPs", default=())
+    start_time: str | None = None
+    resource_claim_statuses: tuple[PodResourceClaim, ...] = ()
+    container_statuses: list[ContainerStatus] = []
+    init_container_statuses: list[ContainerStatus] = []
+    ephemeral_container_statuses: list[ContainerStatus] = []
+
+
+class Pod(View, frozen=True, kw_only=True):
+    """A Pod as the agent sees it; `.status` is what it (or an earlier agent) last wrote."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: PodSpec = PodSpec()
+    status: PodStatus = PodStatus()
+    raw: bytes = b""
+    """The JSON that it was decoded from: see `pod_json`."""
+
+    @property
+    def static(self) -> bool:
+        """Tell whether the pod comes from a file of the node; an annotation alone does not count."""
+        return not self.metadata.resource_version and CONFIG_SOURCE in self.metadata.annotations
+
+    @property
+    def critical(self) -> bool:
+        """Tell whether the pod is static, or has one of the two system priority classes."""
+        return self.static or self.spec.priority >= CRITICAL_PRIORITY
+
+    @property
+    def full_name(self) -> str:
+        """Return `name_namespace(uid)`, as in messages."""
+        return f"{self.metadata.name}_{self.metadata.namespace}({self.metadata.uid})"
+
+    def container(self, name: str) -> Container | None:
+        """Return the app, init or ephemeral container of that name."""
+        spec = self.spec
+        every = (*spec.containers, *spec.init_containers, *spec.ephemeral_containers)
+        return next((c for c in every if c.name == name), None)
+
+    def container_status(self, name: str) -> ContainerStatus | None:
+        """Return what was last said of the container of that name."""
+        said = self.status
+        every = (
+            *said.container_statuses,
+            *said.init_container_statuses,
+            *said.ephemeral_container_statuses,
+        )
+        return next((s for s in every if s.name == name), None)
+
+
+class ConfigMap(View, frozen=True, kw_only=True):
+    """A ConfigMap; binary data is base64."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    data: dict[str, str] = {}
+    binary_data: dict[str, str] = {}
+
+
+class Secret(View, frozen=True, kw_only=True):
+    """A Secret; data is base64."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    type: str = ""
+    data: dict[str, str] = {}

@@ -1,0 +1,67 @@
+"""Finds out whether the agent can write its directories, without which no pod starts.
+
+Eviction's thresholds see only free space. A file system that the kernel has made read-only after an
+error has plenty of that, so the agent writes a small temporary file.
+"""
+
+import asyncio
+import errno
+import logging
+import os
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from wherry.agent.storage.projection import MountError
+from wherry.agent.storage.threads import VolumeThreads
+from wherry.process.trouble import Trouble
+
+log = logging.getLogger(__name__)
+PERIOD_S: Final = 10.0
+BLOCKED_S: Final = 60.0
+_BLOCK: Final = bytes(4096)
+_REMEDIES: Final = {
+    errno.ENOSPC: "free space or inodes on its file system",
+    errno.EDQUOT: "free space there, or raise the disk quota",
+    errno.EROFS: "look for disk errors in dmesg, and remount it read-write",
+}
+
+
+class DiskCheck:
+    """See the module."""
+
+    def __init__(self, directories: Sequence[Path]) -> None:
+        self._directories = directories
+        self._threads = VolumeThreads(BLOCKED_S)
+        self._trouble = Trouble(log, "the agent's directories can be written again")
+
+    def problem(self) -> str | None:
+        """Return cause and remedy while a directory cannot be written."""
+        return self._trouble.message
+
+    async def run(self) -> None:
+        """Check until cancelled."""
+        while True:
+            if why := await self._check():
+                self._trouble.failed(f"no pod can start on this node: {why}")
+            else:
+                self._trouble.succeeded()
+            await asyncio.sleep(PERIOD_S)
+
+    async def _check(self) -> str:
+        for directory in self._directories:
+            try:
+                await self._threads.call(directory, _write_in, directory)
+            except MountError as error:
+                return str(error)
+            except OSError as error:
+                remedy = _REMEDIES.get(error.errno or 0, "check the directory and its disk")
+                return f"cannot write in {directory}: {error.strerror}; {remedy}"
+        return ""
+
+
+def _write_in(directory: Path) -> None:
+    directory.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
+        os.write(file.fileno(), _BLOCK)

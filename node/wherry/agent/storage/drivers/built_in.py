@@ -1,0 +1,43 @@
+"""What the drivers share that mount by themselves, as opposed to CSI."""
+
+from pathlib import Path
+
+from wherry.agent.storage.interface import Request, VolumeUsage
+from wherry.agent.storage.mounts import Mounter
+from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.tree import is_mount, remove_tree
+
+
+class BuiltInDriver:
+    """Base of a `VolumeDriver` whose directory is a mount point, or holds files of the pod."""
+
+    def __init__(self, mounter: Mounter, threads: VolumeThreads) -> None:
+        self._mounter = mounter
+        self._threads = threads
+
+    async def tear_down(self, directory: Path) -> None:
+        """Unmount and remove the directory."""
+        await self._threads.call(directory, discard, directory, self._mounter)
+
+    async def usage(self, request: Request, path: Path) -> VolumeUsage | None:  # noqa: ARG002
+        """Return no figures."""
+        return None
+
+    async def _mount(self, request: Request, source: str, fs_type: str, *options: str) -> Path:
+        """Mount on the volume's directory, once, with the options of the PersistentVolume."""
+        path = request.directory
+        if not await self._threads.call(path, is_mount, path):
+            await self._threads.call(path, path.mkdir, parents=True, exist_ok=True)
+            await self._mounter.mount(source, path, fs_type, (*options, *request.mount_options))
+        return path
+
+
+def discard(directory: Path, mounter: Mounter) -> None:
+    """Remove a directory of a pod; what is mounted in it is unmounted, and keeps its files."""
+    mounter.unmount(directory)
+    try:
+        remove_tree(directory)
+    except OSError:  # a container with Bidirectional propagation may leave mounts anywhere
+        for point in mounter.below(directory):
+            mounter.unmount(point)
+        remove_tree(directory)

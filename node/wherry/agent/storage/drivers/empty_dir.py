@@ -1,0 +1,80 @@
+"""emptyDir volumes: on the node's disk, in memory, or of huge pages.
+
+The kernel bounds those in memory. On disk, `sizeLimit` is enforced by eviction.
+"""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from wherry.agent.spec.views import Pod
+from wherry.agent.spec.volume_views import EmptyDirSource
+from wherry.agent.storage.drivers.built_in import BuiltInDriver
+from wherry.agent.storage.interface import Mounted, Request, VolumeUsage
+from wherry.agent.storage.mounts import Mounter
+from wherry.agent.storage.projection import MountError
+from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.tree import directory_usage, file_system_usage, make_open_directory
+from wherry.api.quantity import whole
+
+
+class EmptyDirDriver(BuiltInDriver):
+    """See the module; `memory_bytes` tells how much memory a pod may use, 0 if that is unknown."""
+
+    def __init__(
+        self, mounter: Mounter, threads: VolumeThreads, memory_bytes: Callable[[Pod], int]
+    ) -> None:
+        super().__init__(mounter, threads)
+        self._memory_bytes = memory_bytes
+
+    async def set_up(self, request: Request) -> Mounted:
+        """Make the directory."""
+        await self._threads.call(request.directory, self._make, request)
+        return Mounted(request.directory, relabel=True)
+
+    def _make(self, request: Request) -> None:
+        pod, path, source = request.pod, request.directory, _source(request)
+        group = pod.spec.security_context.fs_group
+        mode = 0o1777 if source.medium == "Memory" else 0o777  # sticky, as programs want /tmp
+        owner = [f"mode={mode:o}"] if group is None else [f"mode={mode | 0o2000:o}", f"gid={group}"]
+        if not source.medium:
+            make_open_directory(path, group)
+        elif source.medium == "Memory":
+            limits = (whole(str(source.size_limit or 0)), self._memory_bytes(pod))
+            self._mounter.tmpfs(path, min(filter(None, limits), default=0), *owner)
+        elif source.medium.partition("-")[0] == "HugePages":
+            self._mounter.hugetlbfs(path, _page_bytes(pod, source.medium), *owner)
+        else:
+            raise MountError(f'unknown storage medium "{source.medium}"')
+
+    async def usage(self, request: Request, path: Path) -> VolumeUsage:
+        """Measure the files."""
+        if _source(request).medium:
+            return file_system_usage(path)
+        return await self._threads.call(path, directory_usage, path)
+
+
+def _source(request: Request) -> EmptyDirSource:
+    return request.volume.empty_dir or EmptyDirSource()
+
+
+def _page_bytes(pod: Pod, medium: str) -> int:
+    """Return the page size of `HugePages` or `HugePages-2Mi`, which the pod must have asked for."""
+    containers = (*pod.spec.init_containers, *pod.spec.containers)
+    sizes = {
+        whole(name.removeprefix("hugepages-"))
+        for resources in (pod.spec.resources, *(each.resources for each in containers))
+        if resources is not None
+        for name in resources.limits
+        if name.startswith("hugepages-")
+    }
+    if named := medium.partition("-")[2]:
+        sizes &= {whole(named)}
+    if not sizes:
+        raise MountError(
+            f"medium {medium}: hugePages storage requested, but there is no resource request for huge pages"
+        )
+    if len(sizes) > 1:
+        raise MountError(
+            f"medium: {medium} can't be used if container requests multiple huge page sizes"
+        )
+    return sizes.pop()

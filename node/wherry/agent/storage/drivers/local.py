@@ -1,0 +1,85 @@
+"""Local PersistentVolumes: a directory of the node, or a block device, raw or with a file system."""
+
+import contextlib
+import stat
+from collections.abc import Callable
+from pathlib import Path
+
+from wherry.agent.spec.views import Pod
+from wherry.agent.storage.drivers.built_in import BuiltInDriver
+from wherry.agent.storage.drivers.local_path import LocalPathDirectories
+from wherry.agent.storage.interface import STATE, Mounted, Request, VolumeUsage
+from wherry.agent.storage.locks import Locks
+from wherry.agent.storage.mounts import Mounter
+from wherry.agent.storage.projection import MountError
+from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.tree import file_system_usage, give_to_group
+
+
+class LocalDriver(BuiltInDriver):
+    """See the module; `event` records one about a pod: (pod, type, reason, message)."""
+
+    def __init__(
+        self,
+        mounter: Mounter,
+        threads: VolumeThreads,
+        provisioned: LocalPathDirectories,
+        event: Callable[[Pod, str, str, str], None],
+    ) -> None:
+        super().__init__(mounter, threads)
+        self._event = event
+        self._provisioned = provisioned
+        self._locks = Locks()
+
+    async def set_up(self, request: Request) -> Mounted:
+        """Mount the volume if it needs that, and apply the pod's fsGroup."""
+        volume = request.persistent
+        if volume is None or volume.spec.local is None:
+            raise ValueError("only a PersistentVolume can be local")
+        path = Path("/", volume.spec.local.path)
+        async with self._locks.of(str(path)):  # two pods must not both format a device
+            await self._threads.call(path, self._provisioned.make, volume)
+            mode = (await self._threads.call(path, path.stat)).st_mode
+            if stat.S_ISBLK(mode) and request.block:
+                return Mounted(path)
+            if stat.S_ISBLK(mode):
+                if not request.read_only:
+                    await self._mounter.format(path, volume.spec.local.fs_type or "ext4")
+                path = await self._mount(request, str(path), volume.spec.local.fs_type or "auto")
+            elif request.block or not stat.S_ISDIR(mode):
+                wanted = "a block device" if request.block else "a directory or block device"
+                raise MountError(f'path "{path}" is not {wanted}')
+            elif request.mount_options:
+                path = await self._mount(request, str(path), "none", "bind")
+            if warning := await self._threads.call(path, _apply_group, request, path):
+                self._event(request.pod, "Warning", "AlreadyMountedVolume", warning)
+        return Mounted(path, relabel=True)
+
+    async def usage(self, request: Request, path: Path) -> VolumeUsage | None:
+        """Return the figures of the file system, which is all that bounds the volume."""
+        return None if request.block else await self._threads.call(path, file_system_usage, path)
+
+
+def _apply_group(request: Request, path: Path) -> str:
+    """Apply fsGroup unless a pod uses the volume already; return a warning if the groups differ.
+
+    A restart of the agent or a second pod must not change the files under a running program:
+    PostgreSQL, for one, refuses a data directory that its group may write. Each pod that uses the
+    volume has a mark in its directory, until its volumes are torn down.
+    """
+    security, name = request.pod.spec.security_context, request.directory.name
+    group = None if request.read_only or "ro" in request.mount_options else security.fs_group
+    pod_dir = request.directory.parents[2]
+    mark, warning = pod_dir / STATE / f"group-{'none' if group is None else group}" / name, ""
+    if group is not None and not mark.exists():
+        if not any(pod_dir.parent.glob(f"*/{STATE}/group-*/{name}")):
+            give_to_group(path, group, security.fs_group_change_policy)
+        elif (actual := path.stat().st_gid) != group:
+            warning = (
+                f"The requested fsGroup is {group}, but the volume {name} has GID {actual}. "
+                "The volume may not be shareable."
+            )
+    with contextlib.suppress(FileNotFoundError):  # the pod was deleted during the walk
+        mark.parent.mkdir(exist_ok=True)
+        mark.mkdir(exist_ok=True)
+    return warning

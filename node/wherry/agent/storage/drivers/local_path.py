@@ -1,0 +1,123 @@
+"""The node's part of the local-path provisioner; `wherry.api.local_path` has the protocol."""
+
+import logging
+from collections.abc import Collection
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import msgspec
+import orjson
+
+from wherry.agent.storage.projection import MountError
+from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.tree import make_open_directory, remove_tree
+from wherry.api import local_path
+from wherry.api.errors import StatusError, UnavailableError
+from wherry.api.kinds import NODE, PERSISTENT_VOLUME
+from wherry.api.objects import Node
+from wherry.api.objects.storage import PersistentVolume
+from wherry.client.api import Api
+from wherry.client.informer import Informer
+from wherry.client.workqueue import WorkQueue
+
+log = logging.getLogger(__name__)
+MOST_RETRY_S: Final = 30.0
+
+
+class LocalPathDirectories:
+    """The volumes of one node: `<root>/<volume>`, and no other path that an object may name."""
+
+    def __init__(self, node: str, root: Path) -> None:
+        self._node = node
+        self.root = root
+
+    def _path(self, volume: PersistentVolume) -> Path | None:
+        path, source = self.root / volume.metadata.name, volume.spec.local
+        ours = local_path.owner(volume.metadata.annotations) == self._node
+        return path if ours and source is not None and Path(source.path) == path else None
+
+    def make(self, volume: PersistentVolume) -> None:
+        """Make the directory, if the volume is one of these."""
+        if (path := self._path(volume)) is not None:
+            self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_open_directory(path, durable=True)
+
+    def remove(self, volume: PersistentVolume) -> str:
+        """Remove the directory if the volume itself says so; return the answer to the provisioner."""
+        path = self._path(volume)
+        if path is None:
+            return f"the volume is not one of those in {self.root}"
+        if not volume.reclaimable:
+            return "the volume is not released with the reclaim policy Delete"
+        try:
+            remove_tree(path)
+        except OSError as error:
+            return f"cannot remove {path}: {error.strerror}"
+        return local_path.DONE
+
+
+class Reclaimer:
+    """Answers the provisioner's requests to the nodes of this process.
+
+    Args:
+        api: The API server.
+        nodes: An informer whose items include the nodes; the caller runs it.
+        names: The nodes.
+        directories: None for hollow nodes, which have no files.
+        rng: Jitter of retries.
+        threads: Those of the node's volumes.
+    """
+
+    def __init__(
+        self,
+        api: Api,
+        nodes: Informer[Node],
+        names: Collection[str],
+        directories: LocalPathDirectories | None,
+        rng: Random,
+        threads: VolumeThreads | None = None,
+    ) -> None:
+        self._threads = threads or VolumeThreads()
+        self._api = api
+        self._nodes = nodes
+        self._names = frozenset(names)
+        self._directories = directories
+        self._queue = WorkQueue(rng, most_delay_s=MOST_RETRY_S)
+        nodes.add_listener(self._node_changed)
+
+    def _node_changed(self, old: Node | None, new: Node | None) -> None:
+        if new is not None and new.metadata.name in self._names:
+            for volume in sorted(_requested(new) - _requested(old)):
+                self._queue.add(f"{new.metadata.name}/{volume}")
+
+    async def run(self) -> None:
+        """Answer until cancelled."""
+        while True:
+            key = await self._queue.get()
+            try:
+                await self._answer(*key.split("/"))
+                self._queue.forget(key)
+            except (UnavailableError, StatusError, MountError) as error:
+                level = logging.DEBUG if self._queue.failures(key) else logging.WARNING
+                log.log(level, "volume %s is not reclaimed yet: %s", key, error)
+                self._queue.add_rate_limited(key)
+            finally:
+                self._queue.done(key)
+
+    async def _answer(self, node: str, name: str) -> None:
+        if name not in _requested(self._nodes.get(node)):
+            return
+        answer = local_path.DONE
+        if self._directories is not None:
+            raw = await self._api.get(PERSISTENT_VOLUME, name)
+            volume = msgspec.json.decode(raw, type=PersistentVolume)
+            path = self._directories.root / name
+            answer = await self._threads.call(path, self._directories.remove, volume)
+        patch = {"metadata": {"annotations": {local_path.RECLAIM + name: answer}}}
+        await self._api.patch(NODE, node, orjson.dumps(patch))
+
+
+def _requested(node: Node | None) -> set[str]:
+    states = local_path.reclaims(node.metadata.annotations) if node is not None else {}
+    return {volume for volume, state in states.items() if state == local_path.REQUESTED}

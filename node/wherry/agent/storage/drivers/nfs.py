@@ -1,0 +1,18 @@
+"""NFS volumes, of pods and of PersistentVolumes, mounted by the kernel's client."""
+
+from wherry.agent.storage.drivers.built_in import BuiltInDriver
+from wherry.agent.storage.interface import Mounted, Request
+from wherry.api.objects.storage import NFSSource
+
+
+class NFSDriver(BuiltInDriver):
+    """Mounts an export for each pod. It reports no usage: statfs hangs while the server is down."""
+
+    async def set_up(self, request: Request) -> Mounted:
+        """Mount the export."""
+        source = request.source.nfs or NFSSource()
+        server = f"[{source.server.strip('[]')}]" if ":" in source.server else source.server
+        read_only = source.read_only or request.read_only
+        options = ("ro",) if read_only else ()
+        path = await self._mount(request, f"{server}:{source.path}", "nfs", *options)
+        return Mounted(path, read_only)

@@ -1,0 +1,117 @@
+"""configMap, secret, downwardAPI and projected volumes: files that change all at once.
+
+    ..1a2b3c4d/key          the files of one version
+    ..data -> ..1a2b3c4d    swapped by rename: readers see one version or the other
+    key -> ..data/key
+
+The driver compares with what is there, and writes only what differs.
+"""
+
+import hashlib
+import os
+import shutil
+import stat
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from wherry.agent.storage.drivers.built_in import BuiltInDriver
+from wherry.agent.storage.interface import Mounted, Request, VolumeUsage
+from wherry.agent.storage.mounts import Mounter
+from wherry.agent.storage.projection import VolumeFile
+from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.tree import directory_usage, file_system_usage
+
+_DATA: Final = "..data"
+
+
+class ProjectedDriver(BuiltInDriver):
+    """See the module; `in_memory` keeps secrets off the disk."""
+
+    def __init__(self, mounter: Mounter, threads: VolumeThreads, *, in_memory: bool) -> None:
+        super().__init__(mounter, threads)
+        self._in_memory = in_memory
+
+    async def set_up(self, request: Request) -> Mounted:
+        """Write the files, if the request has any; containers cannot change them."""
+        if request.files is not None:
+            await self._threads.call(request.directory, self._write, request, request.files)
+        return Mounted(request.directory, read_only=True, relabel=True)
+
+    def _write(self, request: Request, files: Sequence[VolumeFile]) -> None:
+        if self._in_memory:
+            self._mounter.tmpfs(request.directory)
+        request.directory.mkdir(parents=True, exist_ok=True)
+        _write_version(request.directory, files, request.pod.spec.security_context.fs_group)
+
+    async def usage(self, request: Request, path: Path) -> VolumeUsage:  # noqa: ARG002
+        """Measure the files."""
+        return (
+            file_system_usage(path)
+            if self._in_memory
+            else await self._threads.call(path, directory_usage, path)
+        )
+
+
+def written(directory: Path) -> bool:
+    """Tell whether a directory holds a version of a volume's files."""
+    return (directory / _DATA).exists()
+
+
+def _write_version(base: Path, files: Sequence[VolumeFile], group: int | None) -> None:
+    """Make the directory show exactly `files`, by the swap of one symbolic link."""
+    wanted = {f.path: f for f in files}
+    current = base / _DATA
+    if current.is_symlink() and _same(current, wanted, group):
+        _link(base, wanted)
+        return
+    digest = hashlib.sha256(repr(sorted(wanted.items())).encode())
+    version = base / f"..{digest.hexdigest()[:16]}"
+    shutil.rmtree(version, ignore_errors=True)  # left by an agent that died while writing
+    version.mkdir(mode=0o755)
+    for path, file in wanted.items():
+        target = version / path
+        target.parent.mkdir(parents=True, exist_ok=True)
+        target.write_bytes(file.data)
+        target.chmod(_mode(file, group))
+        if file.owner is not None:
+            os.chown(target, file.owner, -1)
+        if group is not None:
+            os.chown(target, -1, group)
+    fresh = base / "..data_tmp"
+    fresh.unlink(missing_ok=True)
+    old = current.readlink() if current.is_symlink() else None
+    fresh.symlink_to(version.name)
+    fresh.replace(current)
+    _link(base, wanted)
+    if old is not None and old.name != version.name:
+        shutil.rmtree(base / old, ignore_errors=True)
+
+
+def _mode(file: VolumeFile, group: int | None) -> int:
+    return file.mode if group is None else file.mode | 0o440
+
+
+def _same(current: Path, wanted: dict[str, VolumeFile], group: int | None) -> bool:
+    version = current.resolve()
+    if not version.is_dir():
+        return False
+    there = {str(p.relative_to(version)): p for p in version.rglob("*") if p.is_file()}
+    return there.keys() == wanted.keys() and all(
+        p.read_bytes() == wanted[name].data
+        and stat.S_IMODE(p.stat().st_mode) == _mode(wanted[name], group)
+        and (wanted[name].owner is None or wanted[name].owner == p.stat().st_uid)
+        for name, p in there.items()
+    )
+
+
+def _link(base: Path, wanted: dict[str, VolumeFile]) -> None:
+    """Keep one link per top-level name, pointing through ..data."""
+    tops = {Path(path).parts[0] for path in wanted}
+    for top in tops:
+        link = base / top
+        if not link.is_symlink():
+            link.symlink_to(f"{_DATA}/{top}")
+    for entry in base.iterdir():
+        if entry.is_symlink() and not entry.name.startswith("..") and entry.name not in tops:
+            entry.unlink()

@@ -1,0 +1,57 @@
+"""Reads the files of `fileKeyRef`: lines of `NAME='value'`, written by an init container."""
+
+import os
+import re
+import stat
+from contextlib import ExitStack
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.storage.tree import path_of, pinned
+from wherry.process.text import decode
+
+MOST_BYTES: Final = 1 << 20
+_LINE: Final = re.compile(r"[ \t]*+(?:([^\s=#][^\s=]*)='([^']*)'[ \t]*)?(?:#.*)?(?:\n|\Z)")
+
+
+def read_env_file(volume: Path, path: str) -> dict[str, str]:
+    """Return the variables, none if the file does not exist.
+
+    Raises:
+        ContainerConfigError: it is not such a file.
+    """
+    try:
+        return _parse(decode(_read(volume, path)))
+    except FileNotFoundError:
+        return {}
+    except (OSError, ValueError) as error:
+        raise ContainerConfigError(f'couldn\'t parse env file "{path}": {error}') from error
+
+
+def _read(volume: Path, path: str) -> bytes:
+    """Follow no symbolic link: containers write the volume, and the agent could read any file."""
+    with ExitStack() as held:
+        fd = held.enter_context(pinned(volume))
+        for name in PurePosixPath(path.lstrip("/")).parts:
+            if name == "..":
+                raise ValueError("must not contain '..'")
+            fd = held.enter_context(pinned(name, fd))
+        status = os.fstat(fd)
+        if not stat.S_ISREG(status.st_mode) or status.st_size > MOST_BYTES:
+            raise ValueError(f"not a regular file of at most {MOST_BYTES} bytes")
+        return held.enter_context(path_of(fd).open("rb")).read(MOST_BYTES)
+
+
+def _parse(text: str) -> dict[str, str]:
+    values: dict[str, str] = {}
+    at = 0
+    while at < len(text):
+        line = _LINE.match(text, at)
+        if line is None:
+            number = text.count("\n", 0, at) + 1
+            raise ValueError(f"line {number} is not NAME='value'")
+        if line[1]:
+            values.setdefault(line[1], line[2])
+        at = line.end()
+    return values

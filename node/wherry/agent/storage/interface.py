@@ -1,0 +1,107 @@
+"""The interface of a volume driver, and its values. Pure."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Protocol
+
+from wherry.agent.spec.views import Pod
+from wherry.agent.spec.volume_views import Volume
+from wherry.agent.storage.projection import VolumeFile
+from wherry.api.objects.storage import PersistentVolume, PersistentVolumeSpec
+
+STATE: Final = "volume-state"
+"""The directory beside a pod's `volumes` for what the agent must remember about them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """One volume of one pod.
+
+    Attributes:
+        pod: The pod.
+        volume: The entry of its `.spec.volumes`.
+        directory: `<root>/pods/<uid>/volumes/<plugin>/<name>`, which the driver makes if it needs it.
+        files: The content of a volume that is made from API objects; None keeps what is there.
+        persistent: The PersistentVolume behind a claim.
+    """
+
+    pod: Pod
+    volume: Volume
+    directory: Path
+    files: Sequence[VolumeFile] | None = None
+    persistent: PersistentVolume | None = None
+
+    @property
+    def source(self) -> Volume | PersistentVolumeSpec:
+        """The object whose field `hostPath` or `nfs` counts."""
+        return self.volume if self.persistent is None else self.persistent.spec
+
+    @property
+    def shared(self) -> bool:
+        """Whether the files lie outside the agent's directory, maybe on a file server."""
+        volume = self.volume
+        return any(
+            s is not None for s in (self.persistent, volume.host_path, volume.nfs, volume.csi)
+        )
+
+    @property
+    def block(self) -> bool:
+        """Whether containers get a device instead of a file system."""
+        return self.persistent is not None and self.persistent.spec.volume_mode == "Block"
+
+    @property
+    def mount_options(self) -> list[str]:
+        """The options of the PersistentVolume."""
+        return self.persistent.spec.mount_options if self.persistent is not None else []
+
+    @property
+    def read_only(self) -> bool:
+        """Whether the pod only reads the claim, which it may name in several volumes."""
+        own = self.volume.persistent_volume_claim
+        claims = (volume.persistent_volume_claim for volume in self.pod.spec.volumes)
+        return own is not None and all(
+            claim.read_only
+            for claim in claims
+            if claim is not None and claim.claim_name == own.claim_name
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Mounted:
+    """A volume that is ready; with `relabel` the runtime gives it the pod's SELinux label."""
+
+    path: Path
+    read_only: bool = False
+    relabel: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeUsage:
+    """The figures of a volume; an `ephemeral` one counts as the pod's ephemeral storage."""
+
+    name: str = ""
+    used_bytes: int = 0
+    inodes_used: int = 0
+    capacity_bytes: int = 0
+    available_bytes: int = 0
+    inodes: int = 0
+    inodes_free: int = 0
+    claim: str = ""
+    ephemeral: bool = False
+
+
+class VolumeDriver(Protocol):
+    """One kind of volume. Calls are idempotent, and raise a `WherryError` or an `OSError`."""
+
+    async def set_up(self, request: Request) -> Mounted:
+        """Make the volume, or adopt the one that an earlier agent made."""
+        ...
+
+    async def tear_down(self, directory: Path) -> None:
+        """Undo `set_up`, also a half-done one, and remove the directory; the pod may be unknown."""
+        ...
+
+    async def usage(self, request: Request, path: Path) -> VolumeUsage | None:
+        """Measure a volume that is set up at `path`; None if its kind has no figures."""
+        ...

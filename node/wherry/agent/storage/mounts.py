@@ -1,0 +1,155 @@
+"""Mounts and unmounts; the one place that calls mount(2), mount(8) and mkfs."""
+
+import asyncio
+import contextlib
+import ctypes
+import errno
+import os
+import re
+import shutil
+import signal
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, Protocol
+
+from wherry.agent.storage.projection import MountError
+
+MOUNT_TIMEOUT_S: Final = 120.0
+FORMAT_TIMEOUT_S: Final = 1800.0
+_NOSUID: Final = 2
+_NODEV: Final = 4
+_BIND: Final = 1 << 12
+_RECURSIVE: Final = 1 << 14
+_SLAVE: Final = 1 << 19
+_DETACH: Final = 2
+_NOFOLLOW: Final = 8
+_NO_SIGNATURE: Final = 2
+"""Exit code of blkid for a blank device."""
+
+
+class Mounter(Protocol):
+    """The node's mounts. A call that fails raises `MountError`."""
+
+    def tmpfs(self, path: Path, size_bytes: int = 0, *options: str) -> None:
+        """Mount a tmpfs on `path` unless one is there; size 0 is the kernel's default."""
+        ...
+
+    def hugetlbfs(self, path: Path, page_bytes: int, *options: str) -> None:
+        """Mount huge pages on `path` unless they are there."""
+        ...
+
+    def bind(self, source: Path, path: Path) -> None:
+        """Show a file or directory at `path`, which exists."""
+        ...
+
+    async def mount(self, source: str, path: Path, fs_type: str, options: Sequence[str]) -> None:
+        """Mount any file system, which may take long."""
+        ...
+
+    async def format(self, device: Path, fs_type: str) -> None:
+        """Make a file system on a device, unless it has one or a partition table."""
+        ...
+
+    def unmount(self, path: Path) -> None:
+        """Unmount `path` if something is mounted there."""
+        ...
+
+    def below(self, path: Path) -> list[Path]:
+        """Return the mount points in a directory, outer ones first."""
+        ...
+
+
+class LinuxMounter:
+    """The kernel's mounts."""
+
+    def __init__(self) -> None:
+        self._libc = ctypes.CDLL(None, use_errno=True)
+
+    def tmpfs(self, path: Path, size_bytes: int = 0, *options: str) -> None:
+        """Mount a tmpfs."""
+        self._memory("tmpfs", path, (f"size={size_bytes}", *options) if size_bytes else options)
+
+    def hugetlbfs(self, path: Path, page_bytes: int, *options: str) -> None:
+        """Mount a hugetlbfs."""
+        self._memory("hugetlbfs", path, (f"pagesize={page_bytes}", *options))
+
+    def _memory(self, fs_type: str, path: Path, options: Sequence[str]) -> None:
+        path.mkdir(parents=True, exist_ok=True)
+        if path.is_mount():
+            return
+        name, data = fs_type.encode(), ",".join(options).encode()
+        if self._libc.mount(name, bytes(path), name, _NOSUID | _NODEV, data):
+            raise _failure(f"mount of {fs_type} on {path}")
+
+    def bind(self, source: Path, path: Path) -> None:
+        """Make a bind mount."""
+        if self._libc.mount(bytes(source), bytes(path), None, _BIND, None):
+            raise _failure(f"bind mount on {path}")
+
+    async def mount(self, source: str, path: Path, fs_type: str, options: Sequence[str]) -> None:
+        """Run the command `mount`, which knows the options and the helper of each file system."""
+        if fs_type == "nfs" and shutil.which("mount.nfs", path="/sbin:/usr/sbin") is None:
+            raise MountError("the node has no mount.nfs: install nfs-common or nfs-utils")
+        flags = ("-t", fs_type, "-o", ",".join(options) or "defaults")
+        code, output = await _run(MOUNT_TIMEOUT_S, "mount", *flags, "--", source, str(path))
+        if code:
+            raise MountError(f"mount failed: exit status {code}: {output}")
+
+    async def format(self, device: Path, fs_type: str) -> None:
+        """Run mkfs if blkid finds nothing; it prints a message if it cannot read the device."""
+        if await _run(MOUNT_TIMEOUT_S, "blkid", "-p", str(device)) != (_NO_SIGNATURE, ""):
+            return
+        if not fs_type.isalnum():
+            raise MountError(f'"{fs_type}" is not a type of file system')
+        code, output = await _run(FORMAT_TIMEOUT_S, f"mkfs.{fs_type}", str(device))
+        if code:
+            raise MountError(f'format of disk "{device}" failed: {output}')
+
+    def unmount(self, path: Path) -> None:
+        """Detach every mount on `path`; that does not wait for users or for a dead NFS server."""
+        # As a slave first: else the mounts below a bind mount would vanish at its source too.
+        while not self._libc.mount(None, bytes(path), None, _RECURSIVE | _SLAVE, None):
+            if self._libc.umount2(bytes(path), _DETACH | _NOFOLLOW):
+                raise _failure(f"umount of {path}")
+        if ctypes.get_errno() not in (errno.EINVAL, errno.ENOENT):
+            # A stale NFS handle fails every call but this one.
+            self._libc.umount2(bytes(path), _DETACH | _NOFOLLOW)
+
+    def below(self, path: Path) -> list[Path]:
+        """Read the mount table."""
+        lines = Path("/proc/thread-self/mounts").read_bytes().split(b"\n")[:-1]
+        points = (Path(_unescaped(line.split(b" ")[1])) for line in lines)
+        real = path.resolve()
+        return sorted(point for point in points if point.is_relative_to(real))
+
+
+def _unescaped(field: bytes) -> str:
+    return os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda found: bytes([int(found[1], 8)]), field))
+
+
+def _failure(what: str) -> MountError:
+    return MountError(f"{what}: {os.strerror(ctypes.get_errno())}")
+
+
+async def _run(timeout_s: float, *command: str) -> tuple[int, str]:
+    """Return exit code and output; a command that is interrupted is killed with its helpers."""
+    try:
+        process = await asyncio.create_subprocess_exec(
+            *command,
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+            start_new_session=True,
+        )
+    except FileNotFoundError as error:
+        raise MountError(f"the node has no command {command[0]}") from error
+    try:
+        async with asyncio.timeout(timeout_s):
+            output, _ = await process.communicate()
+    except TimeoutError as error:
+        raise MountError(f"{command[0]} did not end within {timeout_s:.0f} s") from error
+    finally:
+        if process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+    return await process.wait(), output.decode(errors="replace").strip()

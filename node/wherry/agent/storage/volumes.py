@@ -1,0 +1,307 @@
+"""The directories of pods, in the kubelet's layout, and the choice of a driver for each volume.
+
+    <root>/pods/<uid>/volumes/kubernetes.io~<plugin>/<name>/      a driver's; see `storage`
+    <root>/pods/<uid>/volume-subpaths/<name>/<container>/<n>      the n-th mount, if it has a subPath
+    <root>/pods/<uid>/volume-state/                               the volumes of its claims
+    <root>/pods/<uid>/containers/<name>/<attempt>                 termination message
+    <root>/pods/<uid>/etc-hosts
+
+Tear-down reads only these directories, so it also works for a pod that the agent has never seen.
+"""
+
+import asyncio
+import logging
+import os
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from wherry.agent.runtime.config import Device, Mount
+from wherry.agent.spec.environment import ContainerConfigError, expand
+from wherry.agent.spec.views import Container, Pod, VolumeMount
+from wherry.agent.spec.volume_views import Volume
+from wherry.agent.storage.claims import bound_volume
+from wherry.agent.storage.drivers.built_in import discard
+from wherry.agent.storage.drivers.projected import written
+from wherry.agent.storage.env_file import read_env_file
+from wherry.agent.storage.interface import STATE, Mounted, Request, VolumeDriver, VolumeUsage
+from wherry.agent.storage.mounts import Mounter
+from wherry.agent.storage.projection import MountError, VolumeFile
+from wherry.agent.storage.sub_path import bind_sub_path
+from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.tree import remove_tree
+from wherry.api.errors import WherryError
+from wherry.client.api import Api
+
+log = logging.getLogger(__name__)
+_PLUGINS: Final = {
+    "config_map": "kubernetes.io~configmap",
+    "downward_api": "kubernetes.io~downward-api",
+    "secret": "kubernetes.io~secret",
+    "projected": "kubernetes.io~projected",
+    "empty_dir": "kubernetes.io~empty-dir",
+    "host_path": "kubernetes.io~host-path",
+    "local": "kubernetes.io~local-volume",
+    "nfs": "kubernetes.io~nfs",
+    "csi": "kubernetes.io~csi",
+}
+"""Directories, by the field of a volume or PersistentVolume that holds its source."""
+_GID: Final = "pv.beta.kubernetes.io/gid"
+_SUB_PATHS: Final = "volume-subpaths"
+
+
+@dataclass(frozen=True, slots=True)
+class _Ready:
+    driver: VolumeDriver
+    request: Request
+    mounted: Mounted
+
+    @property
+    def read_only(self) -> bool:
+        claim = self.request.volume.persistent_volume_claim
+        return self.mounted.read_only or (claim is not None and claim.read_only)
+
+
+class Volumes:
+    """The volumes of all pods below `root`; `drivers` are by the field that holds their source."""
+
+    def __init__(
+        self,
+        root: Path,
+        mounter: Mounter,
+        api: Api,
+        drivers: Mapping[str, VolumeDriver],
+        threads: VolumeThreads,
+    ) -> None:
+        self._root = root
+        self._mounter = mounter
+        self._api = api
+        self._threads = threads
+        self._drivers = {_PLUGINS[field]: driver for field, driver in drivers.items()}
+        self._ready: dict[str, dict[str, _Ready]] = {}
+
+    def pod_dir(self, uid: str) -> Path:
+        """Return `<root>/pods/<uid>`."""
+        return self._root / "pods" / uid
+
+    def pods(self) -> list[str]:
+        """Return the uids that have a directory."""
+        base = self._root / "pods"
+        return sorted(p.name for p in base.iterdir()) if base.is_dir() else []
+
+    def _directory(self, pod: Pod, source: object, name: str) -> Path | None:
+        for field, plugin in _PLUGINS.items():
+            if getattr(source, field, None) is not None:
+                return self.pod_dir(pod.metadata.uid) / "volumes" / plugin / name
+        return None
+
+    def written(self, pod: Pod, volume: Volume) -> bool:
+        """Tell whether a volume that is made from API objects has its files."""
+        directory = self._directory(pod, volume, volume.name)
+        return directory is not None and volume.nfs is None and written(directory)
+
+    async def set_up(self, pod: Pod, volume: Volume, files: Sequence[VolumeFile] | None) -> None:
+        """Make one volume, once; with `files`, bring its content up to date.
+
+        Raises:
+            MountError: it cannot be made; the message is for the user.
+        """
+        ready = self._ready.setdefault(pod.metadata.uid, {})
+        if volume.image is not None or (files is None and volume.name in ready):
+            return
+        try:
+            request = await self._request(pod, volume)
+            driver = self._drivers[request.directory.parent.name]
+            mounted = await driver.set_up(replace(request, files=files))
+        except (WherryError, OSError) as error:
+            raise MountError(_told(error)) from error
+        ready[volume.name] = _Ready(driver, request, mounted)
+
+    async def _request(self, pod: Pod, volume: Volume) -> Request:
+        bound, directory = None, self._directory(pod, volume, volume.name)
+        if volume.claim_name(pod.metadata.name):
+            bound = await bound_volume(
+                self._api, pod, volume, self.pod_dir(pod.metadata.uid) / STATE
+            )
+            directory = self._directory(pod, bound.spec, bound.metadata.name)
+        if directory is None:
+            raise MountError(
+                f'volume "{volume.name}" has no source that this node knows: '
+                "storage other than hostPath, local and nfs needs its CSI driver"
+            )
+        return Request(pod, volume, directory, persistent=bound)
+
+    def _get(self, pod: Pod, name: str, *, block: bool = False) -> _Ready:
+        ready = self._ready.get(pod.metadata.uid, {}).get(name)
+        if ready is None:
+            raise ContainerConfigError(f'cannot find volume "{name}" to mount into container')
+        if ready.request.block != block:
+            mode, field = ("Filesystem", "volumeDevices") if block else ("Block", "volumeMounts")
+            raise ContainerConfigError(
+                f"volume {name} has volumeMode {mode}, but is specified in {field}"
+            )
+        return ready
+
+    async def env_file(self, pod: Pod, volume: str, path: str) -> dict[str, str]:
+        """Return the variables in a file of a volume that is set up."""
+        top = self._get(pod, volume).mounted.path
+        return await self._threads.call(top, read_env_file, top, path)
+
+    def devices(self, pod: Pod, container: Container) -> tuple[Device, ...]:
+        """Return the raw block volumes of a container."""
+        found = ((d, self._get(pod, d.name, block=True)) for d in container.volume_devices)
+        return tuple(
+            Device(device.device_path, str(ready.mounted.path), "r" if ready.read_only else "mrw")
+            for device, ready in found
+        )
+
+    def groups(self, pod: Pod) -> tuple[int, ...]:
+        """Return the supplemental groups that the pod's PersistentVolumes name.
+
+        Raises:
+            ContainerConfigError: an annotation is no group id.
+        """
+        groups = []
+        for ready in self._ready.get(pod.metadata.uid, {}).values():
+            volume = ready.request.persistent
+            if volume is not None and (text := volume.metadata.annotations.get(_GID)):
+                if not re.fullmatch("[0-9]{1,10}", text) or int(text) >= 2**31:
+                    raise ContainerConfigError(
+                        f"{_GID} of PV {volume.metadata.name} is no group id"
+                    )
+                groups.append(int(text))
+        return tuple(groups)
+
+    async def mounts(
+        self, pod: Pod, container: Container, attempt: int, env: Mapping[str, str]
+    ) -> tuple[Mount, ...]:
+        """Return the mounts of a container, whose environment is `env`.
+
+        Raises:
+            ContainerConfigError: a mount does not fit its volume, or leads out of it.
+            MountError: a volume does not answer.
+        """
+        count = len(container.volume_mounts)
+        result = [await self._mount(pod, container, n, env) for n in range(count)]
+        taken = {m.container_path for m in result}
+        return (*result, *await asyncio.to_thread(self._own_mounts, pod, container, attempt, taken))
+
+    def _own_mounts(
+        self, pod: Pod, container: Container, attempt: int, taken: set[str]
+    ) -> list[Mount]:
+        """Return the mounts of /etc/hosts and of the termination message, unless they are `taken`."""
+        result = []
+        hosts = self.pod_dir(pod.metadata.uid) / "etc-hosts"
+        if "/etc/hosts" not in taken and hosts.exists():
+            result.append(Mount("/etc/hosts", str(hosts), selinux_relabel=True))
+        message = self.message_file(pod.metadata.uid, container.name, attempt)
+        if (inside := container.termination_message_path) not in taken:
+            message.parent.mkdir(parents=True, exist_ok=True)
+            message.touch()
+            message.chmod(0o666)  # whatever user the container runs as
+            result.append(Mount(inside, str(message), selinux_relabel=True))
+        return result
+
+    async def _mount(self, pod: Pod, container: Container, n: int, env: Mapping[str, str]) -> Mount:
+        mount = container.volume_mounts[n]
+        sub_path = _sub_path(mount, env)
+        if any(v.name == mount.name and v.image is not None for v in pod.spec.volumes):
+            return Mount(mount.mount_path, "", readonly=True, image_sub_path=sub_path)
+        ready = self._get(pod, mount.name)
+        path = top = ready.mounted.path
+        if sub_path:
+            path = (
+                self.pod_dir(pod.metadata.uid) / _SUB_PATHS / mount.name / container.name / str(n)
+            )
+            try:
+                await self._threads.call(top, bind_sub_path, top, sub_path, path, self._mounter)
+            except (MountError, OSError, ValueError, RecursionError) as error:  # a chain of links
+                raise ContainerConfigError(
+                    f'failed to prepare subPath for volumeMount "{mount.name}" '
+                    f'of container "{container.name}": {_told(error)}'
+                ) from error
+        elif ready.request.shared:
+            # The runtime would block on a dead share, in one of the few slots that all pods start in.
+            await self._threads.call(top, os.path.exists, top)
+        return Mount(
+            mount.mount_path,
+            str(path),
+            mount.read_only or ready.read_only,
+            mount.mount_propagation or "None",
+            selinux_relabel=ready.mounted.relabel,
+        )
+
+    def message_file(self, uid: str, container: str, attempt: int) -> Path:
+        """Return where a container's termination message is."""
+        return self.pod_dir(uid) / "containers" / container / str(attempt)
+
+    def write_hosts(self, uid: str, text: str) -> None:
+        """Write /etc/hosts in place: the container's bind mount holds the inode."""
+        path = self.pod_dir(uid) / "etc-hosts"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if not path.exists() or path.read_bytes() != text.encode():
+            path.write_bytes(text.encode())
+            path.chmod(0o644)
+
+    async def usage(self, pod: Pod) -> list[VolumeUsage]:
+        """Measure the pod's volumes; those without figures are left out."""
+        result = []
+        for name, ready in list(self._ready.get(pod.metadata.uid, {}).items()):
+            try:
+                usage = await ready.driver.usage(ready.request, ready.mounted.path)
+            except (WherryError, OSError) as error:
+                log.debug("usage of volume %s of pod %s: %s", name, pod.metadata.key, error)
+                continue
+            if usage is not None:
+                claim = ready.request.volume.claim_name(pod.metadata.name)
+                result.append(replace(usage, name=name, claim=claim))
+        return result
+
+    async def tear_down(self, uid: str) -> None:
+        """Tear down all volumes of a pod whose containers have ended.
+
+        Raises:
+            MountError: a volume stays; the others are gone.
+        """
+        self._ready.pop(uid, None)
+        failures = []
+        base = self.pod_dir(uid)
+        for directory in await self._threads.call(base, self._begin_tear_down, base):
+            try:
+                await self._drivers[directory.parent.name].tear_down(directory)
+            except (WherryError, OSError) as error:
+                failures.append(f'"{directory.name}" : {_told(error)}')
+        if failures:
+            raise MountError(f"UnmountVolume.TearDown failed for volume {failures[0]}")
+
+    def _begin_tear_down(self, base: Path) -> list[Path]:
+        """Remove the subPath mounts, which keep their volumes busy; return the drivers' directories."""
+        for name in (_SUB_PATHS, STATE):
+            if (base / name).exists():
+                discard(base / name, self._mounter)
+        return sorted(p for p in base.glob("volumes/*/*") if p.parent.name in self._drivers)
+
+    async def remove(self, uid: str) -> None:
+        """Tear down the pod's volumes and delete its directory."""
+        await self.tear_down(uid)
+        await self._threads.call(self.pod_dir(uid), remove_tree, self.pod_dir(uid))
+
+
+def _sub_path(mount: VolumeMount, env: Mapping[str, str]) -> str:
+    names = re.findall(r"\$\$|\$\(([^)]*)\)", mount.sub_path_expr)
+    if missing := sorted({name for name in names if name and not env.get(name)}):
+        raise ContainerConfigError(f"missing value for {', '.join(missing)}")
+    path = expand(mount.sub_path_expr, env) or mount.sub_path
+    if path.startswith("/"):
+        raise ContainerConfigError(f"error SubPath `{path}` must not be an absolute path")
+    if ".." in path.split("/"):
+        raise ContainerConfigError(f"unable to provision SubPath `{path}`: must not contain '..'")
+    return path
+
+
+def _told(error: Exception) -> str:
+    if isinstance(error, OSError) and error.filename:
+        return f"{error.filename}: {error.strerror}"
+    return str(error)
