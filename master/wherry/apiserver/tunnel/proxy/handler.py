@@ -1,0 +1,196 @@
+"""The proxy subresource of pods, services and nodes: finds the target and forwards the request.
+
+    pods      -> the agent of the pod's node: `/dial`, which becomes a TCP connection to the pod
+    services  -> the same for a ready endpoint that is a pod; other endpoints are never used
+    nodes     -> the agent itself, with the API server's certificate; its other ports from here
+
+The client's request is sent over that connection, without the headers that were meant for the API
+server. Each request gets a connection of its own. Request bodies are complete before they are
+forwarded, and together hold at most `_MOST_HELD` bytes. Answers are passed on at the client's pace.
+"""
+
+import ssl
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import contextmanager
+from functools import cache, partial
+from random import Random
+
+from wherry.api.dialing import NODE_HEADER
+from wherry.api.errors import (
+    BadGatewayError,
+    TooManyRequestsError,
+    UnavailableError,
+)
+from wherry.apiserver.metrics import Metrics
+from wherry.apiserver.tunnel.agent import (
+    Dialer,
+)
+from wherry.apiserver.tunnel.proxy.html import Page, is_page
+from wherry.apiserver.tunnel.proxy.rewrite import (
+    backend_path,
+    body_length,
+    forwarded_headers,
+    response_headers,
+    rewrite_link,
+    rewrite_url,
+    split_path,
+)
+from wherry.apiserver.tunnel.proxy.target import (
+    parse_name,
+    unreachable,
+)
+from wherry.apiserver.tunnel.routes import Routes, Way
+from wherry.apiserver.tunnel.streams import relay
+from wherry.apiserver.verbs import Action, Attributes, Context, User, Verbs
+from wherry.http.client import Answer, exchange
+from wherry.http.message import Reply, Request, Response, Stream, Tunnel, Upgrade
+
+_MOST_HELD = 64 << 20
+_NO_BODY = (204, 304)
+_ENCODING = "content-encoding"
+
+
+class Proxies:
+    """Answers requests for `proxy`.
+
+    Args:
+        verbs: Where the objects are.
+        dialer: Connects to agents.
+        direct: Connects to what is no agent.
+        metrics: Counts what is open.
+        rng: Chooses among endpoints; without one, they are asked in order.
+    """
+
+    def __init__(
+        self, verbs: Verbs, dialer: Dialer, direct: Dialer, metrics: Metrics, rng: Random | None
+    ) -> None:
+        self._routes = Routes(verbs, dialer, direct, rng)
+        self._metrics = metrics
+        self._held = 0
+
+    async def connect(self, action: Action, req: Request, user: User) -> Reply:
+        """Pass a request on, and the answer back.
+
+        Raises:
+            StatusError: nobody can be asked.
+        """
+        path, _, query = req.target.partition("?")
+        prefix, rest = split_path(path, namespaced=action.resource.kind.namespaced)
+        asked = parse_name(action.name, action.resource.singular)
+        way = await self._routes.to(Context(user), action, asked)
+        if not rest and req.method in ("GET", "HEAD") and not req.upgrade:
+            where = f"{prefix}/?{query}" if query else f"{prefix}/"
+            return Response(301, content_type="", headers=[("Location", where)])
+        path = backend_path(rest or "/")
+        headers = forwarded_headers(req, prefix + path)
+        if way.agent is not None and not way.pod:
+            headers.append((NODE_HEADER, way.agent.node))
+        target = f"{path}?{query}" if query else path
+        with self._hold(len(req.body)):
+            answer = await self._ask(way, req.method, target, headers, req.body)
+        hosts = (f"{way.host}:{way.port}", way.host, req.headers.get("host", ""))
+        return await self.reply(answer, action.attributes, req, prefix, hosts)
+
+    @contextmanager
+    def _hold(self, size: int) -> Iterator[None]:
+        """Account for the body of a request while it is kept."""
+        if size and self._held + size > _MOST_HELD:
+            raise TooManyRequestsError("too many requests, please try again later", retry_after_s=1)
+        self._held += size
+        try:
+            yield
+        finally:
+            self._held -= size
+
+    async def _ask(
+        self, way: Way, method: str, target: str, headers: Sequence[tuple[str, str]], body: bytes
+    ) -> Answer:
+        try:
+            connection = await self._routes.open(way, _trusting(), way.host)
+            return await exchange(connection, method, target, headers, body)
+        except UnavailableError as error:
+            raise unreachable(str(error)) from error
+
+    def _upgraded(self, answer: Answer, asked: Attributes, *, asked_for: bool) -> Reply:
+        if not asked_for:
+            answer.connection.writer.transport.abort()
+            raise BadGatewayError("the backend switched protocols, and was not asked to")
+
+        async def run(tunnel: Tunnel) -> None:
+            self._metrics.opened("rest", asked)
+            try:
+                await tunnel.write(answer.head)
+                await relay(tunnel, answer.connection)
+            finally:
+                answer.connection.writer.close()
+                self._metrics.closed("rest", asked)
+
+        return Upgrade(run)
+
+    async def reply(
+        self,
+        answer: Answer,
+        asked: Attributes,
+        req: Request,
+        prefix: str = "",
+        hosts: tuple[str, ...] = (),
+    ) -> Reply:
+        """Pass an answer on to the client; its links get the `prefix` (see `rewrite_url`)."""
+        if answer.status == 101:
+            return self._upgraded(answer, asked, asked_for=req.upgrade)
+        try:
+            headers = [
+                (name, rewrite_url(value, prefix, hosts) if name.lower() == "location" else value)
+                for name, value in response_headers(answer.headers)
+            ]
+        except BaseException:
+            answer.connection.writer.transport.abort()
+            raise
+        if req.method == "HEAD" or answer.status in _NO_BODY:
+            answer.connection.writer.close()
+            if answer.status in _NO_BODY:
+                return Response(answer.status, content_type="", headers=headers)
+            length = None if is_page(answer.status, headers) else body_length(answer.headers)
+            return Stream(
+                _nothing(), answer.status, content_type="", headers=headers, length=length
+            )
+        page, length = None, body_length(answer.headers)
+        if prefix and is_page(answer.status, headers):
+            gzipped = any(name.lower() == _ENCODING for name, _ in headers)
+            page = Page(partial(rewrite_link, prefix=prefix, hosts=hosts), gzipped=gzipped)
+            headers = [(name, value) for name, value in headers if name.lower() != _ENCODING]
+            length = None
+        pieces = self._pieces(answer, asked, len(req.body), page)
+        await anext(pieces)  # it has begun, so that its end comes, whatever becomes of the client
+        return Stream(pieces, answer.status, content_type="", headers=headers, length=length)
+
+    async def _pieces(
+        self, answer: Answer, asked: Attributes, held: int, page: Page | None
+    ) -> AsyncGenerator[bytes, None]:
+        self._metrics.opened("rest", asked)
+        body = answer.body()
+        try:
+            with self._hold(held):  # the end of it may not have been sent yet
+                yield b""
+                async for piece in body:
+                    for passed in (piece,) if page is None else page.feed(piece):
+                        yield passed
+                if page is not None:
+                    yield page.end()
+        finally:
+            await body.aclose()
+            answer.connection.writer.close()
+            self._metrics.closed("rest", asked)
+
+
+async def _nothing() -> AsyncGenerator[bytes, None]:
+    yield b""
+
+
+@cache
+def _trusting() -> ssl.SSLContext:
+    """Return a context that believes every certificate, as upstream's proxy does."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
