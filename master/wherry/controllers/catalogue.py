@@ -37,7 +37,6 @@ from wherry.controllers.node.taint_eviction import TaintEvictionController
 from wherry.controllers.policy.admission_policy import PolicyStatusController
 from wherry.controllers.policy.disruption import DisruptionController
 from wherry.controllers.policy.resource_quota import ResourceQuotaController
-from wherry.controllers.provisioning.local_path import local_path_controllers
 from wherry.controllers.replication import ReplicaSetController, ReplicationControllerController
 from wherry.controllers.stateful_set.controller import StatefulSetController
 from wherry.controllers.volume import protection
@@ -45,6 +44,7 @@ from wherry.controllers.volume.attachment import AttachDetachController, Attache
 from wherry.controllers.volume.binder import ClaimBinder
 from wherry.controllers.volume.ephemeral import EphemeralVolumeController
 from wherry.controllers.volume.expansion import ExpansionController
+from wherry.controllers.volume.provisioning.local_path import local_path_controllers
 from wherry.controllers.volume.reclaim import VolumeReclaimer
 from wherry.controllers.workload.pod_disruption import StaleDisruptionController
 
@@ -128,7 +128,9 @@ def _cleaning(_config: Config, _clock: Clock) -> Sequence[Controller]:
 def _csi(config: Config, _clock: Clock) -> Sequence[Controller]:
     if not config.csi_drivers:
         return ()
-    from wherry.controllers.provisioning.attacher import csi_controllers  # loads CSI's messages
+    from wherry.controllers.volume.provisioning.attacher import (
+        csi_controllers,  # loads CSI's messages
+    )
 
     return [each for driver in config.csi_drivers.items() for each in csi_controllers(*driver)]
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from wherry.api.conditions import condition, find, to_json, with_condition, without
 from wherry.api.kinds import POD, REPLICA_SET, REPLICATION_CONTROLLER, Kind
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.selectors import LabelSelector, selector_from
@@ -39,7 +40,6 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.conditions import condition, find, to_json, with_condition, without
 from wherry.controllers.live import confirmed
 from wherry.controllers.views import ReplicaSet, ReplicaSetStatus, ReplicationController
 from wherry.controllers.workload.ownership import claim

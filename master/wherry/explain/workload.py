@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from wherry.api.conditions import find
 from wherry.api.kinds import (
     CRON_JOB,
     DAEMON_SET,
@@ -20,7 +21,6 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.objects import Condition, ObjectMeta
-from wherry.controllers.conditions import find
 from wherry.controllers.deployment.revision import find_new
 from wherry.controllers.job.views import CronJob, Job
 from wherry.controllers.views import (

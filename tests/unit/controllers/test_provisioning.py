@@ -30,10 +30,10 @@ from wherry.api.objects.storage import (
     StorageClass,
 )
 from wherry.control.driver import Pass
-from wherry.controllers.provisioning import csi_parameters
-from wherry.controllers.provisioning.backend import BackendError, Order
-from wherry.controllers.provisioning.csi import CSIBackend
-from wherry.controllers.provisioning.lifecycle import Deleter
+from wherry.controllers.volume.provisioning import csi_parameters
+from wherry.controllers.volume.provisioning.backend import BackendError, Order
+from wherry.controllers.volume.provisioning.csi import CSIBackend
+from wherry.controllers.volume.provisioning.lifecycle import Deleter
 
 
 def play(story) -> None:

@@ -20,12 +20,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from wherry.api.conditions import find
 from wherry.api.duration import parse_duration
 from wherry.api.objects import Pod
 from wherry.api.quantity import parse_quantity
 from wherry.api.times import parse_time
 from wherry.controllers.autoscaler.views import MetricTarget, PodMetrics, ResourceMetric
-from wherry.controllers.conditions import find
 from wherry.controllers.views import to_dict
 from wherry.kinds.usage import add, pod_total
 

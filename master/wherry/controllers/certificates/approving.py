@@ -5,6 +5,7 @@ Pure. Source: kubernetes `pkg/controller/certificates/approver`.
 
 from contextlib import suppress
 
+from wherry.api.conditions import to_json
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, ENDPOINTS, NODE, SERVICE
 from wherry.api.objects import Condition
@@ -19,7 +20,6 @@ from wherry.control.framework import (
 )
 from wherry.controllers.certificates.on_demand import CSR_SOURCES
 from wherry.controllers.certificates.policy import APPROVED, DENIED, asking_node, has, judge
-from wherry.controllers.conditions import to_json
 from wherry.controllers.views import SigningRequest
 from wherry.pki.node import SIGNER
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE, canonical_host

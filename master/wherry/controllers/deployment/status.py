@@ -15,11 +15,11 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from wherry.api.conditions import condition, find, to_json, with_condition, without
 from wherry.api.kinds import DEPLOYMENT
 from wherry.api.objects import Condition
 from wherry.api.times import parse_time
 from wherry.control.framework import Json, Patch
-from wherry.controllers.conditions import condition, find, to_json, with_condition, without
 from wherry.controllers.deployment import rollout
 from wherry.controllers.views import Deployment, DeploymentStatus, ReplicaSet
 

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from wherry.api.conditions import condition, find, to_json, without
 from wherry.api.kinds import EVENT, NAMESPACE, POD, Kind
 from wherry.api.objects import Condition, Meta
 from wherry.control.framework import (
@@ -35,7 +36,6 @@ from wherry.control.framework import (
     Source,
     own_key,
 )
-from wherry.controllers.conditions import condition, find, to_json, without
 from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND
 from wherry.controllers.live import BEHIND, live_custom_kinds, same_spec
 from wherry.controllers.views import Namespace

@@ -15,6 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from wherry.api.conditions import find, to_json
 from wherry.api.kinds import JOB, POD
 from wherry.api.objects import Condition, Pod
 from wherry.api.times import format_time, parse_time
@@ -37,7 +38,6 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.conditions import find, to_json
 from wherry.controllers.job.indexes import Indexes, indexes
 from wherry.controllers.job.pod import (
     failures_before,

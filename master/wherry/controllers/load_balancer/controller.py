@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from wherry.api import conditions
 from wherry.api.families import IPV4
 from wherry.api.kinds import CONFIG_MAP, ENDPOINT_SLICE, NODE, POD, SERVICE
 from wherry.api.load_balancer import (
@@ -36,7 +37,6 @@ from wherry.control.framework import (
     Source,
     reference,
 )
-from wherry.controllers import conditions
 from wherry.controllers.endpoints.slices import SERVICE_NAME
 from wherry.controllers.load_balancer.allocation import Allocator, Decision, families_of, is_ready
 from wherry.controllers.load_balancer.settings import (

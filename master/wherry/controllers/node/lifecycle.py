@@ -28,6 +28,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from wherry.api.conditions import find, to_json
 from wherry.api.kinds import LEASE, NODE, POD
 from wherry.api.objects import Condition, Lease, Node, Pod, Taint
 from wherry.api.times import format_time
@@ -44,7 +45,6 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.conditions import find, to_json
 from wherry.controllers.node.zones import (
     EvictionRates,
     Zone,

@@ -10,6 +10,7 @@ Source: kubernetes `pkg/controller/tainteviction`.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from wherry.api.conditions import find
 from wherry.api.kinds import NODE, POD
 from wherry.api.objects import Node, Pod, Taint, Toleration
 from wherry.api.times import parse_time
@@ -24,7 +25,6 @@ from wherry.control.framework import (
     Source,
     reference,
 )
-from wherry.controllers.conditions import find
 from wherry.controllers.live import BEHIND, deletes, live_node
 from wherry.controllers.node.lifecycle import NODE_INDEX, node_name_index
 from wherry.controllers.workload.pod_disruption import mark

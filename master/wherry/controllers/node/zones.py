@@ -24,8 +24,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
+from wherry.api.conditions import find
 from wherry.api.objects import Node
-from wherry.controllers.conditions import find
 
 _ZONE: Final = ("topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone")
 _REGION: Final = ("topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/region")

@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from wherry.api.conditions import find
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import (
     DEPLOYMENT,
@@ -40,7 +41,6 @@ from wherry.control.framework import (
     reference,
     split_key,
 )
-from wherry.controllers.conditions import find
 from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, CustomObject, referenced_kind
 from wherry.controllers.deployment.rollout import resolve
 from wherry.controllers.views import (

@@ -8,11 +8,11 @@ Source: kubernetes `pkg/controller/podgc`, `pkg/controller/tainteviction`, `pkg/
 from collections.abc import Sequence
 from typing import Any, Final
 
+from wherry.api.conditions import condition, find, with_condition
 from wherry.api.kinds import POD
 from wherry.api.objects import Condition, Pod
 from wherry.api.times import parse_time
 from wherry.control.framework import Caches, Environment, Index, Patch, Result, Source
-from wherry.controllers.conditions import condition, find, with_condition
 from wherry.controllers.views import to_dict
 
 TARGET: Final = "DisruptionTarget"

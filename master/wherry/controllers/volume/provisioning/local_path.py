@@ -22,8 +22,13 @@ from wherry.control.framework import (
     Source,
 )
 from wherry.control.guarded import warning
-from wherry.controllers.provisioning.backend import BackendError, Created, Order, WrongNodeError
-from wherry.controllers.provisioning.lifecycle import RETRY_S, lifecycle
+from wherry.controllers.volume.provisioning.backend import (
+    BackendError,
+    Created,
+    Order,
+    WrongNodeError,
+)
+from wherry.controllers.volume.provisioning.lifecycle import RETRY_S, lifecycle
 
 NAME: Final = "local-path-provisioner"
 CLASS_NAME: Final = "local-path"

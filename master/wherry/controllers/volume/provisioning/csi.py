@@ -12,8 +12,13 @@ from wherry.client.csi import CALL_TIMEOUT_S, capability, credentials
 from wherry.client.plugin import PluginError, connect
 from wherry.control.framework import NOTHING, Caches, Environment, Index, Json, Result, Source
 from wherry.controllers.certificates.on_demand import nobody
-from wherry.controllers.provisioning import csi_parameters as parameters
-from wherry.controllers.provisioning.backend import BackendError, Created, Order, WrongNodeError
+from wherry.controllers.volume.provisioning import csi_parameters as parameters
+from wherry.controllers.volume.provisioning.backend import (
+    BackendError,
+    Created,
+    Order,
+    WrongNodeError,
+)
 from wherry.wire.csi import csi_pb2 as pb
 from wherry.wire.csi import csi_pb2_grpc as rpc
 

@@ -11,7 +11,7 @@ from wherry.api.kinds import CSI_NODE, NODE
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import SecretReference, StorageClass
 from wherry.control.framework import Caches
-from wherry.controllers.provisioning.backend import BackendError, Order, WrongNodeError
+from wherry.controllers.volume.provisioning.backend import BackendError, Order, WrongNodeError
 
 _PREFIX: Final = "csi.storage.k8s.io/"
 _FS_TYPE: Final = f"{_PREFIX}fstype"

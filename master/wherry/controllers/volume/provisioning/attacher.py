@@ -23,9 +23,9 @@ from wherry.control.framework import (
     own_key,
 )
 from wherry.control.guarded import patch, patch_status, remove_finalizer
-from wherry.controllers.provisioning.backend import BackendError
-from wherry.controllers.provisioning.csi import BY_VOLUME, CSIBackend, attached_volume
-from wherry.controllers.provisioning.lifecycle import lifecycle
+from wherry.controllers.volume.provisioning.backend import BackendError
+from wherry.controllers.volume.provisioning.csi import BY_VOLUME, CSIBackend, attached_volume
+from wherry.controllers.volume.provisioning.lifecycle import lifecycle
 
 NAME: Final = "csi-controller"
 RETRY_S: Final = 5.0

@@ -39,7 +39,7 @@ from wherry.control.framework import (
     reference,
 )
 from wherry.control.guarded import normal, patch, patch_status, remove_finalizer, warning
-from wherry.controllers.provisioning.backend import (
+from wherry.controllers.volume.provisioning.backend import (
     Backend,
     BackendError,
     Created,
