@@ -3,7 +3,8 @@
 Pure.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -14,6 +15,23 @@ from wherry.api.times import format_time
 def find(conditions: Sequence[Condition], type_: str) -> Condition | None:
     """Return the condition of that type."""
     return next((c for c in conditions if c.type == type_), None)
+
+
+def find_json(conditions: Iterable[Mapping[str, Any]], type_: str) -> Mapping[str, Any]:
+    """Return the condition of that type from decoded JSON; an empty mapping if there is none."""
+    return next((c for c in conditions if c.get("type") == type_), {})
+
+
+def transition_time(old: Condition | Mapping[str, Any] | None, status: str, now: float) -> str:
+    """Return the `lastTransitionTime` of a condition that is set to `status` at `now`.
+
+    The date of the `old` condition, a view or decoded JSON, is kept while the status is the same.
+    """
+    if isinstance(old, Condition):
+        was, since = old.status, old.last_transition_time
+    else:
+        was, since = (old or {}).get("status", ""), (old or {}).get("lastTransitionTime")
+    return since if since and was == status else format_time(now)
 
 
 def condition(type_: str, status: str, reason: str, message: str, now: float) -> Condition:

@@ -21,6 +21,7 @@ from typing import Final
 import msgspec
 
 from wherry.api import kinds
+from wherry.api.conditions import transition_time
 from wherry.api.errors import InvalidSelectorError, StatusError, UnavailableError
 from wherry.api.kinds import HORIZONTAL_POD_AUTOSCALER, POD, Kind
 from wherry.api.objects import LabelSelector, Pod
@@ -200,11 +201,10 @@ class _Pass:
         """Set a condition in its place; its date is that of the last change of `status`."""
         places = [at for at, each in enumerate(self._conditions) if each["type"] == type_]
         old = self._conditions[places[0]] if places else {}
-        kept = old.get("status") == status and "lastTransitionTime" in old
         new = {
             "type": type_,
             "status": status,
-            "lastTransitionTime": old["lastTransitionTime"] if kept else format_time(self.now),
+            "lastTransitionTime": transition_time(old, status, self.now),
             "reason": why.reason,
             "message": why.message,
         }

@@ -19,9 +19,7 @@ Source: kubernetes `pkg/controller/namespace/deletion`.
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from msgspec.structs import replace
-
-from wherry.api.conditions import condition, find, to_json, without
+from wherry.api.conditions import find, to_json, transition_time, without
 from wherry.api.kinds import EVENT, NAMESPACE, POD, Kind
 from wherry.api.objects import Condition, Meta
 from wherry.control.framework import (
@@ -128,12 +126,12 @@ def _conditions(
     wrong = _wrong(remaining, failure)
     conditions = list(old)
     for type_, fine in _FINE.items():
-        status, said = ("True", wrong[type_]) if type_ in wrong else ("False", fine)
-        new = condition(type_, status, *said, now)
-        before = find(conditions, type_)
-        if before is not None and before.status == status:
-            new = replace(new, last_transition_time=before.last_transition_time)
-        conditions = [*without(conditions, type_), replace(new, last_update_time=None)]
+        status, (reason, message) = ("True", wrong[type_]) if type_ in wrong else ("False", fine)
+        since = transition_time(find(conditions, type_), status, now)
+        new = Condition(
+            type=type_, status=status, reason=reason, message=message, last_transition_time=since
+        )
+        conditions = [*without(conditions, type_), new]
     return conditions
 
 

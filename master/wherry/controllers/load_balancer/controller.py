@@ -202,8 +202,7 @@ def _publish(service: Service, decision: Decision, now: float) -> Iterator[Actio
     if same and listed == [ports] * len(decision.addresses):
         return
     new = conditions.to_json(conditions.condition(CONDITION, status, decision.reason, message, now))
-    if old.status == status and old.last_transition_time:
-        new["lastTransitionTime"] = old.last_transition_time
+    new["lastTransitionTime"] = conditions.transition_time(old, status, now)
     written = null_free(msgspec.to_builtins(ports))
     ingress = [{"ip": each, "ipMode": "VIP", "ports": written} for each in decision.addresses]
     yield _patch(service, [new], {"loadBalancer": {"ingress": ingress or None}})

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from wherry.api.conditions import find
+from wherry.api.conditions import find, transition_time
 from wherry.api.errors import NotFoundError
 from wherry.api.kinds import (
     DEPLOYMENT,
@@ -24,7 +24,7 @@ from wherry.api.kinds import (
     STATEFUL_SET,
 )
 from wherry.api.objects import Condition, OwnerReference, Pod
-from wherry.api.times import format_time, parse_time
+from wherry.api.times import parse_time
 from wherry.control.framework import (
     NAMESPACE_INDEX,
     Action,
@@ -216,13 +216,12 @@ def _condition(
 ) -> Condition:
     status = "True" if allowed else "False"
     old = find(budget.status.conditions, ALLOWED)
-    stays = old is not None and old.status == status and old.last_transition_time
     return Condition(
         type=ALLOWED,
         status=status,
         reason=reason,
         message=message,
-        last_transition_time=stays or format_time(now),
+        last_transition_time=transition_time(old, status, now),
         observed_generation=budget.metadata.generation,
     )
 

@@ -6,10 +6,10 @@ from typing import Any
 import msgspec
 import orjson
 
+from wherry.api.conditions import find, transition_time, without
 from wherry.api.errors import ConflictError
 from wherry.api.kinds import NODE, POD
 from wherry.api.objects import Condition
-from wherry.api.times import format_time
 from wherry.client.api import Api
 from wherry.scheduler.cache.node_info import PodInfo
 from wherry.scheduler.views import Pod
@@ -102,14 +102,11 @@ async def evict(api: Api, victim: PodInfo, scheduler_name: str, now: float) -> N
 
 def _with(new: Condition, conditions: Sequence[Condition], now: float) -> list[Any] | None:
     """Return the conditions with the new one, as JSON; None if it is there already."""
-    old = next((c for c in conditions if c.type == new.type), None)
+    old = find(conditions, new.type)
     if old is not None and (old.status, old.message) == (new.status, new.message):
         return None
-    same = old is not None and old.status == new.status
-    since = old.last_transition_time if old is not None and same else format_time(now)
-    dated = msgspec.structs.replace(new, last_transition_time=since)
-    kept = [condition for condition in conditions if condition.type != new.type]
-    return [_to_json(condition) for condition in (*kept, dated)]
+    dated = msgspec.structs.replace(new, last_transition_time=transition_time(old, new.status, now))
+    return [_to_json(condition) for condition in (*without(conditions, new.type), dated)]
 
 
 def _to_json(condition: Condition) -> dict[str, Any]:

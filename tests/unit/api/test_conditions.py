@@ -1,0 +1,30 @@
+"""The date of a condition."""
+
+import pytest
+
+from wherry.api.conditions import find_json, transition_time
+from wherry.api.objects import Condition
+
+THEN, NOW = "1970-01-01T00:00:01Z", "1970-01-01T00:01:00Z"
+
+
+@pytest.mark.parametrize(
+    ("old", "date"),
+    [
+        (None, NOW),
+        ({}, NOW),
+        ({"status": "True"}, NOW),
+        ({"status": "False", "lastTransitionTime": THEN}, NOW),
+        ({"status": "True", "lastTransitionTime": THEN}, THEN),
+        (Condition(status="True"), NOW),
+        (Condition(status="Unknown", last_transition_time=THEN), NOW),
+        (Condition(status="True", last_transition_time=THEN), THEN),
+    ],
+)
+def test_the_date_is_kept_while_the_status_is_the_same(old, date):
+    assert transition_time(old, "True", 60) == date
+
+
+def test_a_condition_is_found_by_its_type():
+    conditions = [{"type": "Ready", "status": "True"}]
+    assert (find_json(conditions, "Ready"), find_json(conditions, "Other")) == (conditions[0], {})
