@@ -17,6 +17,7 @@ import click
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
 from wherry.api.families import DNS_OFFSET, parse_ranges
+from wherry.api.memory import keep_freed
 from wherry.api.text import read_text
 from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER, TokenConfig
 from wherry.apiserver.admission.config import AdmissionFlags
@@ -37,7 +38,6 @@ from wherry.kinds.pod_network import network_config
 from wherry.pki.tls import TlsFiles
 from wherry.process.command import process_command
 from wherry.process.flags import FILE, PORT, Flag, with_flags
-from wherry.process.memory import keep_freed
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.supervisor import Child, Supervisor
 

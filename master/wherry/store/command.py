@@ -11,10 +11,10 @@ import click
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
+from wherry.api.memory import give_back
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
-from wherry.process.memory import give_back
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.store.backup.flags import SnapshotFlags
 from wherry.store.backup.saver import ScheduledSnapshots

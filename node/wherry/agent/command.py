@@ -27,11 +27,11 @@ from wherry.agent.shutdown.graceful import ShutdownFlags
 from wherry.agent.side_task import keep_running
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.api.errors import ConfigError
+from wherry.api.memory import collect_regularly
 from wherry.pki.tls import TlsFiles, server_context
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import PORT, Flag, with_flags
-from wherry.process.memory import collect_regularly
 from wherry.process.reload import CertificateReload
 from wherry.process.run import ProcessOptions, Runtime, run
 

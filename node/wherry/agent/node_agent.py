@@ -47,13 +47,13 @@ from wherry.agent.tokens import TokenSource
 from wherry.agent.views import Pod
 from wherry.api.clock import Clock
 from wherry.api.kinds import NODE, POD, SERVICE
+from wherry.api.memory import Turnover
 from wherry.api.objects import Node, Service
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.client.informer import Informer
 from wherry.host.resolver import ResolvConf
 from wherry.process.health import Health
-from wherry.process.memory import Turnover
 
 _STATUS_GATHER_S: Final = 0.0001
 """A status waits one turn of the event loop, unless its pod is starting."""

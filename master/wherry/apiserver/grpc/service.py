@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, StatusError
+from wherry.api.memory import Turnover
 from wherry.apiserver.access.gate import Gate, authorize
 from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.aggregation.adapters import ADAPTER, list_metric
@@ -45,7 +46,6 @@ from wherry.client.grpc_batching import MOST_WRITES
 from wherry.client.grpc_failure import STATUS_KEY
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.schema import normalize
-from wherry.process.memory import Turnover
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterServicer
 
