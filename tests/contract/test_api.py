@@ -1,5 +1,6 @@
-"""One suite for every `Api`: what clients rely on holds for the registry and for the fake.
+"""One suite for every `Api`: the registry, the REST client, the gRPC client and the fake.
 
+The two clients call a whole API server on loopback.
 `LocalApi` is the real registry without a wire. `FakeApi` (`wherry.client.fake`) promises
 less; what it says it does not do is listed in `NOT_IN_FAKE`, and everything else must
 hold for both, or unit tests of controllers prove nothing.
@@ -7,13 +8,16 @@ hold for both, or unit tests of controllers prove nothing.
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
 from typing import Any
 
 import orjson
 import pytest
 
 from support import virtual_loop
-from support.apiserver import registry_world
+from support.apiserver import grpc_listener, registry_world
+from support.apiserver.world import Running, running_apiserver
+from support.pki.certificates import TestPki
 from wherry.api import kinds
 from wherry.api.errors import (
     AlreadyExistsError,
@@ -23,8 +27,11 @@ from wherry.api.errors import (
     InvalidError,
     NotFoundError,
 )
+from wherry.apiserver.registry.config import RegistryConfig
 from wherry.client.api import Api, EventType, PatchType, WatchEvent
 from wherry.client.fake import FakeApi
+from wherry.client.rest import RestApi
+from wherry.process.clock import SystemClock
 
 Test = Callable[[Api], Awaitable[None]]
 POD = {"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}}
@@ -41,9 +48,38 @@ NOT_IN_FAKE = {
 }
 
 
-@pytest.fixture(params=["registry", "fake"])
+class FixedDate(SystemClock):
+    def now(self) -> float:
+        return virtual_loop.EPOCH_S
+
+
+def connect(client: str, up: Running) -> AbstractAsyncContextManager[Api]:
+    if client == "rest":
+        return RestApi(up.client_config)
+    return grpc_listener.client(up.pki, [up.grpc_address])
+
+
+CLIENTS = ("rest", "grpc")
+
+
+@pytest.fixture(
+    params=["registry", "fake", *(pytest.param(c, marks=pytest.mark.integration) for c in CLIENTS)]
+)
 def run(request: pytest.FixtureRequest) -> Callable[[Test], None]:
-    """Run a test coroutine on one implementation, in virtual time."""
+    """Run a test coroutine on one implementation; without sockets, in virtual time."""
+    if request.param in CLIENTS:
+        pki = TestPki(request.getfixturevalue("tmp_path"))
+        config = RegistryConfig(bookmark_s=(0.05, 0.1))
+
+        async def on_server(test: Test) -> None:
+            async with (
+                running_apiserver(pki, clock=FixedDate(), registry_config=config) as up,
+                connect(request.param, up) as api,
+            ):
+                await create(api, kinds.NAMESPACE, {"metadata": {"name": "default"}}, "")
+                await test(api)
+
+        return lambda test: grpc_listener.in_loop(lambda: on_server(test))
     if request.param == "registry":
 
         def on_registry(test: Test) -> None:
@@ -151,6 +187,7 @@ def test_revisions_grow_and_a_list_names_one(run: Callable[[Test], None]) -> Non
         assert revision(two) > revision(one)
         page = await api.list(kinds.CONFIG_MAP)
         assert page.revision >= revision(two)
+        assert [orjson.loads(raw) for raw in page.items] == [one, two]
 
     run(test)
 
@@ -368,9 +405,9 @@ def test_a_watch_sees_what_happens_while_it_waits(run: Callable[[Test], None]) -
         since = (await api.list(kinds.CONFIG_MAP)).revision
         async with asyncio.TaskGroup() as tasks:
             waiting = tasks.create_task(collect(api, since, 2))
-            await asyncio.sleep(1)
+            await asyncio.sleep(0.05)
             await config_map(api, "a")
-            await asyncio.sleep(1)
+            await asyncio.sleep(0.05)
             await config_map(api, "b")
         assert shown(waiting.result()) == [("ADDED", "a"), ("ADDED", "b")]
 

@@ -19,6 +19,8 @@ from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
+from wherry.client.credentials import StaticCredentials
+from wherry.client.kubeconfig import ClientConfig
 from wherry.http import Limits
 from wherry.pki.tls import TlsFiles
 from wherry.process.clock import SystemClock
@@ -39,6 +41,12 @@ class Running:
     @property
     def url(self) -> str:
         return f"https://127.0.0.1:{self.server.http.port}"
+
+    @property
+    def client_config(self) -> ClientConfig:
+        """The administrator's, for `RestApi`."""
+        admin = StaticCredentials(certificate=self.admin.cert, key=self.admin.key)
+        return ClientConfig(self.url, self.admin.ca, admin)
 
     @property
     def grpc_address(self) -> str:

@@ -1,0 +1,291 @@
+"""Finds the API server and the credentials for `RestApi`: in kubeconfig files, or in a pod.
+
+`load` follows kubectl (client-go's `clientcmd`):
+
+1. The files are the one that the caller names, or those in $KUBECONFIG, or ~/.kube/config. A file
+   of the last two that does not exist is skipped.
+2. The first file that sets `current-context` decides it. Of clusters, users and contexts with one
+   name, the first is taken whole.
+3. A relative path is relative to the file that has the entry.
+4. Without a context, a process in a pod uses its ServiceAccount.
+5. Credentials are sent over HTTPS only. An exec plugin runs only for a user without other ones.
+
+Where kubectl refuses a contradiction, `load` chooses: `NAME-data` wins over the file `NAME`, a
+token over a password, and `insecure-skip-tls-verify` over an authority.
+"""
+
+import base64
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote
+
+from wherry.api import yaml_text
+from wherry.api.errors import ConfigError, UnreadableError
+from wherry.api.text import read_text
+from wherry.client.credentials import (
+    EXEC_VERSIONS,
+    Credentials,
+    ExecPlugin,
+    Pem,
+    StaticCredentials,
+    read_pem,
+)
+
+SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+_SECTIONS: Final = {"clusters": "cluster", "users": "user", "contexts": "context"}
+_EXEC_EXTENSION: Final = "client.authentication.k8s.io/exec"
+
+
+@dataclass(frozen=True, slots=True)
+class ClientConfig:
+    """An API server, and the user as whom a client calls it (client-go's `rest.Config`)."""
+
+    server: str
+    """`https://HOST[:PORT][/PREFIX]`, or the same with `http`."""
+    ca: Pem = b""
+    """The authorities that the server's certificate must come from; default: the system's."""
+    credentials: Credentials = field(default_factory=StaticCredentials)
+    namespace: str = "default"
+    """The namespace of the context or the pod. `RestApi` does not apply it: callers do."""
+    server_name: str = ""
+    """The name that the server's certificate must have, if that is not HOST."""
+    insecure: bool = False
+    """Whether any certificate is accepted."""
+    headers: Sequence[tuple[str, str]] = ()
+    """Headers of every request, such as `Impersonate-User`."""
+
+
+def user_files(environment: Mapping[str, str], home: Path) -> list[Path]:
+    """Return the files that kubectl reads."""
+    listed = environment.get("KUBECONFIG", "").split(os.pathsep)
+    return [Path(name).absolute() for name in listed if name] or [home / ".kube" / "config"]
+
+
+def load(
+    path: Path | str | None = None,
+    context: str = "",
+    *,
+    environment: Mapping[str, str] = os.environ,
+    account: Path = SERVICE_ACCOUNT,
+) -> ClientConfig:
+    """Return the configuration that `kubectl --kubeconfig PATH --context CONTEXT` would use.
+
+    Raises:
+        ConfigError: a file cannot be read, there is no such context, or it cannot be used.
+    """
+    home = Path(environment.get("HOME") or Path.home())
+    paths = [Path(path)] if path else user_files(environment, home)
+    files = [_read(each) for each in paths if path or os.path.exists(each)]  # noqa: PTH110  # never raises
+    name = context or next(filter(None, (file.text("current-context") for file in files)), "")
+    if not name and not path and _service(environment) and (account / "token").is_file():
+        return in_pod(environment, account)
+    if not name:
+        raise ConfigError(
+            f"no current context in {' '.join(map(str, paths))}: name the cluster's kubeconfig by "
+            "--kubeconfig or $KUBECONFIG"
+        )
+    chosen = _find(files, "contexts", name)
+    if chosen is None:
+        raise ConfigError(f"no context exists with the name {name!r}")
+    cluster = _find(files, "clusters", chosen.text("cluster"))
+    user = _find(files, "users", chosen.text("user")) or _Entry(chosen.file, {})
+    if cluster is None or not cluster.text("server"):
+        raise ConfigError(f"context {name!r} names no cluster with a server")
+    for entry, key in ((cluster, "proxy-url"), (user, "auth-provider")):
+        if entry.values.get(key):
+            raise ConfigError(
+                f"context {name!r} has {key}, which wherry does not support: run 'kubectl proxy', "
+                "and use a kubeconfig with its address"
+            )
+    server = _server(cluster, user)
+    secure = server.lower().startswith("https:")
+    return ClientConfig(
+        server,
+        ca=cluster.pem("certificate-authority"),
+        credentials=_credentials(user, cluster, environment) if secure else StaticCredentials(),
+        namespace=chosen.text("namespace") or "default",
+        server_name=cluster.text("tls-server-name"),
+        insecure=cluster.flag("insecure-skip-tls-verify"),
+        headers=_impersonation(user),
+    )
+
+
+def in_pod(
+    environment: Mapping[str, str] = os.environ, account: Path = SERVICE_ACCOUNT
+) -> ClientConfig:
+    """Return the configuration of a pod; `account` has `ca.crt`, `token` and `namespace`.
+
+    Raises:
+        ConfigError: the process is in no pod.
+    """
+    server = _service(environment)
+    if not server:
+        raise ConfigError(
+            "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT are not set: this command runs "
+            "in a pod"
+        )
+    file = account / "namespace"
+    namespace = environment.get("POD_NAMESPACE") or (read_text(file) if file.exists() else "")
+    credentials = StaticCredentials(token_file=account / "token")
+    return ClientConfig(server, account / "ca.crt", credentials, namespace.strip() or "default")
+
+
+def _service(environment: Mapping[str, str]) -> str:
+    """Return the URL of the Service `kubernetes`; "" outside a pod."""
+    host = environment.get("KUBERNETES_SERVICE_HOST", "")
+    port = environment.get("KUBERNETES_SERVICE_PORT", "")
+    if not host or not port.isdecimal():
+        return ""
+    return f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
+
+
+@dataclass(frozen=True, slots=True)
+class _Entry:
+    """A mapping in a kubeconfig. Its methods raise `ConfigError` for a value of the wrong type."""
+
+    file: Path
+    values: Mapping[str, Any]
+
+    def error(self, problem: str) -> ConfigError:
+        return ConfigError(f"cannot read {self.file}: {problem}")
+
+    def text(self, key: str) -> str:
+        return self._scalar(key, self.values.get(key))
+
+    def texts(self, key: str) -> list[str]:
+        values = self.values.get(key) or []
+        if not isinstance(values, list):
+            raise self.error(f"{key} is no list")
+        return [self._scalar(f"an item of {key}", value) for value in values]
+
+    def flag(self, key: str) -> bool:
+        value = yaml_text.guess(self.text(key))
+        if not isinstance(value, bool | None):
+            raise self.error(f"{key} is neither true nor false")
+        return bool(value)
+
+    def path(self, key: str) -> Path | None:
+        return self.file.absolute().parent / self.text(key) if self.text(key) else None
+
+    def pem(self, key: str) -> Pem:
+        try:
+            data = base64.b64decode("".join(self.text(f"{key}-data").split()), validate=True)
+        except ValueError as error:
+            raise ConfigError(f"{key}-data in the kubeconfig is no base64: {error}") from error
+        return data or self.path(key) or b""
+
+    def entry(self, key: str) -> "_Entry":
+        values = self.values.get(key) or {}
+        if not isinstance(values, dict):
+            raise self.error(f"{key} is no mapping")
+        return _Entry(self.file, values)
+
+    def entries(self, key: str) -> list["_Entry"]:
+        values = self.values.get(key) or []
+        if not isinstance(values, list) or not all(isinstance(each, dict) for each in values):
+            raise self.error(f"{key} is no list of mappings")
+        return [_Entry(self.file, each) for each in values]
+
+    def _scalar(self, key: str, value: Any) -> str:
+        if isinstance(value, list | dict):
+            raise self.error(f"{key} is no string")
+        return "" if value is None else yaml_text.spell(value)
+
+
+def _read(path: Path) -> _Entry:
+    try:
+        documents = yaml_text.decode_all(read_text(path), as_written=True)
+    except UnreadableError as error:
+        raise ConfigError(f"cannot read {path}: {str(error).removeprefix('yaml: ')}") from error
+    root = documents[0].value if documents else None
+    if not isinstance(root, dict | None):
+        raise ConfigError(
+            f"cannot read {path}: expected a mapping with clusters, users and contexts"
+        )
+    return _Entry(path, root or {})
+
+
+def _find(files: Sequence[_Entry], section: str, name: str) -> _Entry | None:
+    """Return the first cluster, user or context of this name."""
+    named = (each for file in files for each in file.entries(section) if each.text("name") == name)
+    return next((each.entry(_SECTIONS[section]) for each in named), None)
+
+
+def _server(cluster: _Entry, user: _Entry) -> str:
+    """Return the server's URL. A bare HOST:PORT is HTTPS if the entries say anything about TLS."""
+    server = cluster.text("server")
+    if "://" in server:
+        return server
+    tls = cluster.pem("certificate-authority") or user.pem("client-certificate")
+    return f"{'https' if tls or cluster.flag('insecure-skip-tls-verify') else 'http'}://{server}"
+
+
+def _credentials(user: _Entry, cluster: _Entry, environment: Mapping[str, str]) -> Credentials:
+    certificate = user.pem("client-certificate")
+    static = StaticCredentials(
+        token=user.text("token"),
+        token_file=user.path("tokenFile"),
+        username=user.text("username"),
+        password=user.text("password"),
+        certificate=certificate,
+        key=user.pem("client-key") if certificate else b"",
+    )
+    if certificate and not static.key:
+        raise user.error("a user with a client-certificate needs client-key or client-key-data")
+    plugin = user.entry("exec")
+    if not plugin.values or static.token or static.token_file or static.username or certificate:
+        return static
+    return _plugin(plugin, cluster, environment)
+
+
+def _plugin(plugin: _Entry, cluster: _Entry, environment: Mapping[str, str]) -> ExecPlugin:
+    command, version = plugin.text("command"), plugin.text("apiVersion")
+    mode = plugin.text("interactiveMode") or ("IfAvailable" if version.endswith("beta1") else "")
+    added = {each.text("name"): each.text("value") for each in plugin.entries("env")}
+    if not command:
+        raise plugin.error("exec needs a command")
+    if version not in EXEC_VERSIONS:
+        raise plugin.error(f"exec needs the apiVersion {' or '.join(EXEC_VERSIONS)}")
+    if mode not in ("Never", "IfAvailable", "Always"):
+        raise plugin.error("exec needs the interactiveMode Never, IfAvailable or Always")
+    if "" in added:
+        raise plugin.error("each env of exec needs a name")
+    return ExecPlugin(
+        command=[str(plugin.path("command")) if "/" in command else command, *plugin.texts("args")],
+        api_version=version,
+        environment={**environment, **added},
+        interactive_mode=mode,
+        install_hint=plugin.text("installHint"),
+        cluster=_cluster_info(cluster) if plugin.flag("provideClusterInfo") else None,
+    )
+
+
+def _cluster_info(cluster: _Entry) -> dict[str, Any]:
+    """Return the cluster as an exec plugin gets it in KUBERNETES_EXEC_INFO."""
+    ca = read_pem(cluster.pem("certificate-authority"))
+    extensions = {
+        each.text("name"): each.values.get("extension") for each in cluster.entries("extensions")
+    }
+    info = {
+        "server": cluster.text("server"),
+        "tls-server-name": cluster.text("tls-server-name"),
+        "insecure-skip-tls-verify": cluster.flag("insecure-skip-tls-verify"),
+        "certificate-authority-data": base64.b64encode(ca).decode(),
+        "disable-compression": cluster.flag("disable-compression"),
+        "config": extensions.get(_EXEC_EXTENSION),
+    }
+    return {key: value for key, value in info.items() if value}
+
+
+def _impersonation(user: _Entry) -> list[tuple[str, str]]:
+    extra = user.entry("as-user-extra")
+    headers = [("Impersonate-Uid", user.text("as-uid"))] if user.text("as-uid") else []
+    headers += [("Impersonate-Group", group) for group in user.texts("as-groups")]
+    for key in extra.values:
+        headers += [(f"Impersonate-Extra-{quote(key, safe='')}", each) for each in extra.texts(key)]
+    if headers and not user.text("as"):
+        raise user.error("as-uid, as-groups and as-user-extra need a user to impersonate (as)")
+    return [("Impersonate-User", user.text("as")), *headers] if user.text("as") else []

@@ -1,0 +1,361 @@
+"""`Api` over REST, for commands and for processes in pods; it works with any Kubernetes cluster.
+
+    async with RestApi(kubeconfig.load()) as api:
+        pods = await api.list(POD, api.config.namespace)
+
+Errors are those of the gRPC client: a `StatusError` for a refusal, and `UnavailableError` if the
+server cannot be reached, does not answer in time, or answers 503. The client knows one address and
+does not fail over: in a pod, the Service `kubernetes` chooses a master for each connection.
+Credentials that cannot be had are a `ConfigError` at first, and `UnavailableError` once they have
+worked.
+
+`request` and `stream` reach every other path: discovery, logs, proxies, upgrades.
+"""
+
+import ssl
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager, contextmanager
+from typing import Any, Final, Self
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from wherry.api.errors import (
+    BadRequestError,
+    ExpiredError,
+    InternalError,
+    ServiceUnavailableError,
+    StatusError,
+    UnavailableError,
+    error_from_status,
+)
+from wherry.api.kinds import Kind
+from wherry.client.api import EventType, ObjectList, PatchType, WatchEvent
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest_transport import Response, Transport
+
+PAGE_SIZE: Final = 500
+"""Objects in each request of a list without a limit, as with kubectl."""
+_JSON: Final = "application/json"
+_REFUSAL_BYTES: Final = 4 << 20
+
+
+class _Metadata(msgspec.Struct):
+    revision: str = msgspec.field(default="", name="resourceVersion")
+    continue_token: str = msgspec.field(default="", name="continue")
+
+
+class _Object(msgspec.Struct):
+    kind: str = ""
+    metadata: _Metadata = msgspec.field(default_factory=_Metadata)
+
+
+class _List(_Object):
+    items: list[msgspec.Raw] | None = None
+
+
+class _Event(msgspec.Struct):
+    type: str
+    object: msgspec.Raw
+
+
+class RestApi:
+    """`wherry.client.api.Api` over REST; see the module.
+
+    Args:
+        config: The server and the credentials, from `wherry.client.kubeconfig`.
+        user_agent: The API server's name for this client, and its field manager.
+        timeout_s: How long the server may take to begin a response, and to end one that is no stream.
+        connect_s: How long a new connection may take, with its TLS handshake.
+        least_tls: The oldest version of TLS that is accepted.
+
+    Raises:
+        ConfigError: the server's URL cannot be read.
+    """
+
+    def __init__(
+        self,
+        config: ClientConfig,
+        *,
+        user_agent: str = "wherry",
+        timeout_s: float = 30.0,
+        connect_s: float = 5.0,
+        least_tls: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2,
+    ) -> None:
+        self.config = config
+        self.date = ""
+        """The Date header of the last response that had one."""
+        self._user_agent = user_agent
+        self._transport = Transport(
+            config, timeout_s=timeout_s, connect_s=connect_s, least_tls=least_tls
+        )
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close the connections; one that is in use is closed when its request ends."""
+        await self._transport.close()
+
+    @property
+    def local_address(self) -> str:
+        """Return this machine's IP address on the last connection; "" before the first."""
+        return self._transport.local_address
+
+    # Any path
+
+    async def request(
+        self,
+        method: str,
+        path: str,
+        body: bytes = b"",
+        *,
+        headers: Mapping[str, str] | None = None,
+        most_bytes: int | None = None,
+    ) -> bytes:
+        """Return the body of the response; `path` may have a query, and JSON is the default type.
+
+        Raises:
+            StatusError: the status is 300 or more. Here 503 is one, too.
+            UnavailableError: no whole response, or one of more than `most_bytes`.
+        """
+        responding = self.stream(method, path, body, headers=headers)
+        async with responding as response, self._transport.deadline():
+            return b"" if method == "HEAD" else await response.read(most_bytes)
+
+    @asynccontextmanager
+    async def stream(
+        self,
+        method: str,
+        path: str,
+        body: bytes = b"",
+        *,
+        headers: Mapping[str, str] | None = None,
+        check: bool = True,
+    ) -> AsyncIterator[Response]:
+        """Yield the response as soon as its headers are there; its body has no deadline.
+
+        The errors are those of `request`. Without `check` a refusal is yielded like any response.
+        """
+        sent = {"User-Agent": self._user_agent, "Accept": _JSON}
+        sent |= {"Content-Type": _JSON} if body else {}
+        sent |= {name.title(): value for name, value in (headers or {}).items()}
+        async with self._transport.open(method, path, tuple(sent.items()), body) as response:
+            self.date = response.header("Date") or self.date
+            if check and response.status >= 300:
+                async with self._transport.deadline():
+                    text = b"" if method == "HEAD" else await response.read(_REFUSAL_BYTES)
+                raise _refusal(response, text)
+            yield response
+
+    # Api
+
+    async def get(
+        self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""
+    ) -> bytes:
+        """Return the object, read linearizably."""
+        return await self._call("GET", _object(kind, namespace, name, subresource))
+
+    async def list(
+        self,
+        kind: Kind,
+        namespace: str = "",
+        *,
+        labels: str = "",
+        fields: str = "",
+        limit: int = 0,
+        continue_token: str = "",
+        cached: bool = False,
+    ) -> ObjectList:
+        """Return a page of objects; without a limit all, which arrive in pages of `PAGE_SIZE`."""
+
+        async def page(size: int, token: str) -> ObjectList:
+            query = {"labelSelector": labels, "fieldSelector": fields, "limit": size}
+            query |= {"continue": token, "resourceVersion": "0" if cached and not token else ""}
+            with self._failures():
+                raw = await self.request("GET", _collection(kind, namespace, query))
+                found = msgspec.json.decode(raw, type=_List)
+                items = [_with_kind(kind, item) for item in found.items or ()]
+                return ObjectList(items, _revision(found), found.metadata.continue_token)
+
+        first = last = await page(limit if limit > 0 else PAGE_SIZE, continue_token)
+        items = [*first.items]
+        while limit <= 0 and last.continue_token:
+            try:
+                last = await page(PAGE_SIZE, last.continue_token)
+            except ExpiredError:  # compacted between two pages: client-go's pager does the same
+                if continue_token:
+                    raise
+                return await page(0, "")
+            items += last.items
+        return ObjectList(items, first.revision, last.continue_token)
+
+    async def watch(
+        self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = "", revision: int
+    ) -> AsyncIterator[Sequence[WatchEvent]]:
+        """Yield changes after `revision`; ends when the server ends the watch."""
+        query = {"labelSelector": labels, "fieldSelector": fields, "resourceVersion": revision}
+        path = _collection(kind, namespace, query | {"watch": 1, "allowWatchBookmarks": "true"})
+        with self._failures():
+            async with self.stream("GET", path) as response, aclosing(response.pieces()) as pieces:
+                unread = bytearray()
+                async for piece in pieces:
+                    unread += piece
+                    if b"\n" not in piece:
+                        continue
+                    *lines, unread = unread.split(b"\n")
+                    events, failure = _events(lines)
+                    if events:
+                        yield events
+                    if failure:
+                        raise failure
+
+    async def create(
+        self, kind: Kind, body: bytes, namespace: str = "", *, name: str = "", subresource: str = ""
+    ) -> bytes:
+        """Create and return the object as stored."""
+        if subresource:
+            return await self._call("POST", _object(kind, namespace, name, subresource), body)
+        return await self._call("POST", _collection(kind, namespace, {}), body)
+
+    async def update(
+        self, kind: Kind, name: str, body: bytes, namespace: str = "", *, subresource: str = ""
+    ) -> bytes:
+        """Replace the object."""
+        return await self._call("PUT", _object(kind, namespace, name, subresource), body)
+
+    async def patch(
+        self,
+        kind: Kind,
+        name: str,
+        body: bytes,
+        namespace: str = "",
+        *,
+        patch_type: PatchType = PatchType.MERGE,
+        subresource: str = "",
+    ) -> bytes:
+        """Patch and return the object."""
+        path = _object(kind, namespace, name, subresource)
+        return await self._call("PATCH", path, body, patch_type)
+
+    async def apply(
+        self, kind: Kind, name: str, body: bytes, namespace: str = "", *, manager: str
+    ) -> bytes:
+        """Apply an object, server-side."""
+        query = urlencode({"fieldManager": manager, "fieldValidation": "Strict", "force": "true"})
+        path = f"{_object(kind, namespace, name)}?{query}"
+        return await self._call("PATCH", path, body, PatchType.APPLY)
+
+    async def delete(
+        self,
+        kind: Kind,
+        name: str,
+        namespace: str = "",
+        *,
+        uid: str = "",
+        revision: str = "",
+        grace_s: int | None = None,
+        propagation: str = "",
+    ) -> bytes:
+        """Delete; returns the object, or for most kinds a Status if the object is gone at once."""
+        options = {
+            "preconditions": {"uid": uid or None, "resourceVersion": revision or None},
+            "gracePeriodSeconds": grace_s,
+            "propagationPolicy": propagation or None,
+        }
+        path = _object(kind, namespace, name)
+        return await self._call("DELETE", path, msgspec.json.encode(options))
+
+    async def delete_collection(
+        self,
+        kind: Kind,
+        namespace: str = "",
+        *,
+        limit: int = 0,
+        continue_token: str = "",
+        propagation: str = "",
+    ) -> str:
+        """Delete a page of a collection; return the token of the next one."""
+        query = {"limit": limit, "continue": continue_token, "propagationPolicy": propagation}
+        with self._failures():
+            raw = await self.request("DELETE", _collection(kind, namespace, query))
+            return msgspec.json.decode(raw, type=_Object).metadata.continue_token
+
+    async def _call(self, method: str, path: str, body: bytes = b"", media: str = _JSON) -> bytes:
+        with self._failures():
+            headers = {"Content-Type": media} if body else None
+            return await self.request(method, path, body, headers=headers)
+
+    @contextmanager
+    def _failures(self) -> Iterator[None]:
+        """Raise `UnavailableError` for a 503, and for a response that is not the API's JSON."""
+        try:
+            yield
+        except ServiceUnavailableError as error:
+            raise UnavailableError(f"{self.config.server}: {error}") from error
+        except (msgspec.DecodeError, ValueError) as error:
+            raise UnavailableError(
+                f"{self.config.server}: cannot read the response: {error}"
+            ) from error
+
+
+def _collection(kind: Kind, namespace: str, query: Mapping[str, object]) -> str:
+    given = urlencode({name: value for name, value in query.items() if value})
+    return kind.path(_segment(namespace)) + (f"?{given}" if given else "")
+
+
+def _object(kind: Kind, namespace: str, name: str, subresource: str = "") -> str:
+    if not name:  # the path would be the collection's, and a DELETE would empty it
+        raise BadRequestError("resource name may not be empty")
+    return kind.path(_segment(namespace), _segment(name), subresource)
+
+
+def _segment(name: str) -> str:
+    if name in (".", "..") or "/" in name:
+        raise BadRequestError(f"invalid name {name!r}: may not be '.' or '..', or contain '/'")
+    return quote(name, safe="")
+
+
+def _revision(obj: _Object) -> int:
+    """Return the resourceVersion; 0 for the lists of aggregated APIs that have none."""
+    return int(obj.metadata.revision or 0)
+
+
+def _with_kind(kind: Kind, item: msgspec.Raw) -> bytes:
+    """Return an item of a list with `apiVersion` and `kind`, which REST omits for built-in kinds."""
+    if msgspec.json.decode(item, type=_Object).kind:
+        return bytes(item)
+    head = msgspec.json.encode({"kind": kind.kind, "apiVersion": kind.api_version})
+    fields = bytes(item)[1:].lstrip()
+    return head[:-1] + (b"" if fields == b"}" else b",") + fields
+
+
+def _events(lines: Sequence[bytearray]) -> tuple[list[WatchEvent], StatusError | None]:
+    """Return the events in lines of a watch up to the first ERROR, and that error."""
+    events: list[WatchEvent] = []
+    for line in filter(bytearray.strip, lines):
+        event = msgspec.json.decode(line, type=_Event)
+        if event.type == "ERROR":
+            return events, error_from_status(msgspec.json.decode(event.object, type=dict[str, Any]))
+        revision = _revision(msgspec.json.decode(event.object, type=_Object))
+        events.append(WatchEvent(EventType(event.type), bytes(event.object), revision))
+    return events, None
+
+
+def _refusal(response: Response, body: bytes) -> StatusError:
+    """Return the error for the Status in a response, or for its text if a proxy wrote it."""
+    try:
+        status = msgspec.json.decode(body)
+    except (msgspec.DecodeError, ValueError):
+        status = None
+    if not (isinstance(status, dict) and status.get("kind") == "Status"):
+        code, text = response.status, body[:200].decode(errors="replace").strip()
+        reason = InternalError.reason if code == 500 else ""
+        status = {"message": f"HTTP {code}: {text}", "code": code, "reason": reason}
+    error = error_from_status(status)
+    if not error.retry_after_s and response.header("Retry-After").isdecimal():
+        error.retry_after_s = int(response.header("Retry-After"))
+    return error

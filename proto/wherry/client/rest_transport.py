@@ -1,0 +1,281 @@
+"""The connections of the REST client: TLS, credentials, reuse, and failures as `UnavailableError`.
+
+A request is sent a second time in two cases only, and in both the server has changed nothing: a
+GET whose reused connection turns out to be closed, and a request that got 401 when there is a
+newer credential. Informers and control loops retry everything else.
+"""
+
+import asyncio
+import os
+import re
+import socket
+import ssl
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from typing import Final
+from urllib.parse import quote, urlsplit
+
+from wherry.api.errors import BadGatewayError, ConfigError, UnavailableError
+from wherry.client.credentials import Credential, read_pem
+from wherry.client.kubeconfig import ClientConfig
+from wherry.http.client import HEAD_BYTES, Answer, Connection, exchange
+
+Headers = Sequence[tuple[str, str]]
+_MOST_IDLE: Final = 25
+_KEEPALIVE: Final = {"TCP_KEEPIDLE": 5, "TCP_KEEPINTVL": 2, "TCP_USER_TIMEOUT": 10_000}
+"""A watch notices within ten seconds that its master has lost power."""
+_AS_GIVEN: Final = "/?&=%:@!$'()*+,;[]"
+_HEADER_NAME: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
+_CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----")
+
+
+class UntrustedError(UnavailableError):
+    """The server's certificate was refused; `code` and `reason` are OpenSSL's."""
+
+    def __init__(self, server: str, error: ssl.SSLCertVerificationError) -> None:
+        self.code, self.reason = error.verify_code, error.verify_message
+        super().__init__(
+            f"{server} shows a certificate that the kubeconfig does not trust: {self.reason}"
+        )
+
+
+class NoAnswerError(UnavailableError):
+    """The server accepted the connection, and did not answer in time."""
+
+
+class Response:
+    """A response whose body is still to be read; reading raises `UnavailableError` if it breaks off.
+
+    After an upgrade (status 101) `connection` is the raw connection.
+    """
+
+    def __init__(self, answer: Answer, server: str) -> None:
+        self.status, self.headers = answer.status, answer.headers
+        self.connection = answer.connection
+        self._answer = answer
+        self._server = server
+
+    def header(self, name: str) -> str:
+        """Return the value of a header, "" if the response has none."""
+        return next((value for key, value in self.headers if key.lower() == name.lower()), "")
+
+    async def read(self, most_bytes: int | None = None) -> bytes:
+        """Return the whole body."""
+        try:
+            return await self._answer.read(most_bytes)
+        except BadGatewayError as error:
+            raise UnavailableError(f"{self._server}: {error}") from error
+
+    async def pieces(self) -> AsyncGenerator[bytes, None]:
+        """Yield the body as it arrives."""
+        try:
+            async with aclosing(self._answer.body()) as pieces:
+                async for piece in pieces:
+                    yield piece
+        except BadGatewayError as error:
+            raise UnavailableError(f"{self._server}: {error}") from error
+
+
+class Transport:
+    """Sends requests to one server over HTTP/1.1; `RestApi` describes the arguments."""
+
+    def __init__(
+        self, config: ClientConfig, *, timeout_s: float, connect_s: float, least_tls: ssl.TLSVersion
+    ) -> None:
+        try:
+            url = urlsplit(config.server)
+            self._secure = url.scheme == "https"
+            self._host = (url.hostname or "").encode("idna").decode()
+            self._port = (443 if self._secure else 80) if url.port is None else url.port
+        except ValueError as error:
+            raise ConfigError(f"cannot read server {config.server!r}: {error}") from error
+        if url.scheme not in ("http", "https") or not self._host:
+            raise ConfigError(f"cannot read server {config.server!r}: expected https://HOST[:PORT]")
+        host = f"[{self._host}]" if ":" in self._host else self._host
+        self._authority = f"{host}:{url.port}" if url.port else host
+        self._prefix = url.path.rstrip("/")
+        self._config = config
+        self._timeout_s, self._connect_s, self._least_tls = timeout_s, connect_s, least_tls
+        self._tls: ssl.SSLContext | None = None
+        self._tls_of: tuple[bytes, bytes, bytes] | None = None  # authority, certificate, key
+        self._idle: list[Connection] = []
+        self._closed = False
+        self.local_address = ""
+
+    async def close(self) -> None:
+        """Close the idle connections, and each of the others when its request ends."""
+        self._closed = True
+        self._drop_idle()
+        await asyncio.sleep(0)  # the event loop closes the sockets
+
+    @asynccontextmanager
+    async def deadline(self) -> AsyncIterator[None]:
+        """Raise `NoAnswerError` if the block takes longer than a request may."""
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                yield
+        except TimeoutError as error:
+            raise NoAnswerError(
+                f"{self._config.server} does not answer within {self._timeout_s:g} s"
+            ) from error
+
+    @asynccontextmanager
+    async def open(
+        self, method: str, path: str, headers: Headers, body: bytes
+    ) -> AsyncIterator[Response]:
+        """Yield the response to a request; its connection is reused if the whole body was read."""
+        credential = await self._credential()
+        answer, tls = await self._send(method, path, headers, body, credential)
+        try:
+            if answer.status == 401 and (newer := await self._credential(credential)) != credential:
+                _drop(answer.connection)
+                answer, tls = await self._send(method, path, headers, body, newer)
+            if answer.status == 101:  # the peer of an upload may stop reading for a long time
+                _set_options(answer.connection, {"TCP_USER_TIMEOUT": 0})
+            yield Response(answer, self._config.server)
+        finally:
+            # After a 5xx, a new connection may lead to a master that still has its store.
+            reusable = answer.keep_alive and 200 <= answer.status < 500 and tls is self._tls
+            if reusable and not self._closed and len(self._idle) < _MOST_IDLE:
+                self._idle.append(answer.connection)
+            else:
+                _drop(answer.connection)
+
+    async def _credential(self, rejected: Credential | None = None) -> Credential:
+        """Return the current credential, and make the TLS context anew if a certificate changed."""
+        config = self._config
+        try:
+            credential = await config.credentials.get(rejected)
+            ca = read_pem(config.ca) if self._secure and not config.insecure else b""
+            wanted = (ca, credential.certificate, credential.key)
+            if self._secure and wanted != self._tls_of:
+                self._tls = _context(*wanted, insecure=config.insecure, least=self._least_tls)
+                self._tls_of = wanted
+                self._drop_idle()
+        except ConfigError as error:
+            if self._tls_of is None:
+                raise
+            # The configuration has worked: files are being rotated, or a login service is down.
+            raise UnavailableError(str(error)) from error
+        return credential
+
+    async def _send(
+        self, method: str, path: str, headers: Headers, body: bytes, credential: Credential
+    ) -> tuple[Answer, ssl.SSLContext | None]:
+        """Return the beginning of the answer, and the TLS context of its connection."""
+        if not _HEADER_NAME.fullmatch(method) or not path.startswith("/"):
+            raise ValueError(f"cannot send {method!r} {path!r}: expected a method and /PATH")
+        own = [("Host", self._authority), *self._config.headers]
+        own += [("Authorization", credential.authorization)] if credential.authorization else []
+        own += [("Content-Length", str(len(body)))] if body or method != "GET" else []
+        sent = [_header(name, value) for name, value in (*own, *headers)]
+        target = quote(self._prefix + path, safe=_AS_GIVEN)
+        while True:
+            tls, idle = self._tls, self._take_idle()
+            connection = idle or await self._connect(tls)
+            async with self.deadline():
+                try:
+                    return await exchange(connection, method, target, sent, body), tls
+                except UnavailableError as error:
+                    if idle is None or method != "GET":
+                        raise self._unreachable(error.__cause__ or error, str(error)) from error
+            self._drop_idle()  # their server is gone, too
+
+    def _take_idle(self) -> Connection | None:
+        while self._idle:
+            idle = self._idle.pop()
+            if not (idle.writer.is_closing() or idle.reader.at_eof() or idle.reader.exception()):
+                return idle
+            _drop(idle)
+        return None
+
+    def _drop_idle(self) -> None:
+        while self._idle:
+            _drop(self._idle.pop())
+
+    async def _connect(self, tls: ssl.SSLContext | None) -> Connection:
+        name = (self._config.server_name or self._host) if tls else None
+        try:
+            async with asyncio.timeout(self._connect_s):
+                reader, writer = await asyncio.open_connection(
+                    self._host, self._port, ssl=tls, server_hostname=name, limit=HEAD_BYTES
+                )
+        except ssl.SSLCertVerificationError as error:
+            raise UntrustedError(self._config.server, error) from error
+        except TimeoutError as error:
+            raise self._unreachable(error, "timed out") from error
+        except (OSError, UnicodeError) as error:
+            raise self._unreachable(error, str(error)) from error
+        connection = Connection(reader, writer)
+        _set_options(connection, _KEEPALIVE)
+        self.local_address = (writer.get_extra_info("sockname") or ("",))[0]
+        return connection
+
+    def _unreachable(self, error: BaseException, text: str) -> UnavailableError:
+        # asyncio's own text is "[Errno 111] Connect call failed", once for each address of a name.
+        if number := re.search(r"\[Errno (\d+)\]", text):
+            text = os.strerror(int(number[1]))
+        elif isinstance(error, OSError):
+            text = error.strerror or text
+        return UnavailableError(
+            f"cannot reach {self._config.server}: {text or type(error).__name__}"
+        )
+
+
+def _header(name: str, value: str) -> tuple[str, str]:
+    """Return a header as `exchange` takes it: the value in UTF-8, one character for each byte."""
+    if not _HEADER_NAME.fullmatch(name) or re.search(r"[\r\n\0]", value):
+        raise ConfigError(f"cannot send the header {name!r}: it has a forbidden character")
+    return name, value.encode().decode("latin-1")
+
+
+def _set_options(connection: Connection, options: dict[str, int]) -> None:
+    """Turn keep-alive probes on, and set those TCP options that this system has."""
+    if (raw := connection.writer.get_extra_info("socket")) is None:
+        return
+    with suppress(OSError):  # already closed: the next read says so
+        raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for name, value in options.items():
+            if hasattr(socket, name):
+                raw.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+
+def _drop(connection: Connection) -> None:
+    """Close without waiting for the server's part of the TLS shutdown."""
+    connection.writer.transport.abort()
+    connection.writer.close()
+
+
+def _context(
+    ca: bytes, certificate: bytes, key: bytes, *, insecure: bool, least: ssl.TLSVersion
+) -> ssl.SSLContext:
+    """Return a context that verifies as Go does: every certificate of `ca` is a trust anchor."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = least
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    try:
+        if insecure:
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        elif ca:
+            blocks = b"\n".join(_CERTIFICATE.findall(ca)) or ca
+            context.load_verify_locations(cadata=blocks.decode("ascii"))
+        else:
+            context.load_default_certs()
+        if certificate:
+            with _pipe(certificate) as first, _pipe(key) as second:
+                context.load_cert_chain(first, second, password=b"")  # never prompt
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"cannot use a certificate of the kubeconfig: {error}") from error
+    return context
+
+
+@contextmanager
+def _pipe(content: bytes) -> Iterator[str]:
+    """Yield the path of a pipe with this content: `ssl` takes a key from a path only."""
+    read_end, write_end = os.pipe()
+    with os.fdopen(read_end, "rb"):
+        with os.fdopen(write_end, "wb", buffering=0) as pipe:
+            os.set_blocking(write_end, False)
+            if pipe.write(content) != len(content):
+                raise ValueError(f"{len(content)} bytes are too many")
+        yield f"/dev/fd/{read_end}"
