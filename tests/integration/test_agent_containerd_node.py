@@ -16,7 +16,7 @@ from support.objects.agent import phase, ready
 from support.virtual_loop import until
 from wherry.agent.images.node_registries import RegistryFlags
 from wherry.api.kinds import POD, SECRET
-from wherry.explain.server import Access, Server
+from wherry.explain.rest_reader import Access, Server
 from wherry.http import HttpServer, Request, Response
 from wherry.pki.tls import server_context
 

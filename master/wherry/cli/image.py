@@ -19,7 +19,7 @@ import click
 from wherry.api.errors import ConfigError, UnavailableError, WherryError
 from wherry.api.kinds import NODE
 from wherry.cli.kubeconfig_command import read, user_files
-from wherry.explain.server import Access, Server, find_access
+from wherry.explain.rest_reader import Access, Server, find_access
 from wherry.process.clock import SystemClock
 
 AT_ONCE: Final = 4

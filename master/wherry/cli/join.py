@@ -36,6 +36,7 @@ from wherry.machine.certificates.pairs import Pairs, Write
 from wherry.machine.join.cluster_info import Server, cluster_info
 from wherry.machine.join.join_token import JoinToken, parse_token, pinned
 from wherry.machine.join.name_check import refuse_taken_name
+from wherry.machine.join.server import Objects, RestServer, parse_address
 from wherry.machine.layout import Host
 from wherry.machine.machine_file import (
     FILE_NAME,
@@ -47,7 +48,6 @@ from wherry.machine.machine_file import (
     with_flag,
 )
 from wherry.machine.ranges import Ranges
-from wherry.machine.rest import Objects, RestServer, parse_address
 from wherry.pki.node import node_pairs, why_no_node_name
 from wherry.process.clock import SystemClock
 from wherry.process.files import atomic_write

@@ -28,8 +28,8 @@ from wherry.machine.join.master_files import (
     REQUIRED,
     seal,
 )
+from wherry.machine.join.server import Address, RestServer
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
-from wherry.machine.rest import Address, RestServer
 from wherry.process.clock import SystemClock
 
 TTL: Final = {"node": "24h", "master": "2h"}

@@ -9,7 +9,7 @@ from wherry.cli.kubeconfig_command import read, user_files
 from wherry.explain.answer import format_json, format_text
 from wherry.explain.ask import ask, find_kind, parse_object
 from wherry.explain.reader import Sight
-from wherry.explain.server import Server, find_access
+from wherry.explain.rest_reader import Server, find_access
 from wherry.process.clock import SystemClock
 
 

@@ -33,7 +33,7 @@ from wherry.apiserver.serving.bootstrap import BootstrapConfig, cluster_info
 from wherry.controllers.certificates.policy import Order, judge, order
 from wherry.controllers.views import SigningRequest
 from wherry.machine.join.join_token import JoinToken, ca_fingerprint
-from wherry.machine.rest import Address, Objects
+from wherry.machine.join.server import Address, Objects
 from wherry.pki.certificates import create_ca, identity, sign
 from wherry.pki.node import BOOTSTRAPPERS
 from wherry.process.files import atomic_write

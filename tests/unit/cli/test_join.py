@@ -15,6 +15,7 @@ from wherry.cli.join import Join
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.join.cluster_info import read_cluster_info
 from wherry.machine.join.join_token import JoinToken, ca_fingerprint, parse_token, pinned
+from wherry.machine.join.server import Address, parse_address
 from wherry.machine.layout import Host
 from wherry.machine.machine_file import (
     JoinedMachine,
@@ -22,7 +23,6 @@ from wherry.machine.machine_file import (
     format_machine,
     parse_machine,
 )
-from wherry.machine.rest import Address, parse_address
 from wherry.pki.certificates import create_ca, identity
 from wherry.pki.node import node_pairs
 from wherry.pki.request import belongs, signed_by

@@ -31,7 +31,7 @@ from wherry.api.times import format_time
 from wherry.explain.answer import Answer, Table, format_json, format_text
 from wherry.explain.ask import Served, ask, find_kind, parse_object
 from wherry.explain.reader import Sight
-from wherry.explain.server import find_access
+from wherry.explain.rest_reader import find_access
 from wherry.machine.kubeconfig import Kubeconfig
 from wherry.scheduler.config.configuration import PUBLISHED, published
 

@@ -23,7 +23,7 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST
 from wherry.client.backoff import Backoff
-from wherry.machine.rest import Objects
+from wherry.machine.join.server import Objects
 from wherry.pki.node import SIGNER, usages
 from wherry.pki.request import belongs, create_request, request_name
 from wherry.pki.subject import Subject

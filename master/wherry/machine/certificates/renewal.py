@@ -18,7 +18,7 @@ from wherry.client.backoff import Backoff
 from wherry.machine.certificates.dates import span
 from wherry.machine.certificates.obtain import obtain
 from wherry.machine.certificates.pairs import Pairs
-from wherry.machine.rest import Objects
+from wherry.machine.join.server import Objects
 from wherry.pki.certificates import BACKDATE_S
 from wherry.pki.request import validity
 from wherry.pki.subject import Subject

@@ -17,14 +17,14 @@ from wherry.api.errors import (
     UnavailableError,
 )
 from wherry.api.kinds import CONFIG_MAP
-from wherry.machine.rest import Address, Objects
+from wherry.machine.join.server import Address, Objects
 
 GRPC_PORT_KEY: Final = "wherry.io/grpc-port"
 _GRPC_PORT: Final = 6444
 
 
 class Server(Protocol):
-    """`wherry.machine.rest.RestServer`."""
+    """`wherry.machine.join.server.RestServer`."""
 
     address: Address
     local_address: str

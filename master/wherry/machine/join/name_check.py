@@ -9,7 +9,7 @@ import orjson
 from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError, UnauthorizedError
 from wherry.api.kinds import NODE
 from wherry.machine.certificates.obtain import PASSING, TIMEOUT_S
-from wherry.machine.rest import Objects
+from wherry.machine.join.server import Objects
 
 RETRY_S: Final = 1.0
 

@@ -23,8 +23,8 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, UnavailableError, error_from_status
 from wherry.api.kinds import Kind
 from wherry.explain.ask import Served
+from wherry.machine.join.server import status_of
 from wherry.machine.kubeconfig import Kubeconfig
-from wherry.machine.rest import status_of
 
 TIMEOUT_S: Final = 60.0
 UPLOAD_TIMEOUT_S: Final = 900.0
