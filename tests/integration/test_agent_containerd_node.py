@@ -1,10 +1,8 @@
 """What a node adds to pods on a real containerd: static pods, profiles, registries, loaded images."""
 
-import asyncio
 import base64
 import json
 import tarfile
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -16,8 +14,11 @@ from support.objects.agent import phase, ready
 from support.virtual_loop import until
 from wherry.agent.images.node_registries import RegistryFlags
 from wherry.api.kinds import POD, SECRET
-from wherry.explain.rest_reader import Access, Server
+from wherry.client.credentials import StaticCredentials
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
 from wherry.http import HttpServer, Request, Response
+from wherry.machine import image_archive
 from wherry.pki.tls import server_context
 
 pytestmark = [pytest.mark.containerd, pytest.mark.integration, pytest.mark.netns]
@@ -205,24 +206,19 @@ def test_images_come_from_a_private_mirror_and_from_an_archive(play: Play, tmp_p
             task.cancel()
 
         assert (await world.ask("/images?bytes=1"))[0] == 405
-        assert await asyncio.to_thread(upload, world, archive) == {}
+        assert await upload(world, archive) == ""
         await world.until(await run(world, "registry.test/loaded:1"), ready)
         # Garbage collection tells images from archives by this.
         assert (await world.agent.agent.runtime.image(BUSYBOX)).digests == ()
         archive.write_bytes(b"no archive" * 100_000)
-        assert "invalid tar header" in (await asyncio.to_thread(upload, world, archive))["error"]
+        assert "invalid tar header" in await upload(world, archive)
 
     play(scenario)
 
 
-def upload(world: World, archive: Path) -> dict[str, str]:
+async def upload(world: World, archive: Path) -> str:
     admin = world._pki.admin()
-    user = {"client-certificate": admin.cert, "client-key": admin.key}
-    access = Access(
-        f"https://127.0.0.1:{world.agent.server.port}",
-        {"certificate-authority": admin.ca},
-        user,
-        "",
-    )
-    with closing(Server(access, world.clock)) as server, archive.open("rb") as source:
-        return json.loads(server.upload(f"/images?bytes={archive.stat().st_size}", source))
+    credentials = StaticCredentials(certificate=admin.cert, key=admin.key)
+    config = ClientConfig(f"https://127.0.0.1:{world.agent.server.port}", admin.ca, credentials)
+    async with RestApi(config) as api:
+        return await image_archive.upload(api, "", archive)

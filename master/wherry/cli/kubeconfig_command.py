@@ -1,135 +1,13 @@
-"""`wherry kubeconfig`: a cluster's context in the file that kubectl reads anyway.
-
-Which file that is follows `kubectl config`: $KUBECONFIG may list several; new entries go to the
-first that exists, or to the last if none does. It is locked as kubectl and kind lock it (a file
-`config.lock` beside it), replaced at once, and keeps its owner and permissions.
-"""
+"""`wherry kubeconfig`: adds a cluster to the kubeconfig that kubectl reads, and removes it."""
 
 import os
-import time
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
 
 import click
 
-from wherry.api.errors import ConfigError
-from wherry.api.text import read_text
+from wherry.client.kubeconfig import user_files
 from wherry.machine.directory import default_directory
-from wherry.machine.kubeconfig import Kubeconfig, merge, owner, remove
-from wherry.process.files import atomic_write
-
-LOCK_S: Final = 10.0
-_RETRY_S: Final = 0.1
-Sleep = Callable[[float], None]
-
-
-def user_files(environment: Mapping[str, str], home: Path) -> list[Path]:
-    """Return the files that kubectl reads."""
-    listed = environment.get("KUBECONFIG", "").split(os.pathsep)
-    return [Path(name).absolute() for name in listed if name] or [home / ".kube" / "config"]
-
-
-def file_to_change(files: list[Path], name: str) -> Path:
-    """Return the file that has a context of this name, or else the one where it is to go."""
-    present = [file for file in files if file.exists()]
-    having = [file for file in present if owner(read(file), name) is not None]
-    return (having or present or files[-1:])[0]
-
-
-def read(path: Path) -> Kubeconfig:
-    """Read a kubeconfig; one that is not there is empty.
-
-    Raises:
-        ConfigError: it cannot be read.
-    """
-    try:
-        return Kubeconfig(read_text(path) if path.exists() else "")
-    except ValueError as error:
-        raise ConfigError(f"cannot read {path}: {error}") from error
-
-
-def add_context(path: Path, name: str, directory: Path, *, sleep: Sleep = time.sleep) -> None:
-    """Add the cluster in a data directory to a kubeconfig, and make it the current context.
-
-    Raises:
-        ConfigError: the name is another cluster's, or a file cannot be read or written.
-    """
-    source = directory / "admin.kubeconfig"
-    if not source.exists():
-        raise ConfigError(
-            f"{source} is missing: give the --data-dir of a master that has been started"
-        )
-    with _changing(path, sleep) as config:
-        theirs = owner(config, name)
-        # An ephemeral cluster that was killed leaves its context, but not its directory.
-        if (
-            theirs is not None
-            and theirs != str(directory)
-            and (not theirs or Path(theirs).exists())
-        ):
-            whose = f"the cluster in {theirs}" if theirs else "another cluster"
-            raise ConfigError(
-                f"{path} has a context, cluster or user {name!r} of {whose}: choose another name"
-            )
-        try:
-            merge(config, name, read(source), str(directory))
-        except ValueError as error:
-            raise ConfigError(f"cannot use {source}: {error}") from error
-
-
-def remove_context(path: Path, name: str, *, sleep: Sleep = time.sleep) -> None:
-    """Remove a cluster of Wherry's from a kubeconfig.
-
-    Raises:
-        ConfigError: there is none of this name, or a file cannot be read or written.
-    """
-    if not owner(read(path), name):
-        raise ConfigError(f"{path} has no context {name!r} that Wherry wrote")
-    with _changing(path, sleep) as config:
-        remove(config, name)
-
-
-@contextmanager
-def _changing(path: Path, sleep: Sleep) -> Iterator[Kubeconfig]:
-    """Give the content of a file to be changed, and write it if it was."""
-    path = path.resolve()  # of a link, what it leads to is replaced
-    try:
-        nearest = next(p for p in (path, *path.parents) if p.exists()).stat()
-        keep = (nearest.st_uid, nearest.st_gid) if os.geteuid() == 0 else None
-        if not path.parent.exists():
-            path.parent.mkdir(parents=True, mode=0o700)
-            if keep:
-                os.chown(path.parent, *keep)
-        mode = path.stat().st_mode & 0o777 if path.exists() else 0o600
-        with _lock(path.with_name(f"{path.name}.lock"), sleep):
-            config = read(path)
-            before = config.format()
-            yield config
-            if config.format() != before:
-                atomic_write(path, config.format().encode(), mode=mode, owner=keep)
-    except OSError as error:
-        raise ConfigError(f"cannot write {path}: {error.strerror}") from error
-
-
-@contextmanager
-def _lock(path: Path, sleep: Sleep) -> Iterator[None]:
-    for _ in range(round(LOCK_S / _RETRY_S)):
-        try:
-            os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
-            break
-        except FileExistsError:
-            sleep(_RETRY_S)
-    else:
-        raise ConfigError(
-            f"{path} is there for {LOCK_S:g} s: another program changes the file, or was killed "
-            "while it did; then remove the lock"
-        )
-    try:
-        yield
-    finally:
-        path.unlink(missing_ok=True)
+from wherry.machine.kubeconfig_file import add_context, file_to_change, remove_context
 
 
 @click.group("kubeconfig", context_settings={"show_default": True})

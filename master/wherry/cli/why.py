@@ -1,15 +1,15 @@
 """`wherry why`: reads the flags, asks, prints."""
 
-import os
+from contextlib import closing
 from pathlib import Path
 
 import click
 
-from wherry.cli.kubeconfig_command import read, user_files
+from wherry.client.kubeconfig import load
 from wherry.explain.answer import format_json, format_text
 from wherry.explain.ask import ask, find_kind, parse_object
 from wherry.explain.reader import Sight
-from wherry.explain.rest_reader import Server, find_access
+from wherry.explain.rest_reader import RestReader
 from wherry.process.clock import SystemClock
 
 
@@ -46,15 +46,11 @@ def command(
     Such as `wherry why pod/web`, `deployment/web`, `service/web` or `job/backup`.
     """
     word, name = parse_object(object_)
-    paths = [kubeconfig] if kubeconfig else user_files(os.environ, Path.home())
-    access = find_access([(path, read(path)) for path in paths], context)
-    server = Server(access, SystemClock())
-    try:
-        kind = find_kind(word, server.served())
-        sight = Sight(server, thorough=verbose or output == "json")
-        answer = ask(kind, name, namespace or access.namespace, sight)
-    finally:
-        server.close()
+    config = load(kubeconfig, context)
+    with closing(RestReader(config, SystemClock())) as reader:
+        kind = find_kind(word, reader.served())
+        sight = Sight(reader, thorough=verbose or output == "json")
+        answer = ask(kind, name, namespace or config.namespace, sight)
     if output == "json":
         click.echo(format_json(answer), nl=False)
     else:

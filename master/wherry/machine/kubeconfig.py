@@ -1,4 +1,4 @@
-"""Kubeconfig files, changed entry by entry. Pure.
+"""Edits kubeconfig files entry by entry; clients read them with `wherry.client.kubeconfig`. Pure.
 
     clusters: [{name, cluster: {server, certificate-authority-data}}]
     users:    [{name, user: {client-certificate-data, client-key-data}}]
@@ -44,10 +44,10 @@ class Kubeconfig:
     """One file.
 
     Args:
-        text: What it holds; "" makes a new one.
+        text: The file's content; "" makes a new one.
 
     Raises:
-        ValueError: it is no kubeconfig.
+        ValueError: the text is no kubeconfig.
     """
 
     def __init__(self, text: str = "") -> None:
@@ -173,9 +173,9 @@ def merge(config: Kubeconfig, name: str, cluster: Kubeconfig, directory: str) ->
 
 
 def remove(config: Kubeconfig, name: str) -> None:
-    """Remove what `merge` added.
+    """Remove the context, cluster and user that `merge` added.
 
-    Where it was the current context there is none afterwards, as with kind: another one might
+    If that was the current context there is none afterwards, as with kind: another one might
     be a cluster that nobody wants to change by mistake.
     """
     for section in SECTIONS:

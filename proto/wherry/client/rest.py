@@ -353,7 +353,7 @@ def _refusal(response: Response, body: bytes) -> StatusError:
         status = None
     if not (isinstance(status, dict) and status.get("kind") == "Status"):
         code, text = response.status, body[:200].decode(errors="replace").strip()
-        reason = InternalError.reason if code == 500 else ""
+        reason = InternalError.reason if code >= 500 and code != 503 else ""
         status = {"message": f"HTTP {code}: {text}", "code": code, "reason": reason}
     error = error_from_status(status)
     if not error.retry_after_s and response.header("Retry-After").isdecimal():

@@ -116,7 +116,7 @@ class Transport:
                 yield
         except TimeoutError as error:
             raise NoAnswerError(
-                f"{self._config.server} does not answer within {self._timeout_s:g} s"
+                f"cannot reach {self._config.server}: timed out after {self._timeout_s:g} s"
             ) from error
 
     @asynccontextmanager

@@ -32,8 +32,9 @@ from wherry.api.kinds import (
 from wherry.apiserver.serving.bootstrap import BootstrapConfig, cluster_info
 from wherry.controllers.certificates.policy import Order, judge, order
 from wherry.controllers.views import SigningRequest
+from wherry.machine.certificates.obtain import Objects
 from wherry.machine.join.join_token import JoinToken, ca_fingerprint
-from wherry.machine.join.server import Address, Objects
+from wherry.machine.join.server import Address
 from wherry.pki.certificates import create_ca, identity, sign
 from wherry.pki.node import BOOTSTRAPPERS
 from wherry.process.files import atomic_write
@@ -173,7 +174,7 @@ class Client:
 
 
 class JoinServer:
-    """`wherry.cli.join.Server` on a `JoinCluster`."""
+    """`wherry.machine.join.cluster_info.Server` on a `JoinCluster`."""
 
     def __init__(self, cluster: JoinCluster, host: str = "10.0.0.1") -> None:
         self._cluster = cluster

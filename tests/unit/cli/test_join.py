@@ -11,10 +11,10 @@ from support.pki.join_world import Disk, JoinCluster, JoinServer, SwitchedOff
 from support.virtual_loop import VirtualClock
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.api.kinds import NETWORK_CONFIG, SERVICE_CIDR
-from wherry.cli.join import Join
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.join.cluster_info import read_cluster_info
 from wherry.machine.join.join_token import JoinToken, ca_fingerprint, parse_token, pinned
+from wherry.machine.join.node import Join
 from wherry.machine.join.server import Address, parse_address
 from wherry.machine.layout import Host
 from wherry.machine.machine_file import (

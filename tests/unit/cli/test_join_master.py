@@ -10,10 +10,10 @@ from support import virtual_loop
 from support.pki.join_world import Disk, JoinCluster, JoinServer, SwitchedOff
 from support.virtual_loop import VirtualClock
 from wherry.api.errors import ConfigError
-from wherry.cli.token_command import token_secret
 from wherry.machine.join.join_token import JoinToken
 from wherry.machine.join.master import JoinMaster
 from wherry.machine.join.master_files import PUBLIC, seal
+from wherry.machine.join.new_token import token_secret
 from wherry.machine.layout import Host
 from wherry.machine.machine_file import JoinedMachine, parse_machine
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file

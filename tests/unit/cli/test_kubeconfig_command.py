@@ -7,8 +7,9 @@ import pytest
 import yaml
 
 from wherry.api.errors import ConfigError
-from wherry.cli.kubeconfig_command import add_context, file_to_change, remove_context, user_files
+from wherry.client.kubeconfig import user_files
 from wherry.machine.init import Cluster, initialise
+from wherry.machine.kubeconfig_file import add_context, file_to_change, remove_context
 from wherry.machine.layout import Host
 
 THEIRS = """\

@@ -1,7 +1,6 @@
 """`wherry why`: small clusters, and what is said about them."""
 
 import json
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -31,8 +30,6 @@ from wherry.api.times import format_time
 from wherry.explain.answer import Answer, Table, format_json, format_text
 from wherry.explain.ask import Served, ask, find_kind, parse_object
 from wherry.explain.reader import Sight
-from wherry.explain.rest_reader import find_access
-from wherry.machine.kubeconfig import Kubeconfig
 from wherry.scheduler.config.configuration import PUBLISHED, published
 
 Json = dict[str, Any]
@@ -469,20 +466,3 @@ def test_an_object_of_another_namespace() -> None:
     claim = of(PERSISTENT_VOLUME_CLAIM, {"metadata": {"name": "data", "namespace": "shop"}})
     with pytest.raises(NotFoundError, match='"data" not found; there is one in namespace shop'):
         why(PERSISTENT_VOLUME_CLAIM, "data", claim)
-
-
-def test_several_kubeconfigs_are_one() -> None:
-    first = Kubeconfig("current-context: b\ncontexts: [{name: a, context: {cluster: x, user: u}}]")
-    second = Kubeconfig(
-        "current-context: a\n"
-        "contexts: [{name: b, context: {cluster: x, user: u, namespace: shop}}]\n"
-        "clusters: [{name: x, cluster: {server: 'https://h:1', certificate-authority: ca.crt}}]\n"
-        "users: [{name: u, user: {token: t}}, {name: e, user: {exec: {command: login}}}]"
-    )
-    files = [(Path("/1/config"), first), (Path("/2/config"), second)]
-    access = find_access(files)
-    assert (access.server, access.namespace, access.user) == ("https://h:1", "shop", {"token": "t"})
-    assert access.cluster["certificate-authority"] == "/2/ca.crt"
-    assert find_access(files, "a").namespace == "default"
-    with pytest.raises(ConfigError, match="no context exists with the name 'c'"):
-        find_access(files, "c")

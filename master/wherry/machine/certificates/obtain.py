@@ -1,13 +1,13 @@
 """Requests a certificate from the cluster and waits for it; can be repeated after a crash.
 
-The request's name follows from the key and the subject, so whoever asks again with the same
+The request's name follows from the key and the subject, so a machine that asks again with the same
 key finds the first request instead of making a second one.
 """
 
 import asyncio
 import base64
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import orjson
 
@@ -21,9 +21,8 @@ from wherry.api.errors import (
     TooManyRequestsError,
     UnavailableError,
 )
-from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST
+from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, Kind
 from wherry.client.backoff import Backoff
-from wherry.machine.join.server import Objects
 from wherry.pki.node import SIGNER, usages
 from wherry.pki.request import belongs, create_request, request_name
 from wherry.pki.subject import Subject
@@ -37,6 +36,18 @@ PASSING = (
     InternalError,
 )
 """Answers of a master that is shutting down, after which the request is repeated."""
+
+
+class Objects(Protocol):
+    """The part of `wherry.client.api.Api` that asking for a certificate needs."""
+
+    async def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
+        """Return the object."""
+        ...
+
+    async def create(self, kind: Kind, body: bytes, namespace: str = "") -> bytes:
+        """Create and return the object."""
+        ...
 
 
 async def obtain(

@@ -16,9 +16,8 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, StatusError, UnavailableError
 from wherry.client.backoff import Backoff
 from wherry.machine.certificates.dates import span
-from wherry.machine.certificates.obtain import obtain
+from wherry.machine.certificates.obtain import Objects, obtain
 from wherry.machine.certificates.pairs import Pairs
-from wherry.machine.join.server import Objects
 from wherry.pki.certificates import BACKDATE_S
 from wherry.pki.request import validity
 from wherry.pki.subject import Subject

@@ -17,7 +17,8 @@ from wherry.api.errors import (
     UnavailableError,
 )
 from wherry.api.kinds import CONFIG_MAP
-from wherry.machine.join.server import Address, Objects
+from wherry.machine.certificates.obtain import Objects
+from wherry.machine.join.server import Address
 
 GRPC_PORT_KEY: Final = "wherry.io/grpc-port"
 _GRPC_PORT: Final = 6444
@@ -44,14 +45,14 @@ class Server(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class ClusterInfo:
-    """What anonymous clients may read of a cluster: its authorities (PEM) and its gRPC port."""
+    """A cluster's authorities (PEM) and gRPC port, which anonymous clients may read."""
 
     ca: bytes
     grpc_port: int
 
 
 async def cluster_info(server: Server) -> ClusterInfo:
-    """Read it from an unverified server: the caller checks the authority by the token's hash.
+    """Read cluster-info from an unverified server: the caller checks the authority by the token's hash.
 
     Raises:
         ConfigError: the server has no such ConfigMap, or does not show it.
@@ -78,7 +79,7 @@ def read_cluster_info(info: dict[str, Any]) -> ClusterInfo:
     """Read ConfigMap kube-public/cluster-info, ours or kubeadm's.
 
     Raises:
-        ValueError: it is not as it should be.
+        ValueError: the ConfigMap has no kubeconfig with one cluster and its authority.
     """
     try:
         kubeconfig = yaml.safe_load(info["data"]["kubeconfig"])

@@ -8,8 +8,7 @@ import orjson
 
 from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError, UnauthorizedError
 from wherry.api.kinds import NODE
-from wherry.machine.certificates.obtain import PASSING, TIMEOUT_S
-from wherry.machine.join.server import Objects
+from wherry.machine.certificates.obtain import PASSING, TIMEOUT_S, Objects
 
 RETRY_S: Final = 1.0
 
@@ -20,8 +19,8 @@ async def refuse_taken_name(api: Objects, name: str, *, timeout_s: float = TIMEO
     A machine that joins again after it was installed anew gets in: its Node is no longer Ready.
 
     Args:
-        api: Asked as who shows the join token.
-        name: Of the node.
+        api: A client with the join token.
+        name: The node's name.
         timeout_s: How long to ask while the masters do not answer.
 
     Raises:

@@ -1,0 +1,127 @@
+"""Sends an image archive to nodes, by way of the API server's node proxy."""
+
+import asyncio
+import gzip
+import json
+import shutil
+import tarfile
+import tempfile
+import zlib
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+from wherry.api.errors import ConfigError, UnavailableError, WherryError
+from wherry.api.kinds import NODE
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
+
+AT_ONCE: Final = 4
+TIMEOUT_S: Final = 60.0
+UPLOAD_TIMEOUT_S: Final = 900.0
+"""How long a node may take for each piece of the archive, and then for the import."""
+_PIECE_BYTES: Final = 1 << 20
+_NAME: Final = "io.containerd.image.name"
+
+
+@contextmanager
+def uncompressed(file: Path) -> Iterator[Path]:
+    """Yield the archive itself, or a temporary plain copy of a gzipped one."""
+    if not file.is_file():
+        raise ConfigError(f"{file} is no regular file; it has to be read once for each node")
+    with file.open("rb") as source:
+        packed = source.read(2) == b"\x1f\x8b"
+    if not packed:
+        yield file
+        return
+    with tempfile.NamedTemporaryFile() as plain, gzip.open(file) as unpacking:
+        try:
+            shutil.copyfileobj(unpacking, plain)
+            plain.flush()
+        except (OSError, EOFError, zlib.error) as error:
+            raise ConfigError(f"cannot unpack {file}: {error}") from error
+        yield Path(plain.name)
+
+
+def image_names(archive: Path, shown: Path) -> list[str]:
+    """Return the names that containerd will give the archive's images."""
+    try:
+        with tarfile.open(archive, "r:") as tar:
+            parts = {
+                name: json.load(part)
+                for member in tar
+                if (name := member.name.removeprefix("./")) in ("index.json", "manifest.json")
+                and (part := tar.extractfile(member))
+            }
+        if "index.json" in parts:
+            notes = [entry.get("annotations", {}) for entry in parts["index.json"]["manifests"]]
+            names = [str(note[_NAME]) for note in notes if _NAME in note]
+        else:
+            names = [
+                str(tag) for entry in parts["manifest.json"] for tag in entry["RepoTags"] or ()
+            ]
+    except (tarfile.TarError, ValueError, LookupError, TypeError, AttributeError) as error:
+        raise ConfigError(f"{shown} is no image archive; 'docker save' writes one") from error
+    if not names:
+        raise ConfigError(f"{shown} names no image: use 'docker save NAME:TAG'")
+    return names
+
+
+async def send_to_nodes(
+    config: ClientConfig, archive: Path, nodes: Sequence[str], report: Callable[[str, str], None]
+) -> list[str]:
+    """Send a plain archive to these nodes, or to all.
+
+    Returns:
+        Each node's error, "" for success. `report` gets the node's name and that error as soon as
+        the node and those before it have answered.
+
+    Raises:
+        UnavailableError: the nodes cannot be listed, or there are none.
+    """
+    room = asyncio.Semaphore(AT_ONCE)
+
+    async def send(api: RestApi, node: str) -> str:
+        try:
+            async with room:
+                return await upload(api, NODE.path("", quote(node, safe=""), "proxy"), archive)
+        except WherryError as error:
+            return str(error)
+
+    async with RestApi(config, timeout_s=TIMEOUT_S, connect_s=TIMEOUT_S) as api:
+        nodes = nodes or [
+            json.loads(raw)["metadata"]["name"] for raw in (await api.list(NODE)).items
+        ]
+        if not nodes:
+            raise UnavailableError("the cluster has no nodes")
+        async with asyncio.TaskGroup() as tasks:
+            sending = [tasks.create_task(send(api, node)) for node in nodes]
+            for node, task in zip(nodes, sending, strict=True):
+                report(node, await task)
+    return [task.result() for task in sending]
+
+
+async def upload(api: RestApi, agent_path: str, archive: Path) -> str:
+    """Send an archive over an upgraded connection; return the agent's error, "" for success.
+
+    Raises:
+        StatusError: the API server or the agent refuses.
+        UnavailableError: the upload broke off.
+    """
+    headers = {"Connection": "Upgrade", "Upgrade": "tcp"}
+    path = f"{agent_path}/images?bytes={archive.stat().st_size}"  # noqa: ASYNC240  # a command
+    async with api.stream("POST", path, headers=headers) as response:
+        reader, writer = response.connection.reader, response.connection.writer
+        try:
+            with archive.open("rb") as source:
+                while piece := source.read(_PIECE_BYTES):
+                    writer.write(piece)
+                    await asyncio.wait_for(writer.drain(), UPLOAD_TIMEOUT_S)
+            line = await asyncio.wait_for(reader.readline(), UPLOAD_TIMEOUT_S)
+        except (OSError, ValueError) as error:
+            raise UnavailableError(f"the upload broke off: {str(error) or 'timed out'}") from error
+    if not line.endswith(b"\n"):
+        raise UnavailableError("the upload got no answer")
+    return str(json.loads(line).get("error", ""))

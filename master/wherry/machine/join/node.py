@@ -1,0 +1,196 @@
+"""`wherry join TOKEN`: make this machine a node of a running cluster (a master: `master.py`).
+
+    1  cluster-info, read without trust; its authority must have the hash in the token
+    2  keys, made here; certificates for the agent, overlay, proxy and DNS by certificate
+       requests, asked for with the token over connections that the authority vouches for
+    3  the masters' addresses and the cluster's ranges, read as the new node: its certificate works
+    4  machine.yaml, by which `wherry up --data-dir DIR` knows everything
+
+Nothing is written before 1 has succeeded. Every step looks at what is there, so a run that
+was killed is completed by the next one, and a complete directory is left alone.
+"""
+
+from pathlib import Path
+from random import Random
+
+import orjson
+
+from wherry.api.clock import Clock
+from wherry.api.errors import (
+    ConfigError,
+    ForbiddenError,
+    NotFoundError,
+    StatusError,
+    UnauthorizedError,
+)
+from wherry.api.kinds import ENDPOINTS, NETWORK_CONFIG, SERVICE_CIDR
+from wherry.machine.certificates.obtain import TIMEOUT_S, Objects, obtain
+from wherry.machine.certificates.pairs import Pairs, Write
+from wherry.machine.join.cluster_info import Server, cluster_info
+from wherry.machine.join.join_token import JoinToken, pinned
+from wherry.machine.join.name_check import refuse_taken_name
+from wherry.machine.layout import Host
+from wherry.machine.machine_file import (
+    FILE_NAME,
+    JoinedMachine,
+    addresses_of,
+    doors,
+    format_machine,
+    parse_machine,
+)
+from wherry.machine.ranges import Ranges
+from wherry.pki.node import node_pairs, why_no_node_name
+from wherry.process.files import atomic_write
+
+
+class Join:
+    """Makes one machine a node of a cluster.
+
+    Args:
+        directory: Where everything is written.
+        server: A master.
+        token: Authenticates this machine until it has certificates.
+        clock: Whether a certificate is valid.
+        rng: Jitter.
+        pairs: The certificates; default: those below `directory`.
+        write: Writes a file.
+        timeout_s: How long to wait for each certificate.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        server: Server,
+        token: JoinToken,
+        *,
+        clock: Clock,
+        rng: Random,
+        pairs: Pairs | None = None,
+        write: Write = atomic_write,
+        timeout_s: float = TIMEOUT_S,
+    ) -> None:
+        self._directory = directory
+        self._server = server
+        self._token = token
+        self._clock = clock
+        self._rng = rng
+        self._pairs = pairs or Pairs(directory / "pki", write=write)
+        self._write = write
+        self._timeout_s = timeout_s
+
+    def complete(self, name: str, address: str) -> bool:
+        """Tell whether there is nothing to do; "" stands for the machine's present name or address."""
+        machine = parse_machine(read_or_empty(self._directory / FILE_NAME))
+        if (
+            machine is None
+            or "master" in machine.roles
+            or (machine.host.name, machine.host.address)
+            != (
+                name or machine.host.name,
+                address or machine.host.address,
+            )
+        ):
+            return False
+        ca = read_or_empty(self._ca_path)
+        now_s = self._clock.now()
+        return self._is_pinned(ca) and all(
+            self._pairs.good(file, subject, ca, now_s=now_s)
+            for file, subject in node_pairs(machine.host.name, machine.host.address).items()
+        )
+
+    async def run(self, name: str, address: str = "") -> JoinedMachine:
+        """Join as `name`, reached by others at `address` (default: where we reach the master from).
+
+        Raises:
+            ConfigError: another cluster, a token that is not good (any more), a name that is another
+                node's, a request denied.
+            UnavailableError: no answer.
+        """
+        if why := why_no_node_name(name):
+            raise ConfigError(why)
+        info = await cluster_info(self._server)
+        ca = pinned(info.ca, self._token.ca_hash)
+        if not self._pairs.read(f"agent-{name}"):  # else the node of this name is this machine
+            api = self._server.by_token(ca, self._token.bearer)
+            await refuse_taken_name(api, name, timeout_s=self._timeout_s)
+        self._keep_authority(ca)
+        host = Host(name, address or self._server.local_address)
+        await self._certificates(ca, host)
+        machine = await self._machine(ca, host, info.grpc_port)
+        self._write(self._directory / FILE_NAME, format_machine(machine))
+        return machine
+
+    @property
+    def _ca_path(self) -> Path:
+        return self._pairs.path("ca", "crt")
+
+    def _is_pinned(self, ca: bytes) -> bool:
+        try:
+            return bool(ca) and bool(pinned(ca, self._token.ca_hash))
+        except ConfigError:
+            return False
+
+    def _keep_authority(self, ca: bytes) -> None:
+        have = read_or_empty(self._ca_path)
+        if have and not self._is_pinned(have):
+            raise ConfigError(
+                f"{self._directory} belongs to another cluster: remove it, or choose another --dir"
+            )
+        if not have:
+            self._pairs.directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+            self._write(self._ca_path, ca)
+
+    async def _certificates(self, ca: bytes, host: Host) -> None:
+        api = self._server.by_token(ca, self._token.bearer)
+        for file, subject in node_pairs(host.name, host.address).items():
+            self._pairs.settle(file)
+            if self._pairs.good(file, subject, ca, now_s=self._clock.now()):
+                continue
+            try:
+                certificate = await obtain(
+                    api,
+                    subject,
+                    self._pairs.next_key(file),
+                    requester=self._token.user,
+                    rng=self._rng,
+                    timeout_s=self._timeout_s,
+                )
+            except UnauthorizedError as error:
+                raise ConfigError(
+                    f"the cluster does not accept the token {self._token.ident}: {error} "
+                    "(a master's current one is in its join.token)"
+                ) from error
+            except StatusError as error:
+                raise ConfigError(f"cannot ask for a certificate: {error}") from error
+            self._pairs.install(file, certificate)
+
+    async def _machine(self, ca: bytes, host: Host, port: int) -> JoinedMachine:
+        """Read the masters' gRPC addresses and the cluster's ranges with the new certificate."""
+        file = f"agent-{host.name}"
+        certificate, key = self._pairs.path(file, "crt"), self._pairs.path(file, "key")
+        api = self._server.by_certificate(ca, certificate, key)
+        try:
+            found = orjson.loads(await api.get(ENDPOINTS, "kubernetes", "default"))
+            ranges = await _ranges(api)
+        except StatusError as error:
+            raise ConfigError(f"cannot ask for the masters' addresses: {error}") from error
+        masters = doors(addresses_of(found), port, first=self._server.address.host)
+        return JoinedMachine(host, masters, flags=ranges.flags)
+
+
+async def _ranges(api: Objects) -> Ranges:
+    try:
+        network = orjson.loads(await api.get(NETWORK_CONFIG, "config"))
+        services = orjson.loads(await api.get(SERVICE_CIDR, "kubernetes"))["spec"]["cidrs"]
+    except (ForbiddenError, NotFoundError):
+        return Ranges()  # masters of an older version
+    pods = filter(None, (network["Network"], network.get("IPv6Network")))
+    return Ranges(",".join(pods), ",".join(services))
+
+
+def read_or_empty(path: Path) -> bytes:
+    """Return a file's content, b"" if the file does not exist."""
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        return b""

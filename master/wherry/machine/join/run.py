@@ -1,0 +1,131 @@
+"""Checks the request to join against the token and the data directory; joins as node or master."""
+
+import asyncio
+import ipaddress
+import os
+from collections.abc import Coroutine
+from pathlib import Path
+from random import SystemRandom
+from typing import Any
+
+from wherry.api.errors import ConfigError
+from wherry.machine import lock
+from wherry.machine.join.join_token import JoinToken, parse_token
+from wherry.machine.join.node import Join, read_or_empty
+from wherry.machine.join.server import RestServer, parse_address
+from wherry.machine.machine_file import FILE_NAME, JoinedMachine, parse_machine, with_flag
+from wherry.process.clock import SystemClock
+from wherry.process.files import atomic_write
+
+
+def join(
+    directory: Path,
+    token: str,
+    server: str,
+    *,
+    roles: tuple[str, ...],
+    name: str,
+    address: str,
+    timeout_s: float,
+) -> str:
+    """Join the cluster, and return the report for the user; the arguments are the command's flags.
+
+    Raises:
+        ConfigError: a flag, the token or the directory does not fit, or the cluster refuses.
+        UnavailableError: no answer.
+    """
+    if address:
+        try:
+            ipaddress.ip_address(address)
+        except ValueError as error:
+            raise ConfigError(f"--address: {error}") from error
+    parsed, master = parse_token(token), "master" in roles
+    if master and not parsed.key:
+        raise ConfigError(
+            "this token makes a machine a node only; a master's is made on a master: "
+            "wherry token create --role master"
+        )
+    if parsed.key and not master:
+        raise ConfigError("this token is a master's: add --role master")
+    reach = RestServer(parse_address(server))
+    have = parse_machine(read_or_empty(directory / FILE_NAME))
+    as_now = have is not None and name in ("", have.host.name)
+    wanted = (have.host.name, address or have.host.address) if have and as_now else (name, address)
+    if master:
+        return _join_master(directory, reach, parsed, tuple(dict.fromkeys(roles)), *wanted)
+    node = Join(
+        directory, reach, parsed, clock=SystemClock(), rng=SystemRandom(), timeout_s=timeout_s
+    )
+    report = _join_node(directory, node, *wanted)
+    if have and not as_now:
+        report += (
+            f"\nit was the node {have.host.name}, which stays in the cluster with its pods and "
+            f"local volumes until: kubectl delete node {have.host.name}"
+        )
+    return report
+
+
+def set_proxy_mode(directory: Path, mode: str) -> None:
+    """Record `--proxy-mode` for the `wherry up` of a machine that has joined."""
+    file = directory / FILE_NAME
+    try:
+        atomic_write(file, with_flag(file.read_bytes(), "proxy-mode", mode))
+    except OSError as error:
+        raise ConfigError(f"cannot write {file}: {error.strerror}") from error
+
+
+def _join_node(directory: Path, node: Join, name: str, address: str) -> str:
+    if node.complete(name, address):
+        return f"{directory} is complete; nothing to do"
+    _refuse_in_use(directory, name)
+    if any((directory / "store").glob("*.wal")):
+        raise ConfigError(
+            f"{directory} holds a master's store, which would no longer be started: choose another "
+            "--dir, or remove the master first and then its store directory (docs/masters.md)"
+        )
+    host = _run(node.run(name or _host_name(), address), directory).host
+    return f"{host.name} is a node now; start it: wherry up --data-dir {directory}"
+
+
+def _join_master(
+    directory: Path,
+    server: RestServer,
+    token: JoinToken,
+    roles: tuple[str, ...],
+    name: str,
+    address: str,
+) -> str:
+    # Here: a node need not pay for the store's client.
+    from wherry.machine.join.master import JoinMaster
+    from wherry.machine.masters.stores import RemoteStores
+
+    rng = SystemRandom()
+    master = JoinMaster(
+        directory, server, token, lambda tls: RemoteStores(tls, rng=rng), clock=SystemClock()
+    )
+    if master.complete(roles, name, address):
+        return f"{directory} is complete; nothing to do"
+    _refuse_in_use(directory, name)
+    host = _run(master.run(roles, name or _host_name(), address), directory).host
+    return (
+        f"{host.name} can be a master now; start it: wherry up --data-dir {directory}\n"
+        "its store gets everything first, and votes then"
+    )
+
+
+def _refuse_in_use(directory: Path, name: str) -> None:
+    """Only a node may join again while it runs, under its name: it reloads its certificates."""
+    running = lock.holder(directory)
+    if running and ("master" in running.roles or running.name != (name or _host_name())):
+        raise ConfigError(lock.in_use(directory, running))
+
+
+def _host_name() -> str:
+    return os.uname().nodename.lower()
+
+
+def _run(joining: Coroutine[Any, Any, JoinedMachine], directory: Path) -> JoinedMachine:
+    try:
+        return asyncio.run(joining)
+    except OSError as error:
+        raise ConfigError(f"cannot write {directory}: {error.strerror}") from error
