@@ -1,20 +1,33 @@
-"""For all tests: how hypothesis looks for examples.
+"""For all tests: how hypothesis looks for examples, and the garbage collector of the test process.
 
 No example has a time limit, nor has making one, for machines are slow when they are busy. In CI
 the same examples come each time, so that what lands does not depend on chance; everywhere else
 new ones do. `real_loop` runs a test on asyncio's loop and on uvloop.
 """
 
+import gc
 import os
 
 from hypothesis import HealthCheck, settings
 
 from support.event_loops import real_loop as real_loop
+from support.programs import pytest_configure as pytest_configure
+from support.programs import pytest_runtest_setup as pytest_runtest_setup
+from support.programs import pytest_terminal_summary as pytest_terminal_summary
+from support.search import sized
 
 settings.register_profile(
     "wherry",
+    max_examples=sized(25, release=100),
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],
     derandomize=bool(os.environ.get("CI")),
 )
 settings.load_profile("wherry")
+
+gc.set_threshold(50_000, 20, 50)  # as in every process of Wherry
+
+
+def pytest_collection_finish() -> None:
+    """Keep the imported modules and the collected tests out of every later garbage collection."""
+    gc.freeze()

@@ -9,7 +9,7 @@ import json
 import re
 import shutil
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -35,13 +35,13 @@ class Build:
         return ".".join(map(str, self.version))
 
 
-def builds(cache: Path = CACHE) -> list[Build]:
-    """Every build on this machine, oldest first, one for each version.
+def builds(cache: Path = CACHE, more: Iterable[Path] = ()) -> list[Build]:
+    """Every build on this machine and in `more`, oldest first, one for each version.
 
     A `kubectl` on the PATH may be a dispatcher that runs the build of the server's version;
     the builds lie beside it as kubectl.1.NN, and are taken instead.
     """
-    candidates = [debian_build(cache), *others()]
+    candidates = [debian_build(cache), *others(), *more]
     by_version: dict[tuple[int, int], Build] = {}
     for path in candidates:
         version = _version(path)

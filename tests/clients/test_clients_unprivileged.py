@@ -67,7 +67,7 @@ def directory() -> Iterator[Path]:
     shutil.rmtree(path)
 
 
-@pytest.mark.skipif(shutil.which("setpriv") is None, reason="util-linux's setpriv is not there")
+@pytest.mark.needs("setpriv")
 def test_a_cluster_of_nobodys(directory: Path) -> None:
     packages = [*site.getsitepackages(), *map(str, SOURCES)]
     environment = {

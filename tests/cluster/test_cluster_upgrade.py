@@ -25,8 +25,6 @@ TRIES = 2
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A checkout of the old revision with an environment of its own."""
-    if not released.in_history(released.FIRST):
-        pytest.skip(f"the history has no revision {released.FIRST}")
     directory = tmp_path_factory.mktemp("old")
     released.checkout(released.FIRST, directory)
     return directory

@@ -1,7 +1,6 @@
 """The API server on a real etcd: for those who outgrow our store."""
 
 import asyncio
-import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -30,7 +29,7 @@ from wherry.store.kv import Put, Range
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed"),
+    pytest.mark.needs("etcd"),
 ]
 ADMIN = User("admin", ("system:masters",))
 

@@ -22,7 +22,7 @@ EXPECTED = Path(__file__).parent.parent / "support/objects/api_resources.txt"
 EXPLAINED_AT_ONCE = 2
 BY_DEAD_VERSIONS = {
     (1, 20): {"CronJob", "PodDisruptionBudget", "EndpointSlice"},
-    (1, 33): {"VolumeAttributesClass"},
+    (1, 34): set(),
 }
 """What a build describes by a beta version that upstream 1.36 does not serve either."""
 _SPACES = re.compile(r" +")
@@ -105,7 +105,7 @@ async def story(run: Run, build: Version, objects: list[dict[str, Any]], home: P
     assert deleted.count(" deleted") == len(objects)
 
 
-@pytest.mark.parametrize("build", [(1, 20), (1, 33)], ids=label)
+@pytest.mark.parametrize("build", [(1, 20), (1, 34)], ids=label)
 def test_every_kind_by_kubectl(build: Version, tmp_path: Path) -> None:
     kubectl = program(build)
 

@@ -15,7 +15,7 @@ from wherry.client.fake import FakeApi
 from wherry.ingress import views
 from wherry.ingress.annotations import PREFIX
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.needs("haproxy")]
 WEBSOCKET = {
     "connection": "upgrade",
     "upgrade": "websocket",

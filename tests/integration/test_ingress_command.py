@@ -19,7 +19,7 @@ from wherry.ingress.cluster import NAME, NAMESPACE
 from wherry.ingress.rest_api import RestApi
 from wherry.ingress.views import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.needs("haproxy")]
 
 
 def as_pod(cluster, account, directory):

@@ -23,7 +23,7 @@ from wherry.ingress.annotations import PREFIX
 from wherry.pki.certificates import create_ca, issue, sign
 from wherry.pki.subject import Subject
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.needs("haproxy")]
 TABLES = Path(__file__).with_name("ingress")
 INGRESSES = yaml.safe_load((TABLES / "ingresses.yaml").read_text())
 GATEWAYS, ROUTES = yaml.safe_load((TABLES / "routes.yaml").read_text()).values()

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -158,7 +157,7 @@ def test_a_store_that_is_away_on_a_read_only_disk_is_explained(tmp_path: Path) -
         asyncio.run(main(disk))
 
 
-@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
+@pytest.mark.needs("etcd")
 def test_the_alarm_of_a_real_etcd_is_explained_and_its_end_is_noticed() -> None:
     async def main() -> None:
         async with store_process.etcd_address() as address, asyncio.timeout(120):
@@ -192,7 +191,7 @@ def test_the_alarm_of_a_real_etcd_is_explained_and_its_end_is_noticed() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
+@pytest.mark.needs("etcd")
 def test_a_transaction_that_is_too_long_for_etcd_is_refused_in_its_words(tmp_path: Path) -> None:
     async def main() -> None:
         async with (

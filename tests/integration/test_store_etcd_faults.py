@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import shutil
 import signal
 from random import Random
 
@@ -17,7 +16,7 @@ from wherry.store.kv import Put
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed"),
+    pytest.mark.needs("etcd"),
 ]
 
 

@@ -15,7 +15,7 @@ import pytest
 from support.clusters.hollow import until
 from support.store.real.process import ETCDCTL_PATIENT, Processes, cluster
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.needs("etcdctl")]
 
 
 @dataclass(frozen=True)

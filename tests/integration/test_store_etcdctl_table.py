@@ -21,7 +21,7 @@ from support.store.real.process import ETCDCTL_PATIENT
 from wherry.process.clock import SystemClock
 from wherry.wire.etcd import rpc_pb2
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.needs("etcd", "etcdctl")]
 CLOCK = SystemClock()
 
 

@@ -15,7 +15,7 @@ from support.store.real.process import ETCDCTL_PATIENT, PATIENT, Processes
 from wherry.process.clock import SystemClock
 from wherry.store.kv import Put, Range
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.needs("etcdctl")]
 WITHIN_S = 90.0
 CLOCK = SystemClock()
 KEYS = Range(b"/n/", b"/n0", count_only=True)

@@ -24,7 +24,7 @@ from wherry.wire.etcd.rpc_pb2 import (
     TxnRequest,
 )
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.needs("etcd")]
 SEED: Final = int(os.environ.get("WHERRY_SEED", "3"))
 REQUESTS: Final = 600
 KEYS: Final = (b"a", b"aa", b"ab", b"b", b"b\xff", b"c")

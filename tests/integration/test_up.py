@@ -1,7 +1,6 @@
 """`wherry up` as a person starts it, with `kubectl` as it is printed; and again on another address."""
 
 import os
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -11,7 +10,7 @@ from support.clusters.hollow import hollow_cluster
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.skipif(shutil.which("kubectl") is None, reason="there is no kubectl here"),
+    pytest.mark.needs("kubectl"),
 ]
 
 

@@ -23,7 +23,7 @@ from wherry.host.file import DiskFile, File, MemoryFile
 from wherry.host.iptables import IptablesCommand
 from wherry.process.clock import SystemClock
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.netns, pytest.mark.needs("dig")]
 ADDRESS = "10.96.0.10"
 WEB = "web.default.svc.cluster.local"
 

@@ -1,7 +1,6 @@
 """`--store=etcd://A,B,C`: one member is frozen, killed or cut off; see `etcd_story.py`."""
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -13,7 +12,7 @@ from support.store.real.hosts import PREFIX
 
 pytestmark = [
     pytest.mark.netns,
-    pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed"),
+    pytest.mark.needs("etcd", "etcdctl"),
 ]
 TESTS = Path(__file__).parents[1]
 

@@ -14,7 +14,7 @@ from wherry.store.kv import Put, Range
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.netns, pytest.mark.needs("tcpdump")]
 SECRET = b"correct-horse-battery-staple"
 APPLICATION_DATA = b"\x17\x03\x03"  # a TLS record of it
 

@@ -4,6 +4,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from support.programs import missing
+
 ROOT = Path(__file__).parents[2]
 FIRST = "487e1b78cd3392b4256a8c36459fede2f9b16a0d"
 LAST = "8e0634afa372d78cee9c328f097be491f84eca95"
@@ -18,6 +20,8 @@ def in_history(revision: str) -> bool:
 
 def checkout(revision: str, directory: Path) -> Path:
     """Unpack a revision into `directory`, install what its lock file names, and return its Python."""
+    if not in_history(revision):
+        missing(f"revision {revision[:8]}", "run git fetch --unshallow")
     directory.mkdir(exist_ok=True)
     archive = directory / "old.tar"
     subprocess.run([*_GIT, "archive", f"--output={archive}", revision], check=True)

@@ -19,8 +19,13 @@ from lablib.kubectl import builds
 from lablib.layout import CACHE
 from support.clients.kubectl_transcript import Output, Step, Version, parse
 from support.clusters.hollow import HollowCluster
+from support.programs import CONDA_FORGE, missing
 
-VERSIONS: Final = tuple((1, minor) for minor in (20, *range(27, 34)))
+VERSIONS: Final = tuple((1, minor) for minor in (20, *range(27, 35)))
+_FROM_CONDA: Final = "put micromamba on PATH and run scripts/programs"
+_FROM_GOOGLE: Final = (
+    "install the package kubectl of the Google Cloud CLI, which has several builds"
+)
 CALL_S: Final = 240.0
 UNTIL_S: Final = 180.0
 _EDITOR: Final = "sed -i s/nginx:1$/nginx:9/"
@@ -61,17 +66,17 @@ every_build = pytest.mark.parametrize(
 @functools.cache
 def _programs() -> dict[Version, Path]:
     cache = CACHE if os.access(CACHE.parent, os.W_OK) else Path.home() / ".cache" / "wherry"
-    return {build.version: build.path for build in builds(cache)}
+    return {build.version: build.path for build in builds(cache, CONDA_FORGE.glob("kubectl"))}
 
 
 def program(build: Version) -> Path:
-    """Return a build's program; skips the test where this machine does not have it."""
+    """Return a build's program; the test ends if this machine does not have it."""
     try:
         found = _programs().get(build)
     except (LabError, OSError) as error:
-        pytest.skip(f"Debian's kubectl cannot be fetched: {error}")
+        missing("Debian's kubectl", f"run scripts/packages as root ({error})")
     if found is None:
-        pytest.skip(f"there is no kubectl {label(build)} on this machine")
+        missing(f"kubectl {label(build)}", _FROM_CONDA if build == VERSIONS[-1] else _FROM_GOOGLE)
     return found
 
 

@@ -5,7 +5,6 @@ A stand-in for Vagrant's configuration object records every call and runs every 
 
 import json
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -13,7 +12,7 @@ import pytest
 
 ROOT = Path(__file__).parents[3]
 
-pytestmark = pytest.mark.skipif(shutil.which("ruby") is None, reason="needs ruby")
+pytestmark = pytest.mark.needs("ruby")
 
 STAND_IN = """\
 require "json"

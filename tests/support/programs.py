@@ -1,0 +1,52 @@
+"""Programs that tests need. With `CI` set a missing one fails the test; elsewhere it is skipped.
+
+    pytestmark = pytest.mark.needs("etcd", "etcdctl")      # programs on PATH
+    missing("kubectl 1.34", "run scripts/programs")        # anything else, when it is not found
+
+The end of pytest's report names each missing program, how to get it, and the skipped test files.
+"""
+
+import os
+import shutil
+from collections import Counter, defaultdict
+from pathlib import Path
+from typing import Final, NoReturn
+
+import pytest
+
+_CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+CONDA_FORGE: Final = _CACHE / "wherry" / "conda-forge" / "bin"
+"""Where `scripts/programs` installs."""
+_MISSING: Final = " is missing: "
+
+
+def missing(program: str, remedy: str) -> NoReturn:
+    """End the running test, which cannot run without `program`."""
+    __tracebackhide__ = True
+    reason = f"{program}{_MISSING}{remedy}"
+    if os.environ.get("CI"):
+        pytest.fail(reason, pytrace=False)
+    pytest.skip(reason)
+
+
+@pytest.hookimpl(tryfirst=True)  # before the fixtures, which may start the program
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    for mark in item.iter_markers("needs"):
+        for program in mark.args:
+            if shutil.which(program) is None:
+                missing(program, "run scripts/packages as root")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "needs(*programs): programs that scripts/packages installs")
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    files: dict[str, Counter[str]] = defaultdict(Counter)
+    for report in terminalreporter.stats.get("skipped", ()):
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        if _MISSING in reason:
+            files[reason][report.nodeid.partition("::")[0]] += 1
+    for reason, counts in sorted(files.items()):
+        skipped = ", ".join(f"{file} ({count})" for file, count in sorted(counts.items()))
+        terminalreporter.write_line(f"MISSING {reason}. Skipped: {skipped}")
