@@ -2,15 +2,33 @@
 
 import ast
 import re
+from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
-
-import pytest
 
 ROOT = Path(__file__).parents[2]
 ROOTS = ("proto", "master", "node", "overlay")
 SOURCES = sorted(
     p for r in ROOTS for p in (ROOT / r).rglob("*.py") if "wire" not in p.relative_to(ROOT).parts
 )
+Function = ast.FunctionDef | ast.AsyncFunctionDef
+
+TASKS_WITHOUT_GROUP = {
+    "process._supervise": "the root task of a process, which a signal cancels; awaited at once",
+    "process._keep": "waits for an Event and cannot fail; cancelled in `finally`",
+    "process._wait": "the child's exit is awaited after a cancellation too, which a group forbids",
+    "process._first": "a wait that cannot fail, raced with a task; cancelled in `finally`",
+    "store.next": "a cancelled read ends a gRPC stream, so it outlives the call; `close` ends it",
+    "agent.for_sandbox": "a group would wrap the errors of the caller's block; awaited in `finally`",
+    "agent.run": "gRPC cannot stop a server whose start was cancelled; awaited in `finally`",
+}
+"""PACKAGE.FUNCTION that may start a task outside a `TaskGroup`, with the reason."""
+
+
+def trees_with(pattern: str) -> dict[Path, ast.Module]:
+    """Parse the modules in whose text the pattern is found."""
+    texts = {path: path.read_text() for path in SOURCES}
+    return {path: ast.parse(text) for path, text in texts.items() if re.search(pattern, text)}
 
 
 def test_wherry_is_a_namespace_split_over_the_source_roots() -> None:
@@ -18,29 +36,61 @@ def test_wherry_is_a_namespace_split_over_the_source_roots() -> None:
     assert [r for r in ROOTS if (ROOT / r / "wherry" / "__init__.py").exists()] == []
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_no_bare_task(path: Path) -> None:
-    """Every task has a parent: `asyncio.create_task` is a task that nobody waits for."""
-    found = [
-        node.lineno
-        for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.Call) and ast.unparse(node.func) == "asyncio.create_task"
-    ]
-    assert found == []
+def bare_tasks(node: ast.AST, function: str = "") -> Iterator[str]:
+    """Yield the name of the enclosing function for each task that is started outside a group."""
+    if isinstance(node, ast.Call) and re.fullmatch(
+        r"(.*\.)?ensure_future|(asyncio\.|.*loop(\(\))?\.)?create_task|asyncio\.Task",
+        ast.unparse(node.func),
+    ):
+        yield function
+    for child in ast.iter_child_nodes(node):
+        yield from bare_tasks(child, node.name if isinstance(node, Function) else function)
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=lambda p: str(p.relative_to(ROOT)))
-def test_nothing_is_raised_in_except_star(path: Path) -> None:
-    """Before Python 3.11.4, Debian 12's among them, it would be raised in a group: nobody expects it."""
+def test_every_way_to_start_a_bare_task_is_seen() -> None:
+    bare = "asyncio.ensure_future ensure_future asyncio.create_task create_task asyncio.Task"
+    bare += " loop.create_task self._loop.create_task asyncio.get_running_loop().create_task"
+    for call in bare.split():
+        assert list(bare_tasks(ast.parse(f"def f(): {call}(x)"))) == ["f"], call
+    assert list(bare_tasks(ast.parse("def f(): tasks.create_task(x)"))) == []
+
+
+def test_no_bare_task() -> None:
+    """Every task belongs to a `TaskGroup`, which waits for the task and raises its error."""
+    found = Counter(
+        f"{path.relative_to(ROOT).parts[2]}.{function}"
+        for path, tree in trees_with("ensure_future|create_task|Task[(]").items()
+        for function in bare_tasks(tree)
+    )
+    assert found == Counter([*TASKS_WITHOUT_GROUP, "process._wait"])  # and the child's probe
+
+
+def test_nothing_is_raised_in_except_star() -> None:
+    """Python before 3.11.4, Debian 12's among them, would wrap the exception in a group."""
     found = [
-        raised.lineno
-        for node in ast.walk(ast.parse(path.read_text()))
+        f"{path}:{raised.lineno}"
+        for path, tree in trees_with("except[*]").items()
+        for node in ast.walk(tree)
         if isinstance(node, ast.TryStar)
         for handler in node.handlers
         for raised in ast.walk(handler)
         if isinstance(raised, ast.Raise) and raised.exc is not None
     ]
     assert found == []
+
+
+def test_files_that_docstrings_and_comments_name_exist() -> None:
+    """A name in backquotes may leave out the first folders: `raft/match.py`."""
+    folders = (*ROOTS, "scripts", "tests", "examples")
+    files = [path for folder in folders for path in (ROOT / folder).rglob("*.py")]
+    known = {"/".join(p.parts[n:]) for p in files for n in range(len(ROOT.parts), len(p.parts))}
+    dead = [
+        f"{path.relative_to(ROOT)}: {name}"
+        for path in files
+        for name in re.findall(r"`([\w/]+\.py)`", path.read_text())
+        if name not in known
+    ]
+    assert dead == []
 
 
 def test_pysyncobj_is_imported_in_one_place() -> None:
