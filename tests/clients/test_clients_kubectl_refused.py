@@ -73,7 +73,7 @@ def test_what_is_said_about_a_manifest(kubectl: Session) -> None:
         $ apply -f - --dry-run=server                   # < moved, exit 1
         ! The Pod "bad" is invalid: spec: Forbidden: pod updates may not change fields other than *
         $ delete pod bad --now
-        pod "bad" deleted
+        pod "bad" deleted{from}
         """,
         FILES,
     )

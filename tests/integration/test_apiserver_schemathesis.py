@@ -1,8 +1,8 @@
 """schemathesis against our own OpenAPI documents: no 500, and answers as they are documented.
 
-A minute of what `scripts/soak openapi` does for an hour: all reads of the v2 document, and of the
-v3 documents some of every form of write. Our own generator (`test_apiserver_openapi.py`) asks the
-rest, by objects that are nearly right.
+Every run tries a few operations of each document. `scripts/test --release` tries all reads of the
+v2 document and some of every form of write, and `scripts/soak openapi` everything. Our own
+generator (`test_apiserver_openapi.py`) asks every operation, with objects that are nearly right.
 """
 
 import re
@@ -40,6 +40,17 @@ def judge(done: subprocess.CompletedProcess[str], at_least: int) -> None:
     assert int(asked[1]) == int(asked[2]) >= at_least, done.stdout
 
 
+def test_reads_of_one_kind_are_as_the_v2_document_says(asker: Schemathesis) -> None:
+    only = ("--include-path-regex", "[{]namespace[}]/configmaps", "--exclude-method-regex", "P|DEL")
+    judge(asker.run("/openapi/v2", *COVERAGE, *only), 20)
+
+
+def test_random_requests_for_one_kind_are_answered_as_documented(asker: Schemathesis) -> None:
+    document = "/openapi/v3/apis/coordination.k8s.io/v1"
+    judge(asker.run(document, "--phases", "fuzzing", "-n", "10"), 60)
+
+
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("document", "options", "at_least"),
     [

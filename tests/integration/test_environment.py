@@ -34,7 +34,7 @@ def checkout(directory: Path) -> Path:
     return directory
 
 
-@pytest.mark.parametrize("installer", ["uv", "pip"])
+@pytest.mark.parametrize("installer", ["uv", pytest.param("pip", marks=pytest.mark.release)])
 def test_the_runtime_lock_installs_from_an_empty_cache(tmp_path, installer):
     tree = checkout(tmp_path / "tree")
     if installer == "pip":  # as where the index has no uv for this kind of machine

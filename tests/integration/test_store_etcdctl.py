@@ -5,7 +5,6 @@ import contextlib
 import json
 import os
 import re
-import shutil
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -30,12 +29,16 @@ class Row:
 
 TXN = 'value("/a") = "1"\n\nput /a 2\nget /a\n\nget /none\n\n'
 ROWS = (
+    # These come first: they know the store's revisions, and that it has no lease.
+    Row("old revision", "get /a --rev=2", "/a\n1\n", before=("put /a 1", "put /a 2")),
+    Row("compaction", "compaction 2", "compacted revision 2\n", before=("put /a 1", "put /a 2")),
+    Row("compacted", "get /a --rev=1", "(?s).*required revision has been compacted\n", fails=True, before=("put /a 1", "put /a 2", "compaction 3")),
+    Row("lease list", "lease list", "found 0 leases\n"),
     Row("put", "put /a 1", "OK\n"),
     Row("get", "get /a", "/a\n1\n", before=("put /a 1",)),
     Row("keys", "get --prefix --keys-only /", "/a\n\n/b\n\n", before=("put /b 1", "put /a 1")),
     Row("limit", "get --prefix / --limit=1 --keys-only", "/a\n\n", before=("put /b 1", "put /a 1")),
     Row("sort", "get --prefix / --sort-by=MODIFY --order=DESCEND --keys-only", "/a\n\n/b\n\n", before=("put /b 1", "put /a 1")),
-    Row("old revision", "get /a --rev=2", "/a\n1\n", before=("put /a 1", "put /a 2")),
     Row("prev-kv", "put /a 2 --prev-kv", "OK\n/a\n1\n", before=("put /a 1",)),
     Row("ignore-value", "put /a --ignore-value", "OK\n", before=("put /a 1",)),
     Row("del", "del /a --prev-kv", "1\n/a\n1\n", before=("put /a 1",)),
@@ -43,13 +46,10 @@ ROWS = (
     Row("txn succeeds", "txn", "SUCCESS\n\nOK\n\n/a\n2\n", stdin=TXN, before=("put /a 1",)),
     Row("txn fails", "txn", "FAILURE\n\n", stdin=TXN, before=("put /a 3",)),
     Row("lease grant", "lease grant 60", r"lease [0-9a-f]{16} granted with TTL\(60s\)\n"),
-    Row("lease list", "lease list", "found 0 leases\n"),
     Row("no such lease", "put /a 1 --lease=99", "(?s).*requested lease not found.*", fails=True),
     Row("lease of none", "lease timetolive 99", "lease 0000000000000099 already expired\n"),
     Row("revoke none", "lease revoke 99", "(?s).*requested lease not found.*", fails=True),
-    Row("compaction", "compaction 2", "compacted revision 2\n", before=("put /a 1", "put /a 2")),
-    Row("compacted", "get /a --rev=1", "(?s).*required revision has been compacted\n", fails=True, before=("put /a 1", "put /a 2", "compaction 3")),
-    Row("future", "get /a --rev=99", "(?s).*required revision is a future revision\n", fails=True),
+    Row("future", "get /a --rev=9999", "(?s).*required revision is a future revision\n", fails=True),
     Row("status", "endpoint status -w table", r"(?s)\+-.*ENDPOINT.*\|\s+3\.5\.0 \|.*\| +true \|.*"),
     Row("health", "endpoint health", ".*is healthy.*\n"),
     Row("members", "member list -w table", r"(?s).*\| started \| +m1 \| https://127.*"),
@@ -92,24 +92,17 @@ def processes() -> Iterator[Processes]:
 
 
 def test_commands(processes: Processes) -> None:
-    """Each row begins with an empty store, so revisions are known."""
+    """Each row begins without keys."""
     etcdctl = Etcdctl(processes)
     problems = []
     for row in ROWS:
-        processes.kill("m1")
-        fresh(processes)
-        for command in row.before:
+        for command in ("del --prefix /", *row.before):
             ok, out = etcdctl(command)
             assert ok, (row.id, command, out)
         ok, out = etcdctl(row.command, row.stdin)
         if ok is row.fails or not re.fullmatch(row.want, out):
             problems.append(f"{row.id}: {ok} {out!r}")
     assert not problems, "\n".join(problems)
-
-
-def fresh(processes: Processes) -> None:
-    shutil.rmtree(processes.directory / "m1", ignore_errors=True)
-    processes.start("m1")
 
 
 def test_watch_and_keep_alive(processes: Processes) -> None:

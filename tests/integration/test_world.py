@@ -1,4 +1,4 @@
-"""One world: the whole cluster under virtual time, broken at random moments (DESIGN: one world).
+"""One world: the whole cluster under virtual time, broken at random moments.
 
 A story runs in a process of its own, because only `PYTHONHASHSEED=0` makes it replay; what it
 prints when a promise is broken ends with the command that replays it.
@@ -10,6 +10,8 @@ import sys
 from pathlib import Path
 
 import pytest
+
+from support.search import sized
 
 pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
@@ -31,18 +33,19 @@ def tell(*arguments: str, story: str = "rollout") -> str:
     return told.stdout
 
 
-@pytest.mark.parametrize("seeds", ["1-4"])
-def test_a_rollout_keeps_its_promises_while_masters_die(seeds: str) -> None:
-    assert len(tell(seeds).splitlines()) == 4
+def test_a_rollout_keeps_its_promises_while_masters_die() -> None:
+    seeds = sized(1, release=4)
+    assert len(tell(f"1-{seeds}").splitlines()) == seeds
 
 
-@pytest.mark.parametrize("seeds", ["1-4"])
-def test_a_rollout_converges_while_nodes_die_too(seeds: str) -> None:
-    assert len(tell(seeds, "--nodes-die").splitlines()) == 4
+@pytest.mark.release  # the test of the replay runs one such seed
+def test_a_rollout_converges_while_nodes_die_too() -> None:
+    assert len(tell("1-4", "--nodes-die").splitlines()) == 4
 
 
 def test_jobs_count_each_pod_once_while_masters_die() -> None:
-    assert len(tell("1-2", story="jobs").splitlines()) == 2
+    seeds = sized(1, release=2)
+    assert len(tell(f"1-{seeds}", story="jobs").splitlines()) == seeds
 
 
 def test_a_seed_tells_the_same_story_in_another_process() -> None:

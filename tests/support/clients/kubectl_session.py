@@ -18,7 +18,7 @@ from lablib.errors import LabError
 from lablib.kubectl import builds
 from lablib.layout import CACHE
 from support.clients.kubectl_transcript import Output, Step, Version, parse
-from support.clusters.hollow import HollowCluster
+from support.clusters.hollow import HollowCluster, poll_interval_s
 from support.programs import CONDA_FORGE, missing
 
 VERSIONS: Final = tuple((1, minor) for minor in (20, *range(27, 35)))
@@ -132,14 +132,20 @@ class Session:
         """Return `get ... -o json`, decoded."""
         return json.loads(self("get", *arguments, "-o", "json"))
 
+    @property
+    def _values(self) -> dict[str, str]:
+        """What every transcript may name; since 1.34 `kubectl delete` prints the namespace."""
+        where = f" from {self.namespace} namespace" if self.build >= (1, 34) else ""
+        return {"namespace": self.namespace, "from": where}
+
     def play(self, transcript: str, files: Mapping[str, str] | None = None, **values: str) -> None:
         """Type the commands of a transcript and compare what is printed."""
-        values = {"namespace": self.namespace, **values}
+        values = self._values | values
         self._perform_all(parse(transcript, values), files or {})
 
     def play_exactly(self, story: str, *, directory: Path, **values: str) -> None:
         """Play a story of the table in a directory: nothing else may be printed."""
-        values = {"namespace": self.namespace, **values}
+        values = self._values | values
         there = replace(self, directory=directory)
         there._perform_all(parse(story, values, exact_for=self.build), {})
 
@@ -149,16 +155,17 @@ class Session:
                 self._perform(step, files.get(step.stdin, ""))
 
     def _perform(self, step: Step, stdin: str) -> None:
-        deadline = time.perf_counter() + (UNTIL_S if step.until else 0)
+        began_s = time.perf_counter()
         while True:
             output = self.attempt(*step.arguments, stdin=stdin)
             problem = step.missing(output)
             if not problem:
                 return
-            if time.perf_counter() > deadline:
+            waited_s = time.perf_counter() - began_s
+            if not step.until or waited_s > UNTIL_S:
                 shown = f"kubectl {label(self.build)} {step.typed}"
                 pytest.fail(f"{shown}: {problem}\n{output}", pytrace=False)
-            time.sleep(0.1)
+            time.sleep(2 * poll_interval_s(waited_s))  # each look starts a process
 
     @contextlib.contextmanager
     def running(self, *arguments: str) -> Iterator["subprocess.Popen[str]"]:

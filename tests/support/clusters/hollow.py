@@ -36,11 +36,17 @@ T = TypeVar("T")
 
 def until(condition: Callable[[], T | None], what: str, *, timeout_s: float = 180) -> T:
     """Return the condition's first true value; wait for it with a deadline."""
-    deadline = time.perf_counter() + timeout_s
+    began_s = time.perf_counter()
     while not (result := condition()):
-        assert time.perf_counter() < deadline, f"{what}: not within {timeout_s:g} s"
-        time.sleep(0.05)
+        waited_s = time.perf_counter() - began_s
+        assert waited_s < timeout_s, f"{what}: not within {timeout_s:g} s"
+        time.sleep(poll_interval_s(waited_s))
     return result
+
+
+def poll_interval_s(waited_s: float) -> float:
+    """Return the pause before the next look: long waits must not take the CPU from the cluster."""
+    return min(0.05 + waited_s / 5, 0.5)
 
 
 @dataclass(frozen=True)

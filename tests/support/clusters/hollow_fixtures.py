@@ -10,6 +10,7 @@ from support.clients.kubectl_transcript import Version
 from support.clusters.hollow import HollowCluster, hollow_cluster
 
 _CLUSTER = pytest.StashKey[HollowCluster]()
+_QUICK_AUTOSCALER = "--kube-controller-manager-arg=horizontal-pod-autoscaler-sync-period=2s"
 
 
 @pytest.fixture(scope="session")
@@ -17,7 +18,7 @@ def hollow(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[HollowCluster]:
     """`wherry up --runtime hollow`, running."""
-    with hollow_cluster(tmp_path_factory.mktemp("hollow")) as cluster:
+    with hollow_cluster(tmp_path_factory.mktemp("hollow"), _QUICK_AUTOSCALER) as cluster:
         request.config.stash[_CLUSTER] = cluster
         yield cluster
 

@@ -281,7 +281,7 @@ class RaftNode(Generic[R]):
             self._rounds.end()
 
     def wake(self) -> None:
-        """See `rounds.Rounds.wake`."""
+        """See `Rounds.wake`."""
         self._rounds.wake()
 
     def wake_after_sending(self) -> None:
