@@ -20,8 +20,8 @@ import uvloop
 from support.apiserver.oidc_provider import Provider
 from support.apiserver.world import Running, running_apiserver
 from support.pki.certificates import TestPki
-from wherry.agent.static.manifest import static_pod
-from wherry.agent.static.mirror import mirror_of
+from wherry.agent.node.static.manifest import static_pod
+from wherry.agent.node.static.mirror import mirror_of
 from wherry.api import kinds
 from wherry.api.errors import StatusError
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
@@ -41,10 +41,10 @@ from wherry.api.kinds import (
     SUBNET_LEASE,
     Kind,
 )
-from wherry.apiserver.access.setup import AccessFlags, set_up
-from wherry.apiserver.access.tokens import TokenConfig, TokenIssuer
+from wherry.apiserver.access.authentication.tokens import TokenConfig, TokenIssuer
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.local_api import LocalApi
+from wherry.apiserver.serving.access_flags import AccessFlags, set_up
 from wherry.apiserver.verbs import User
 from wherry.client.grpc_api import GrpcApi
 from wherry.http import HttpServer
