@@ -9,7 +9,15 @@ from pathlib import Path
 import pytest
 
 from support.clients.kubectl_files import lay_out
-from support.clients.kubectl_session import Session, every_build, label
+from support.clients.kubectl_session import (
+    BETWEEN,
+    NEWEST,
+    OLDEST,
+    Session,
+    every_build,
+    label,
+    with_builds,
+)
 from support.clusters.hollow import HollowCluster
 
 pytestmark = pytest.mark.integration
@@ -17,11 +25,27 @@ pytestmark = pytest.mark.integration
 HERE = Path(__file__).parent
 STORIES = sorted((HERE / "kubectl").glob("*.txt"))
 MANIFESTS = HERE / "manifests"
+OLD_PROTOCOLS = ("apply", "explain", "streams")
+"""Stories in which the oldest build differs most on the wire: OpenAPI v2, and SPDY for streams."""
 
 
-@pytest.mark.parametrize("story", STORIES, ids=lambda path: path.stem)
+@pytest.mark.parametrize(
+    "story", [s for s in STORIES if s.stem not in OLD_PROTOCOLS], ids=lambda path: path.stem
+)
 @every_build
 def test_the_table(kubectl: Session, hollow: HollowCluster, story: Path, tmp_path: Path) -> None:
+    play(kubectl, hollow, story, tmp_path)
+
+
+@pytest.mark.parametrize("story", OLD_PROTOCOLS)
+@with_builds(OLDEST, NEWEST, release=BETWEEN)
+def test_the_table_with_old_protocols_too(
+    kubectl: Session, hollow: HollowCluster, story: str, tmp_path: Path
+) -> None:
+    play(kubectl, hollow, HERE / "kubectl" / f"{story}.txt", tmp_path)
+
+
+def play(kubectl: Session, hollow: HollowCluster, story: Path, tmp_path: Path) -> None:
     lay_out(MANIFESTS, tmp_path, kubectl.namespace)
     _, nodes = hollow.ask("/api/v1/nodes")
     kubectl.play_exactly(

@@ -11,7 +11,7 @@ import pytest
 import uvloop
 
 from support.apiserver.world import Running, running_apiserver
-from support.clients.kubectl_session import label, program
+from support.clients.kubectl_session import NEWEST, OLDEST, program, with_builds
 from support.clients.kubectl_transcript import Version
 from support.objects.every_kind import row_of, samples
 from support.pki.certificates import TestPki
@@ -22,7 +22,6 @@ EXPECTED = Path(__file__).parent.parent / "support/objects/api_resources.txt"
 EXPLAINED_AT_ONCE = 2
 BY_DEAD_VERSIONS = {
     (1, 20): {"CronJob", "PodDisruptionBudget", "EndpointSlice"},
-    (1, 34): set(),
 }
 """What a build describes by a beta version that upstream 1.36 does not serve either."""
 _SPACES = re.compile(r" +")
@@ -73,7 +72,7 @@ def write(path: Path, objects: list[dict[str, Any]]) -> str:
 
 async def story(run: Run, build: Version, objects: list[dict[str, Any]], home: Path) -> None:
     everything = write(home / "everything.json", objects)
-    known = [each for each in objects if each["kind"] not in BY_DEAD_VERSIONS[build]]
+    known = [each for each in objects if each["kind"] not in BY_DEAD_VERSIONS.get(build, set())]
     listed = (await run("api-resources", "--no-headers")).splitlines()
     assert [_SPACES.split(line.strip()) for line in listed] == expected_resources()
 
@@ -105,7 +104,7 @@ async def story(run: Run, build: Version, objects: list[dict[str, Any]], home: P
     assert deleted.count(" deleted") == len(objects)
 
 
-@pytest.mark.parametrize("build", [(1, 20), (1, 34)], ids=label)
+@with_builds(NEWEST, release=[OLDEST])
 def test_every_kind_by_kubectl(build: Version, tmp_path: Path) -> None:
     kubectl = program(build)
 

@@ -7,7 +7,7 @@ import os
 import secrets
 import subprocess
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -51,16 +51,34 @@ def label(version: Version) -> str:
     return ".".join(map(str, version))
 
 
-_ENDS: Final = (VERSIONS[0], VERSIONS[1], VERSIONS[-1])
+OLDEST, NEWEST = VERSIONS[0], VERSIONS[-1]
+_ALL: Final = os.environ.get("KUBECTL_BUILDS") == "all"
+BETWEEN: Final = VERSIONS[1:-1] if _ALL else ()
+"""The builds that `KUBECTL_BUILDS=all` adds."""
+
+
+def with_builds(*always: Version, release: Sequence[Version] = ()) -> pytest.MarkDecorator:
+    """Run a test once for each build; those of `release` run with `scripts/test --release`.
+
+    Each call of kubectl takes 0.2 s of CPU, so most tests use only the newest build by default.
+    On a machine without that one, Debian's build takes its place.
+    """
+    if not (CONDA_FORGE / "kubectl").exists() and OLDEST in release:
+        always = (*always, OLDEST)
+    return pytest.mark.parametrize(
+        "build",
+        [
+            pytest.param(one, marks=() if _ALL or one in always else pytest.mark.release)
+            for one in sorted({*always, *release})
+        ],
+        ids=label,
+    )
+
+
+newest = with_builds(NEWEST)
+both_ends = with_builds(OLDEST, NEWEST, release=[(1, 27)])
 """The oldest, the last that reads OpenAPI v2, and the newest: the three ways a kubectl asks."""
-newest = pytest.mark.parametrize("build", VERSIONS[-1:], ids=label)
-both_ends = pytest.mark.parametrize("build", _ENDS, ids=label)
-every_build = pytest.mark.parametrize(
-    "build",
-    VERSIONS if os.environ.get("KUBECTL_BUILDS") == "all" else (VERSIONS[0], VERSIONS[-1]),
-    ids=label,
-)
-"""Oldest and newest, unless `KUBECTL_BUILDS=all` asks for every one: that takes half an hour."""
+every_build = with_builds(NEWEST, release=[OLDEST, *BETWEEN])
 
 
 @functools.cache
@@ -76,7 +94,7 @@ def program(build: Version) -> Path:
     except (LabError, OSError) as error:
         missing("Debian's kubectl", f"run scripts/packages as root ({error})")
     if found is None:
-        missing(f"kubectl {label(build)}", _FROM_CONDA if build == VERSIONS[-1] else _FROM_GOOGLE)
+        missing(f"kubectl {label(build)}", _FROM_CONDA if build == NEWEST else _FROM_GOOGLE)
     return found
 
 
@@ -101,6 +119,8 @@ class Session:
     def environment(self) -> dict[str, str]:
         """Return the environment: a home of its own (caches), an editor that edits, and no zone."""
         return {
+            "GOGC": "off",  # with the next, a fifth less CPU time for a program that ends at once
+            "GOMAXPROCS": "1",
             "HOME": str(self.home),
             "PATH": os.environ["PATH"],
             "KUBE_EDITOR": _EDITOR,
