@@ -91,7 +91,11 @@ def on_real(
             id="raft-3",
             marks=pytest.mark.integration,
         ),
-        pytest.param(on_real(store_process.etcd), id="etcd", marks=pytest.mark.integration),
+        pytest.param(
+            on_real(store_process.etcd),
+            id="etcd",
+            marks=[pytest.mark.integration, pytest.mark.needs("etcd")],
+        ),
         pytest.param(
             on_real(store_process.through_etcd_door), id="etcd-door", marks=pytest.mark.integration
         ),

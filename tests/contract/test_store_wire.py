@@ -26,7 +26,7 @@ from wherry.wire.etcd.rpc_pb2 import (
     TxnRequest,
 )
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.needs("etcd")]
 Call = Callable[[Server], Message]
 END = b"\0"
 CLOCK = SystemClock()

@@ -20,6 +20,7 @@ from support.apiserver.victim import (
     status_of,
     victim_in,
 )
+from support.search import sized
 
 pytestmark = pytest.mark.integration
 
@@ -172,7 +173,7 @@ def test_deep_and_endless_patches_are_refused(victim: Victim) -> None:
 
 def test_storms_of_silent_connections_leave_no_memory_behind(victim: Victim) -> None:
     before, descriptors = victim.rss_mb(), victim.descriptors()
-    for _ in range(3):
+    for _ in range(sized(1, release=3)):
         with contextlib.ExitStack() as stack:
             for _ in range(500):
                 stack.enter_context(victim.connect())
@@ -227,10 +228,14 @@ ASKED = b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n"  # whoever has asked may be 
 
 @pytest.mark.parametrize(
     ("room", "crowd_size", "request_first"),
-    [(1_000, 1_500, b""), (10_000, 10_200, ASKED)],
-    ids=["silent", "idle"],
+    [
+        pytest.param(200, 300, b"", id="300 silent"),
+        pytest.param(600, 620, ASKED, id="600 idle"),
+        pytest.param(1_000, 1_500, b"", id="1500 silent", marks=pytest.mark.release),
+        pytest.param(10_000, 10_200, ASKED, id="10000 idle", marks=pytest.mark.release),
+    ],
 )
-def test_ten_thousand_idle_connections_hold_up_nobody_and_leave_nothing(
+def test_idle_connections_hold_up_nobody_and_leave_nothing(
     tmp_path: Path, room: int, crowd_size: int, request_first: bytes
 ) -> None:
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
@@ -251,12 +256,12 @@ def test_ten_thousand_idle_connections_hold_up_nobody_and_leave_nothing(
             opened = victim.descriptors() - descriptors
             most_mb_each = (victim.rss_mb() - memory_mb) / opened
             fates = sum((one.disperse() for one in crowd), Counter[str]())
-        assert served > (20 if request_first else 1)
+        assert served > (20 if room == 10_000 else 1)
         assert fates["open"] + fates["closed"] + fates["reset"] == crowd_size, fates
         if request_first:
             assert 0.98 * room < opened <= room + 10
             assert most_mb_each < 80 / 1024
             victim.log_has("connections are open, which is the most: cut")  # told once a second
         assert victim.settled_descriptors(descriptors + 5) <= descriptors + 5
-        # of some 450 MB; what stays is scattered over pages that others use
+        # of 45 kB for each connection; what stays is scattered over pages that others use
         assert victim.settled_mb(memory_mb + 100) <= memory_mb + 100

@@ -24,7 +24,7 @@ from wherry.store.rpc.client import StoreClient
 from wherry.wire.etcd import rpc_pb2 as m
 from wherry.wire.etcd import rpc_pb2_grpc
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.needs("etcd", "etcdctl")]
 CLOCK = SystemClock()
 
 

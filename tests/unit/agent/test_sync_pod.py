@@ -9,6 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from support.objects.agent import REF, exited, has, pod, running, sandbox
+from support.search import sized
 from wherry.agent.pod.lifecycle.plan import (
     Action,
     Failure,
@@ -447,7 +448,7 @@ STEPS = st.lists(
 )
 
 
-@settings(max_examples=150, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=sized(37, release=150), suppress_health_check=[HealthCheck.too_slow])
 @given(PODS, STEPS)
 def test_a_random_life_keeps_its_promises(of: Pod, steps: list[tuple[str, int, int]]) -> None:
     node = Node(of)
@@ -476,7 +477,7 @@ def test_a_random_life_keeps_its_promises(of: Pod, steps: list[tuple[str, int, i
     assert not node.containers
 
 
-@settings(max_examples=60)
+@settings(max_examples=sized(15, release=60))
 @given(st.integers(1, 3), STEPS)
 def test_always_means_always(apps: int, steps: list[tuple[str, int, int]]) -> None:
     of = pod({"containers": [{"name": f"a{i}", "image": "i:1"} for i in range(apps)]})

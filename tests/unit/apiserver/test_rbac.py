@@ -6,6 +6,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from support.search import sized
 from wherry.api import kinds
 from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS, Authorizer
 from wherry.apiserver.access.authorization.rbac import Rbac
@@ -126,7 +127,7 @@ class Caches(dict):
         cache.apply([(key, body and cache.codec.entry(key, encode(head | body), at), at)], at)
 
 
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=sized(12, release=50), deadline=None)
 @given(st.fixed_dictionaries(PLACES), st.lists(CHANGES, max_size=2), st.sampled_from([1, 100]))
 def test_decisions_equal_brute_force_while_roles_change(first, changes, ring_events) -> None:
     caches, objects = Caches(ring_events), {}
@@ -141,7 +142,7 @@ def test_decisions_equal_brute_force_while_roles_change(first, changes, ring_eve
             assert allowed == listed == brute_force(objects, user, scope)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=sized(25, release=100), deadline=None)
 @given(RULES, RULES)
 def test_rules_cover_others_if_they_allow_all_their_requests(wanted, held) -> None:
     gaps = uncovered(rules_of({"rules": wanted}), rules_of({"rules": held}))

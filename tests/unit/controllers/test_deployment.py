@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from support.objects.workloads import NOW, Json, meta, owner, pod, template, view
+from support.search import sized
 from wherry.api.objects import Pod
 from wherry.api.times import format_time
 from wherry.control.framework import Action, Create, Delete, Patch, Result
@@ -564,7 +565,7 @@ moves = st.lists(
 IMAGES = ["v1", "v2", "bad", "v3"]
 
 
-@settings(max_examples=150)
+@settings(max_examples=sized(37, release=150))
 @given(replicas=st.integers(1, 12), surge=bounds, unavailable=bounds, story=moves)
 def test_a_rolling_update_keeps_its_promises_at_every_step(
     replicas: int, surge: int | str, unavailable: int | str, story: list[tuple[str, int]]
@@ -599,7 +600,7 @@ def test_a_rolling_update_keeps_its_promises_at_every_step(
     assert progress.reason == "NewReplicaSetAvailable"
 
 
-@settings(max_examples=60)
+@settings(max_examples=sized(15, release=60))
 @given(
     first=st.integers(0, 12),
     second=st.integers(0, 12),

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from support.objects.workloads import NOW, Json, meta, pod, view
+from support.search import sized
 from wherry.api.objects import Node, Pod, Service
 from wherry.api.times import format_time
 from wherry.control.framework import Action, Create, Delete, Patch
@@ -188,7 +189,7 @@ def where(slices: list[EndpointSlice]) -> dict[str, str]:
     return dict(found)
 
 
-@settings(max_examples=40)
+@settings(max_examples=sized(10, release=40))
 @given(
     sizes=st.lists(st.sets(st.integers(0, 250), max_size=250), min_size=1, max_size=4),
 )

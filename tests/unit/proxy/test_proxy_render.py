@@ -7,6 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from support.network.packet_tracer import Outcome, Packet, Tracer
+from support.search import sized
 from wherry.host.iptables import FakeIptables
 from wherry.host.ruleset import RuleSet, diff
 from wherry.proxy.config import Facts
@@ -194,7 +195,7 @@ def portal_lists(draw: st.DrawFn) -> list[Portal]:
 sources = st.sampled_from([POD, OTHER_NODE, NODE, OUTSIDE, "10.244.1.4", "10.244.2.5"])
 
 
-@settings(max_examples=300)
+@settings(max_examples=sized(75, release=300))
 @given(found=portal_lists(), source=sources, data=st.data())
 def test_every_packet_to_a_service_goes_to_one_of_its_endpoints(
     found: list[Portal], source: str, data: st.DataObject

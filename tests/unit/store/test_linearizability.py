@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from support.search import sized
 from support.store.linearizability import Kind, Operation, Txn, _step, check
 
 
@@ -206,7 +207,7 @@ def in_order(rng: Random, count: int, clients: int = 4) -> list[Operation]:
     return done
 
 
-@settings(max_examples=150)
+@settings(max_examples=sized(37, release=150))
 @given(st.integers(0, 1 << 32), st.integers(1, 60))
 def test_what_really_happened_is_accepted(seed: int, count: int) -> None:
     rng = Random(seed)
@@ -215,7 +216,7 @@ def test_what_really_happened_is_accepted(seed: int, count: int) -> None:
     assert check(done) is None
 
 
-@settings(max_examples=150)
+@settings(max_examples=sized(37, release=150))
 @given(st.integers(0, 1 << 32))
 def test_a_stale_read_is_rejected(seed: int) -> None:
     """A read of what was overwritten before it was asked, by a write that was answered."""
@@ -258,7 +259,7 @@ def _fits(order: Sequence[Operation], where: dict[str, int]) -> bool:
     return True
 
 
-@settings(max_examples=200)
+@settings(max_examples=sized(50, release=200))
 @given(st.integers(0, 1 << 32))
 def test_it_agrees_with_brute_force(seed: int) -> None:
     rng = Random(seed)

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from support.search import sized
 from wherry.store.kv import (
     CompactedError,
     Compare,
@@ -305,7 +306,7 @@ class Model:
             self.now, self.revisions[revision], self.events[revision] = revision, state, events
 
 
-@settings(max_examples=150)
+@settings(max_examples=sized(37, release=150))
 @given(st.lists(step, max_size=25))
 def test_the_state_machine_agrees_with_the_naive_model(steps: list[tuple[object, ...]]) -> None:
     state, model = MvccState(), Model()

@@ -1,59 +1,50 @@
 """Many histories of a whole store, each from one seed; see `tests/support/store/fuzz.py`.
 
-`scripts/check` runs twenty, `scripts/test` 80, and `scripts/soak store` goes on for ever.
+`scripts/test` runs nine seeds, with `--release` a hundred, and `scripts/soak store` has no end.
 """
 
 import pytest
 
+from support.search import sized
 from support.store.faults import Fault, parse, render
 from support.store.fuzz import Outcome, Plan, fuzz
 
-_RANGE = 10
+SEEDS = sized(3, release=10)
 
 
 def run_range(first: int, members: int) -> Outcome:
     total = Outcome()
-    for seed in range(first, first + _RANGE):
+    for seed in range(first, first + SEEDS):
         total.add(fuzz(Plan(seed, members)))
     return total
 
 
-@pytest.mark.parametrize(
-    "first",
-    [0, *(pytest.param(first, marks=pytest.mark.integration) for first in range(10, 40, _RANGE))],
-)
+@pytest.mark.parametrize("first", sized([0], release=[0, 10, 20, 30]))
 def test_nothing_acknowledged_is_lost_with_three_members(first: int) -> None:
     total = run_range(first, 3)
-    assert total.acknowledged > 500
-    assert total.reads > 500
-    assert total.watched > 1000
-    assert total.renewals > 20
-    assert total.terms > _RANGE
-    assert total.probed > 1000
-    assert sum(total.faults.values()) > 50
+    assert total.acknowledged > 50 * SEEDS
+    assert total.reads > 50 * SEEDS
+    assert total.watched > 100 * SEEDS
+    assert total.renewals > 2 * SEEDS
+    assert total.terms > SEEDS
+    assert total.probed > 100 * SEEDS
+    assert sum(total.faults.values()) > 5 * SEEDS
 
 
-@pytest.mark.integration
 def test_with_five_members() -> None:
-    assert run_range(0, 5).acknowledged > 300
+    assert run_range(0, 5).acknowledged > 30 * SEEDS
 
 
 def test_with_one_member() -> None:
     total = run_range(0, 1)
-    assert total.acknowledged > 500
-    assert total.shown > 500
+    assert total.acknowledged > 50 * SEEDS
+    assert total.shown > 50 * SEEDS
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize(
-    ("members", "first"),
-    [
-        *((3, first) for first in range(1000, 1030, _RANGE)),
-        *((1, first) for first in range(1000, 1010, _RANGE)),
-    ],
-)
+@pytest.mark.release
+@pytest.mark.parametrize(("members", "first"), [(3, 1000), (3, 1010), (3, 1020), (1, 1000)])
 def test_more_seeds(members: int, first: int) -> None:
-    assert run_range(first, members).acknowledged > 100
+    assert run_range(first, members).acknowledged > 10 * SEEDS
 
 
 def test_members_are_changed_by_hand_written_faults() -> None:

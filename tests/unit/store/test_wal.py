@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from support.search import sized
 from support.store.sim import CrashError, SimDisk
 from wherry.api.errors import ConfigError
 from wherry.store.raft.disk import CorruptError, Directory, Disk
@@ -208,7 +209,7 @@ step = st.one_of(
 )
 
 
-@settings(max_examples=200)
+@settings(max_examples=sized(50, release=200))
 @given(st.integers(0, 10_000), st.lists(step, max_size=40))
 def test_after_a_crash_the_log_is_one_that_was_and_not_older_than_the_last_sync(
     seed: int, steps: list[tuple[str, int]]
