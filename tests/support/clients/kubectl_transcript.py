@@ -20,7 +20,8 @@ The table of commands (`tests/clients/kubectl`) is read with `exact`: the lines 
 printed, in both outputs, with their indentation; only blank lines and the width of columns do not
 count. What changes from run to run has a name: `<age>`, `<date>`, `<hash>`, `<ip>`, `<n>`
 (digits), `<time>`, `<uid>`; `...` stands for any number of lines. `[1.31+] ` before a line is for these
-builds alone. Lines that begin with `## ` are comments.
+builds alone. `{from}` is ` from NAME namespace`, which `kubectl delete` prints since 1.34. Lines
+that begin with `## ` are comments.
 """
 
 import re
