@@ -1,12 +1,10 @@
 """ReplicaSet and ReplicationController: create and delete pods until the number is right. Pure.
 
 The two kinds differ in how a selector is written and in nothing else, so both are read
-into a `Replicator` and decided on here. Which pods are deleted first when there are too many,
-and the words of events, are upstream's: `pkg/controller/replicaset/replica_set.go` and
-`ActivePodsWithRanks` in `pkg/controller/controller_utils.go`.
+into a `Replicator` and decided on here. `workload/ranking.py` says which pods are deleted first.
+Source of the rules and the events: kubernetes `pkg/controller/replicaset/replica_set.go`.
 """
 
-import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -14,7 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from wherry.api.conditions import condition, find, to_json, with_condition, without
+from wherry.api.conditions import condition, to_json, with_condition, without
 from wherry.api.kinds import POD, REPLICA_SET, REPLICATION_CONTROLLER, Kind
 from wherry.api.objects import ObjectMeta, Pod
 from wherry.api.selectors import LabelSelector, selector_from
@@ -34,7 +32,6 @@ from wherry.control.framework import (
     Source,
     Telling,
     controller_keys,
-    controller_reference,
     controller_uid_index,
     orphan_index,
     own_key,
@@ -42,12 +39,14 @@ from wherry.control.framework import (
 )
 from wherry.controllers.live import confirmed
 from wherry.controllers.views import ReplicaSet, ReplicaSetStatus, ReplicationController
-from wherry.controllers.workload.ownership import claim
+from wherry.controllers.workload.availability import count_available
+from wherry.controllers.workload.ownership import claim, still_there
+from wherry.controllers.workload.ranking import cost_of_deletion
+from wherry.controllers.workload.template import new_pod, template_meta
 
 BURST_REPLICAS: Final = 500
 """Most pods created or deleted in one pass (kube-controller-manager's default)."""
 
-DELETION_COST: Final = "controller.kubernetes.io/pod-deletion-cost"
 _NEW_S: Final = 2.0
 _COALESCE_S: Final = 0.01
 """Pod changes of this long become one pass: a status write costs the store a log entry."""
@@ -83,7 +82,7 @@ def from_replica_set(rs: ReplicaSet) -> Replicator:
 def from_replication_controller(rc: ReplicationController) -> Replicator:
     """Read a ReplicationController; without a selector it selects its template's labels."""
     spec = rc.spec
-    labels = spec.selector or _template_meta(spec.template).get("labels") or {}
+    labels = spec.selector or template_meta(spec.template).get("labels") or {}
     return Replicator(
         REPLICATION_CONTROLLER,
         rc.metadata,
@@ -151,28 +150,6 @@ def _pause_s(old: ReplicaSetStatus, new: ReplicaSetStatus) -> float:
     return min(0.04 * (new.replicas - new.ready_replicas), 0.5) if one_by_one else 0.0
 
 
-def count_available(pods: Iterable[Pod], min_ready_s: int, now: float) -> tuple[int, float | None]:
-    """Count pods that have been ready for `min_ready_s`; also say when the next one will be."""
-    available = 0
-    next_s: float | None = None
-    for pod in pods:
-        if not pod.ready:
-            continue
-        since = _ready_since(pod) if min_ready_s else None
-        missing_s = 0.0 if since is None else since + min_ready_s - now
-        if missing_s <= 0:
-            available += 1
-        elif next_s is None or missing_s < next_s:
-            next_s = missing_s
-    return available, next_s
-
-
-def _ready_since(pod: Pod) -> float | None:
-    ready = find(pod.status.conditions, "Ready")
-    date = ready.last_transition_time if ready is not None else None
-    return parse_time(date) if date else None
-
-
 def _scale(
     owner: Replicator, active: list[Pod], now: float, related: Mapping[str, int]
 ) -> list[Action]:
@@ -199,90 +176,6 @@ def _scale(
     ]
 
 
-def cost_of_deletion(pod: Pod, now: float, related: Mapping[str, int]) -> tuple[Any, ...]:
-    """Rank pods, cheapest to lose first.
-
-    Not scheduled; pending, unknown, running; not ready; a lower `pod-deletion-cost`; on a
-    node with more pods of the same application; ready for a shorter time (by powers of
-    two, so that the age does not decide between pods of one roll-out); restarted more often, or
-    their sidecars; younger (likewise).
-    """
-    phase = {"Pending": 0, "Unknown": 1, "Running": 2}.get(pod.status.phase, 0)
-    status = pod.status
-    sidecars = {c.name for c in pod.spec.init_containers if c.restart_policy == "Always"}
-    helping = (s.restart_count for s in status.init_container_statuses if s.name in sidecars)
-    created = pod.metadata.creation_timestamp
-    return (
-        bool(pod.spec.node_name),
-        phase,
-        pod.ready,
-        _deletion_cost(pod),
-        -related.get(pod.spec.node_name, 0),
-        _age_bucket(_ready_since(pod) if pod.ready else None, now),
-        -max((s.restart_count for s in status.container_statuses), default=0),
-        -max(helping, default=0),
-        _age_bucket(parse_time(created) if created else None, now),
-        pod.metadata.uid,
-    )
-
-
-def _deletion_cost(pod: Pod) -> int:
-    try:
-        return int(pod.metadata.annotations.get(DELETION_COST, "0"))
-    except ValueError:
-        return 0
-
-
-def _age_bucket(since: float | None, now: float) -> int:
-    age_s = 0.0 if since is None else now - since
-    return int(math.log2(age_s)) if age_s > 1 else 0
-
-
-def new_pod(
-    kind: Kind,
-    owner: ObjectMeta,
-    template: Mapping[str, Any],
-    *,
-    name: str = "",
-    labels: Mapping[str, str] | None = None,
-    spec: Mapping[str, Any] | None = None,
-) -> Json:
-    """Build the pod of a template, owned by its controller.
-
-    Args:
-        kind: Kind of the controller.
-        owner: Its metadata.
-        template: The pod template.
-        name: The pod's name; without one the API server picks it.
-        labels: Labels besides the template's.
-        spec: Fields of the spec that replace the template's.
-    """
-    meta = {**_template_meta(template)}
-    if labels:
-        meta["labels"] = {**(meta.get("labels") or {}), **labels}
-    kept = {key: meta[key] for key in ("labels", "annotations", "finalizers") if meta.get(key)}
-    return {
-        "apiVersion": POD.api_version,
-        "kind": POD.kind,
-        "metadata": {
-            **({"name": name} if name else {"generateName": generate_name(owner.name)}),
-            "namespace": owner.namespace,
-            **kept,
-            "ownerReferences": [controller_reference(kind, owner)],
-        },
-        "spec": {**(template.get("spec") or {}), **(spec or {})},
-    }
-
-
-def generate_name(name: str) -> str:
-    """Return the prefix for names of dependents; the API server cuts what is too long."""
-    return f"{name}-"
-
-
-def _template_meta(template: Mapping[str, Any]) -> Mapping[str, Any]:
-    return template.get("metadata") or {}
-
-
 def _status(
     owner: Replicator,
     active: Sequence[Pod],
@@ -293,7 +186,7 @@ def _status(
     current: bool,
 ) -> ReplicaSetStatus:
     """Count the pods. A count from a stale cache does not set `observedGeneration`."""
-    wanted = (_template_meta(owner.template).get("labels") or {}).items()
+    wanted = (template_meta(owner.template).get("labels") or {}).items()
     conditions = list(owner.status.conditions)
     if failure:
         reason = "FailedCreate" if len(active) < owner.replicas else "FailedDelete"
@@ -425,13 +318,3 @@ async def _pass(owner: Replicator, env: Environment, related: Mapping[str, int])
         owner, mine, now=env.now, current=env.current, failure=env.failure, related=related
     )
     return (await confirmed(result, env, owner.kind, owner.meta)).paced(len(mine))
-
-
-async def still_there(kind: Kind, meta: ObjectMeta, env: Environment) -> bool:
-    """Ask the server, not the cache, whether the owner exists; only then may it adopt pods.
-
-    The cache of one kind may lag behind another's: pods that were orphaned on purpose
-    would be adopted by an owner already gone, and then be collected as garbage.
-    """
-    live = await env.fetch(kind, meta.name, meta.namespace)
-    return live is not None and live.metadata.uid == meta.uid and not live.metadata.deleting

@@ -7,13 +7,13 @@ from typing import Final
 from wherry.api.kinds import ENDPOINT_SLICE, POD
 from wherry.api.load_balancer import condition_of
 from wherry.api.objects import EndpointSlice, Service
+from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.explain.answer import Answer, Table
 from wherry.explain.reader import Sight
 from wherry.explain.views import Pod
 from wherry.explain.workload import causes
 
 _DNS: Final = "kube-system/kube-dns"
-_SERVICE_NAME: Final = "kubernetes.io/service-name"
 
 
 def explain_service(service: Service, sight: Sight) -> Answer:
@@ -25,7 +25,7 @@ def explain_service(service: Service, sight: Sight) -> Answer:
     slices = [
         each
         for each in sight.all(ENDPOINT_SLICE, EndpointSlice, meta.namespace)
-        if each.metadata.labels.get(_SERVICE_NAME) == meta.name
+        if each.metadata.labels.get(SERVICE_NAME_LABEL) == meta.name
     ]
     rows = [
         (

@@ -24,8 +24,7 @@ from wherry.store.members.join import join
 from wherry.store.members.membership import cluster_id
 from wherry.store.metrics import register
 from wherry.store.mvcc.compaction import Compaction
-from wherry.store.quota.memory_limit import memory_limit_bytes
-from wherry.store.quota.upkeep import Upkeep
+from wherry.store.quota.upkeep import Upkeep, memory_limit_bytes
 from wherry.store.raft.disk import CorruptError, Directory
 from wherry.store.raft.machine import Joined, RaftConfig
 from wherry.store.raft.record import identity

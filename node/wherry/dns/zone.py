@@ -12,7 +12,6 @@ import msgspec
 from wherry.api.objects import Endpoint, EndpointSlice, Service
 from wherry.dns.address import dashed, parse_address
 
-SERVICE_NAME_LABEL = "kubernetes.io/service-name"
 Key = tuple[str, str]
 """Namespace and name of a Service."""
 

@@ -20,9 +20,9 @@ import msgspec
 
 from wherry.api.families import IPV4
 from wherry.api.objects import Endpoint, EndpointHints, EndpointSlice, Service, ServicePort
+from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.proxy.address import parse_address, parse_addresses, parse_limit
 
-SERVICE_NAME_LABEL = "kubernetes.io/service-name"
 PROTOCOL_NUMBERS = {"tcp": 6, "udp": 17, "sctp": 132}
 _SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
 _PORTS = range(1, 65536)

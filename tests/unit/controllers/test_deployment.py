@@ -18,15 +18,13 @@ from wherry.controllers.deployment import rollout
 from wherry.controllers.deployment.controller import reconcile
 from wherry.controllers.deployment.revision import (
     DESIRED_REPLICAS,
-    HASH_LABEL,
     MAX_REPLICAS,
     REVISION,
     REVISION_HISTORY,
     find_new,
-    normalized,
-    template_hash,
 )
 from wherry.controllers.views import Deployment, ReplicaSet
+from wherry.controllers.workload.template import HASH_LABEL, normalized, template_hash
 from wherry.kinds.rules.names import dns1123_subdomain
 
 

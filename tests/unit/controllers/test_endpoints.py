@@ -9,12 +9,17 @@ from msgspec.structs import replace
 
 from support.objects.workloads import NOW, Json, meta, pod, view
 from wherry.api.objects import Node, Pod, Service
+from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.api.times import format_time
 from wherry.control.framework import Action, Create, Delete, Patch
 from wherry.controllers.endpoints import legacy
 from wherry.controllers.endpoints import slices as endpoints
-from wherry.controllers.endpoints.pod_memo import PodMemo
-from wherry.controllers.endpoints.slices import HEADLESS, MANAGED_BY, MANAGER, SERVICE_NAME
+from wherry.controllers.endpoints.slices import (
+    HEADLESS,
+    MANAGED_BY,
+    MANAGER,
+    PodMemo,
+)
 from wherry.controllers.views import Endpoints, EndpointSlice
 
 
@@ -80,7 +85,7 @@ def test_a_slice_is_labelled_owned_and_complete() -> None:
     assert body["metadata"]["generateName"] == "web-"
     assert body["metadata"]["labels"] == {
         "l": "1",
-        SERVICE_NAME: "web",
+        SERVICE_NAME_LABEL: "web",
         MANAGED_BY: MANAGER,
         HEADLESS: "",
     }

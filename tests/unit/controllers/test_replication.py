@@ -17,7 +17,6 @@ from wherry.api.times import format_time
 from wherry.control.framework import Action, Create, Delete, Patch
 from wherry.controllers.replication import (
     BURST_REPLICAS,
-    DELETION_COST,
     Replicator,
     from_replica_set,
     from_replication_controller,
@@ -25,6 +24,7 @@ from wherry.controllers.replication import (
 )
 from wherry.controllers.views import ReplicaSet, ReplicationController
 from wherry.controllers.workload.ownership import claim
+from wherry.controllers.workload.ranking import DELETION_COST
 
 COUNTED = {"observedGeneration": 1, "terminatingReplicas": 0}
 

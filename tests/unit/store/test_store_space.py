@@ -22,8 +22,8 @@ from wherry.store.mvcc.entry import (
     encode_command,
     transaction,
 )
-from wherry.store.quota.memory_limit import memory_limit_bytes
 from wherry.store.quota.space import ESSENTIAL, Quota, Shortage, Space, default_quota, shortage
+from wherry.store.quota.upkeep import memory_limit_bytes
 from wherry.store.raft.machine import Lost, RaftConfig
 from wherry.store.rpc.client import StoreClient
 

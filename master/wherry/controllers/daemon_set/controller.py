@@ -40,14 +40,18 @@ from wherry.control.framework import (
     reference,
 )
 from wherry.controllers.daemon_set.pod import Fit, daemon_pod, fitting, target_node
-from wherry.controllers.deployment.rollout import ROLLING_UPDATE, Bounds, resolve
 from wherry.controllers.live import confirmed
-from wherry.controllers.replication import count_available
 from wherry.controllers.views import (
     ControllerRevision,
     DaemonSet,
     DaemonSetStatus,
     SetRollingUpdate,
+)
+from wherry.controllers.workload.availability import (
+    ROLLING_UPDATE,
+    Bounds,
+    count_available,
+    resolve,
 )
 from wherry.controllers.workload.dependents import INDICES, dependents_of
 from wherry.controllers.workload.history import (

@@ -21,9 +21,9 @@ from wherry.api.objects import (
     Toleration,
 )
 from wherry.control.framework import Json
-from wherry.controllers.replication import new_pod
 from wherry.controllers.views import DaemonSet
 from wherry.controllers.workload.history import POD_REVISION
+from wherry.controllers.workload.template import new_pod
 
 NAME_FIELD: Final = "metadata.name"
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"

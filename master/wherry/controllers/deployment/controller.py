@@ -58,9 +58,8 @@ from wherry.controllers.deployment.status import (
     with_progress,
 )
 from wherry.controllers.live import confirmed
-from wherry.controllers.replication import still_there
 from wherry.controllers.views import Deployment, ReplicaSet
-from wherry.controllers.workload.ownership import claim, claimant_keys
+from wherry.controllers.workload.ownership import claim, claimant_keys, still_there
 
 _COALESCE_S: Final = 0.01
 _FIRST_PODS_S: Final = 0.05

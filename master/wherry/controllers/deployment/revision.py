@@ -6,17 +6,14 @@ then raised above all others. Annotations are kubectl's interface to the history
 Source: kubernetes `pkg/controller/deployment/util/deployment_util.go`.
 """
 
-import hashlib
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final
-
-import msgspec
+from typing import Final
 
 from wherry.api.kinds import DEPLOYMENT, REPLICA_SET
 from wherry.control.framework import Json, controller_reference
 from wherry.controllers.views import Deployment, ReplicaSet, to_dict
+from wherry.controllers.workload.template import HASH_LABEL, normalized, template_hash
 
-HASH_LABEL: Final = "pod-template-hash"
 REVISION: Final = "deployment.kubernetes.io/revision"
 REVISION_HISTORY: Final = "deployment.kubernetes.io/revision-history"
 DESIRED_REPLICAS: Final = "deployment.kubernetes.io/desired-replicas"
@@ -33,38 +30,7 @@ _NOT_COPIED: Final = frozenset(
     )
 )
 _LONGEST_NAME: Final = 253
-_ALPHABET: Final = "bcdfghjklmnpqrstvwxz2456789"
-"""Without vowels and look-alikes, so that no name is a word (apimachinery `rand`)."""
 _HISTORY_LIMIT: Final = 2000
-_EMPTY_MEANS_ABSENT: Final = frozenset(("resources", "securityContext", "metadata"))
-
-
-def normalized(template: Mapping[str, Any]) -> Json:
-    """Return the template as it is compared: no hash label, no nulls, no empty defaults."""
-    copy: Json = _strip(template)
-    labels = copy.get("metadata", {}).get("labels", {})
-    if HASH_LABEL in labels:
-        copy["metadata"] = {
-            **copy["metadata"],
-            "labels": {k: v for k, v in labels.items() if k != HASH_LABEL},
-        }
-    return copy
-
-
-def _strip(value: Any) -> Any:
-    if isinstance(value, Mapping):
-        stripped = {k: _strip(v) for k, v in value.items() if v is not None and v != []}
-        return {k: v for k, v in stripped.items() if v != {} or k not in _EMPTY_MEANS_ABSENT}
-    if isinstance(value, list):
-        return [_strip(v) for v in value]
-    return value
-
-
-def template_hash(template: Mapping[str, Any], collision_count: int = 0) -> str:
-    """Return the pod-template-hash: the same for equal templates, at most 10 characters."""
-    text = msgspec.json.encode([normalized(template), collision_count], order="deterministic")
-    number = int.from_bytes(hashlib.sha256(text).digest()[:4], "big")
-    return "".join(_ALPHABET[ord(c) % len(_ALPHABET)] for c in str(number))
 
 
 def find_new(d: Deployment, sets: Iterable[ReplicaSet]) -> ReplicaSet | None:

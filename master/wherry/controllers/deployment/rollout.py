@@ -17,25 +17,16 @@ Source: kubernetes `pkg/controller/deployment/{rolling,sync}.go` and `util/deplo
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from wherry.controllers.deployment.revision import DESIRED_REPLICAS, MAX_REPLICAS, by_age
 from wherry.controllers.views import Deployment, ReplicaSet, RollingUpdate
+from wherry.controllers.workload.availability import ROLLING_UPDATE, Bounds, resolve
 
-ROLLING_UPDATE: Final = "RollingUpdate"
 RECREATE: Final = "Recreate"
 
 Sizes = Mapping[str, int]
 """ReplicaSet name -> `.spec.replicas` that it should have."""
-
-
-@dataclass(frozen=True, slots=True)
-class Bounds:
-    """`max_surge` and `max_unavailable`, in pods."""
-
-    max_surge: int
-    max_unavailable: int
 
 
 def bounds_of(d: Deployment) -> Bounds:
@@ -48,14 +39,6 @@ def bounds_of(d: Deployment) -> Bounds:
     if surge == 0 and unavailable == 0:
         unavailable = 1
     return Bounds(surge, min(unavailable, d.replicas))
-
-
-def resolve(value: int | str, total: int, *, up: bool) -> int:
-    """Return a number of pods from an int or a percentage of `total`."""
-    if isinstance(value, int):
-        return value
-    share = int(value.removesuffix("%")) * total
-    return -(-share // 100) if up else share // 100
 
 
 def total(sets: Iterable[ReplicaSet]) -> int:

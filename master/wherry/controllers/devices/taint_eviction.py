@@ -25,7 +25,7 @@ from wherry.control.framework import (
 )
 from wherry.control.guarded import normal
 from wherry.controllers.live import BEHIND, same_spec
-from wherry.controllers.node.taint_eviction import NO_EXECUTE, TaintId, taint_id, tolerated_until
+from wherry.controllers.workload.nodes import NO_EXECUTE, TaintId, taint_id, tolerated_until
 from wherry.controllers.workload.pod_disruption import mark
 
 _WHY: Final = (

@@ -25,10 +25,11 @@ from wherry.control.framework import (
     split_key,
 )
 from wherry.control.guarded import delete
-from wherry.controllers.endpoints.pod_memo import FEWEST_PODS, PodMemo
 from wherry.controllers.endpoints.slices import (
+    FEWEST_PODS,
     HEADLESS,
     INDICES,
+    PodMemo,
     PortSet,
     addresses_of,
     eligible,

@@ -14,6 +14,7 @@ import msgspec
 
 from wherry.api.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE
 from wherry.api.objects import Service
+from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.control.framework import (
     Action,
     Caches,
@@ -30,7 +31,7 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.endpoints.slices import MANAGED_BY, MAX_ENDPOINTS, SERVICE_NAME
+from wherry.controllers.endpoints.slices import MANAGED_BY, MAX_ENDPOINTS, SERVICE_NAME_LABEL
 from wherry.controllers.views import (
     EndpointAddress,
     Endpoints,
@@ -151,7 +152,7 @@ def _delete(slices: Iterable[EndpointSlice]) -> list[Delete]:
 
 def _labels(endpoints: Endpoints) -> dict[str, str]:
     meta = endpoints.metadata
-    return {**meta.labels, SERVICE_NAME: meta.name, MANAGED_BY: MANAGER}
+    return {**meta.labels, SERVICE_NAME_LABEL: meta.name, MANAGED_BY: MANAGER}
 
 
 def _annotations(endpoints: Endpoints) -> dict[str, str]:
@@ -168,8 +169,8 @@ def _is_mirrored(endpoints: Endpoints, service: Service | None) -> bool:
 def _index(slice_: EndpointSlice) -> Sequence[str]:
     """Index the slices of this controller by the key of the Endpoints."""
     labels, namespace = slice_.metadata.labels, slice_.metadata.namespace
-    mine = labels.get(MANAGED_BY) == MANAGER and SERVICE_NAME in labels
-    return (f"{namespace}/{labels[SERVICE_NAME]}",) if mine else ()
+    mine = labels.get(MANAGED_BY) == MANAGER and SERVICE_NAME_LABEL in labels
+    return (f"{namespace}/{labels[SERVICE_NAME_LABEL]}",) if mine else ()
 
 
 def _slice_keys(_caches: Caches, old: EndpointSlice | None, new: EndpointSlice | None) -> set[str]:

@@ -8,16 +8,17 @@ Source: kubernetes `staging/src/k8s.io/endpointslice`, `pkg/controller/endpoint`
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 
 from wherry.api.families import IPV4, family_of
 from wherry.api.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
 from wherry.api.objects import Node, Pod, Service
+from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.control.framework import (
     NAMESPACE_INDEX,
     Action,
@@ -38,7 +39,6 @@ from wherry.control.framework import (
     split_key,
 )
 from wherry.control.guarded import delete
-from wherry.controllers.endpoints.pod_memo import FEWEST_PODS, PodMemo
 from wherry.controllers.endpoints.topology_hints import (
     ZONE,
     add_by_cpu,
@@ -47,15 +47,13 @@ from wherry.controllers.endpoints.topology_hints import (
     zone_shares,
 )
 from wherry.controllers.live import BEHIND
-from wherry.controllers.node.lifecycle import NODE_INDEX, node_name_index
-from wherry.controllers.node.zones import node_ready
 from wherry.controllers.views import EndpointSlice, SliceEndpoint, to_dict
+from wherry.controllers.workload.nodes import NODE_INDEX, node_name_index, node_ready
 
 MAX_ENDPOINTS: Final = 100
 """Endpoints a slice (`--max-endpoints-per-slice`)."""
 MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
 MANAGER: Final = "endpointslice-controller.k8s.io"
-SERVICE_NAME: Final = "kubernetes.io/service-name"
 HEADLESS: Final = "service.kubernetes.io/headless"
 BATCH_S: Final = 0.01
 """Pod changes of this long become one pass: a roll-out must not rewrite slices per pod."""
@@ -64,6 +62,31 @@ PortSet = tuple[tuple[str, str, int, str], ...]
 """(name, protocol, port, appProtocol) of each port; endpoints in a slice share them."""
 _Entries = list[tuple[tuple[str, PortSet], Json]]
 """A pod's endpoints without zone and hints, each with its family and ports."""
+T = TypeVar("T")
+FEWEST_PODS: Final = 100
+"""A smaller Service is not worth the memory."""
+
+
+class PodMemo(Generic[T]):
+    """Remembers one function's result for each pod of a large Service, since few change in a pass.
+
+    Callers must not change the results.
+    """
+
+    def __init__(self) -> None:
+        self._service: Service | None = None
+        self._known: dict[int, T] = {}
+        self._pods: Sequence[Pod] = ()  # while they live, no other object gets their ids
+
+    def map(
+        self, compute: Callable[[Service, Pod], T], service: Service, pods: Sequence[Pod]
+    ) -> list[T]:
+        """Return the result for each pod. Views are frozen: a changed pod is another object."""
+        known = self._known if service is self._service else {}
+        results = [known[id(pod)] if id(pod) in known else compute(service, pod) for pod in pods]
+        self._service, self._pods = service, tuple(pods)
+        self._known = dict(zip(map(id, pods), results, strict=True))
+        return results
 
 
 @dataclass(slots=True)
@@ -303,7 +326,7 @@ def _changed(service: Service, item: _Slice, old: EndpointSlice) -> bool:
 
 def _labels(service: Service) -> dict[str, str]:
     labels = {k: v for k, v in service.metadata.labels.items() if k != HEADLESS}
-    labels |= {MANAGED_BY: MANAGER, SERVICE_NAME: service.metadata.name}
+    labels |= {MANAGED_BY: MANAGER, SERVICE_NAME_LABEL: service.metadata.name}
     return {**labels, HEADLESS: ""} if is_headless(service) else labels
 
 
@@ -395,14 +418,14 @@ INDICES = (
 
 def _slice_keys(_caches: Caches, old: EndpointSlice | None, new: EndpointSlice | None) -> set[str]:
     return {
-        f"{s.metadata.namespace}/{s.metadata.labels[SERVICE_NAME]}"
+        f"{s.metadata.namespace}/{s.metadata.labels[SERVICE_NAME_LABEL]}"
         for s in (old, new)
         if s is not None and s.metadata.labels.get(MANAGED_BY) == MANAGER and _service_of(s)
     }
 
 
 def _service_of(slice_: EndpointSlice) -> str:
-    return slice_.metadata.labels.get(SERVICE_NAME, "")
+    return slice_.metadata.labels.get(SERVICE_NAME_LABEL, "")
 
 
 def _service_index(slice_: EndpointSlice) -> tuple[str, ...]:
@@ -452,7 +475,7 @@ class EndpointSliceController:
         )
         self.indices = (
             *INDICES,
-            Index(ENDPOINT_SLICE, SERVICE_NAME, _service_index),
+            Index(ENDPOINT_SLICE, SERVICE_NAME_LABEL, _service_index),
             Index(POD, NODE_INDEX, node_name_index),
         )
         self._memos: dict[str, PodMemo[_Entries]] = {}
@@ -462,7 +485,7 @@ class EndpointSliceController:
         if not env.current:
             return Result()
         memo = self._memos.pop(key, None) or PodMemo()
-        slices = env.caches[ENDPOINT_SLICE].by_index(SERVICE_NAME, key)
+        slices = env.caches[ENDPOINT_SLICE].by_index(SERVICE_NAME_LABEL, key)
         service: Service | None = env.caches[SERVICE].get(key)
         if service is None:
             namespace, name = split_key(key)

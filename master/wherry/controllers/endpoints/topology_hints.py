@@ -20,7 +20,7 @@ from typing import Any, Final
 
 from wherry.api.objects import Node, Service
 from wherry.api.quantity import cpu_millicores
-from wherry.controllers.node.zones import node_ready
+from wherry.controllers.workload.nodes import node_ready
 
 Json = dict[str, Any]
 ZONE: Final = "topology.kubernetes.io/zone"

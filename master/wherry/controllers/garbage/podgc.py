@@ -21,8 +21,7 @@ from wherry.control.framework import (
     Source,
 )
 from wherry.controllers.live import live_node
-from wherry.controllers.node.lifecycle import NODE_INDEX, node_name_index
-from wherry.controllers.node.zones import node_ready
+from wherry.controllers.workload.nodes import NODE_INDEX, node_name_index, node_ready
 from wherry.controllers.workload.pod_disruption import mark
 
 OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"

@@ -57,8 +57,8 @@ from wherry.controllers.job.tracking import (
 )
 from wherry.controllers.job.views import Job, JobStatus
 from wherry.controllers.live import confirmed
-from wherry.controllers.replication import cost_of_deletion, still_there
-from wherry.controllers.workload.ownership import claim, claimant_keys
+from wherry.controllers.workload.ownership import claim, claimant_keys, still_there
+from wherry.controllers.workload.ranking import cost_of_deletion
 
 MOST_PODS: Final = 500
 """Most pods created or deleted in one pass."""

@@ -15,7 +15,7 @@ from wherry.api.objects import Pod
 from wherry.api.times import parse_time
 from wherry.control.framework import Json, Patch, controller_reference
 from wherry.controllers.job.views import Job
-from wherry.controllers.replication import generate_name
+from wherry.controllers.workload.template import generate_name
 
 TRACKING: Final = "batch.kubernetes.io/job-tracking"
 INDEX: Final = "batch.kubernetes.io/job-completion-index"

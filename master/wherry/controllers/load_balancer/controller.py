@@ -22,7 +22,7 @@ from wherry.api.load_balancer import (
     origin_of,
 )
 from wherry.api.objects import Condition, Node, Pod, Service
-from wherry.api.objects.service import PortStatus
+from wherry.api.objects.service import SERVICE_NAME_LABEL, PortStatus
 from wherry.api.objects.view import null_free
 from wherry.control.framework import (
     Action,
@@ -37,7 +37,6 @@ from wherry.control.framework import (
     Source,
     reference,
 )
-from wherry.controllers.endpoints.slices import SERVICE_NAME
 from wherry.controllers.load_balancer.allocation import Allocator, Decision, families_of, is_ready
 from wherry.controllers.load_balancer.settings import (
     CONFIG_MAP_KEY,
@@ -64,7 +63,7 @@ def _host_ports(pod: Pod) -> list[str]:
 
 
 def _service_of(piece: EndpointSlice) -> tuple[str]:
-    return (f"{piece.metadata.namespace}/{piece.metadata.labels.get(SERVICE_NAME)}",)
+    return (f"{piece.metadata.namespace}/{piece.metadata.labels.get(SERVICE_NAME_LABEL)}",)
 
 
 def _node_facts(node: Node) -> object:

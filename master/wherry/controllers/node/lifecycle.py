@@ -45,16 +45,9 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.node.zones import (
-    EvictionRates,
-    Zone,
-    node_ready,
-    rate_of,
-    survey,
-    wait_s,
-    zone_of,
-)
+from wherry.controllers.node.zones import EvictionRates, Zone, rate_of, survey, wait_s, zone_of
 from wherry.controllers.views import to_dict
+from wherry.controllers.workload.nodes import NODE_INDEX, node_name_index, node_ready
 
 LEASE_NAMESPACE: Final = "kube-node-lease"
 GRACE_S: Final = 50.0
@@ -67,7 +60,6 @@ BLIND_S: Final = 15.0
 """After the API server was unreachable for this long, grace periods begin anew."""
 SURVEY_S: Final = 1.0
 """How long a count of the zones' ready nodes is used."""
-NODE_INDEX: Final = "nodeName"
 
 NOT_READY: Final = "node.kubernetes.io/not-ready"
 UNREACHABLE: Final = "node.kubernetes.io/unreachable"
@@ -290,11 +282,6 @@ def _unready(pod: Pod, now: float) -> Patch:
 def node_reference(node: Node) -> Json:
     """Return the `involvedObject` of a node; its uid there is its name, as kubelets write it."""
     return {**reference(NODE, node.metadata), "uid": node.metadata.name}
-
-
-def node_name_index(pod: Pod) -> Sequence[str]:
-    """Index pods by the node that they are bound to."""
-    return (pod.spec.node_name,) if pod.spec.node_name else ()
 
 
 def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> Sequence[str]:

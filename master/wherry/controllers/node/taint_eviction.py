@@ -12,7 +12,7 @@ from typing import Final
 
 from wherry.api.conditions import find
 from wherry.api.kinds import NODE, POD
-from wherry.api.objects import Node, Pod, Taint, Toleration
+from wherry.api.objects import Node, Pod, Taint
 from wherry.api.times import parse_time
 from wherry.control.framework import (
     Action,
@@ -26,12 +26,17 @@ from wherry.control.framework import (
     reference,
 )
 from wherry.controllers.live import BEHIND, deletes, live_node
-from wherry.controllers.node.lifecycle import NODE_INDEX, node_name_index
+from wherry.controllers.workload.nodes import (
+    NO_EXECUTE,
+    NODE_INDEX,
+    TaintId,
+    node_name_index,
+    taint_id,
+    tolerated_until,
+)
 from wherry.controllers.workload.pod_disruption import mark
 
-NO_EXECUTE: Final = "NoExecute"
 _WHY: Final = "DeletionByTaintManager", "Taint manager: deleting due to NoExecute taint"
-TaintId = tuple[str, str]
 
 
 def evict_at(
@@ -58,34 +63,6 @@ def _bound_at(pod: Pod) -> float:
     date = scheduled.last_transition_time if scheduled is not None else None
     date = date or pod.metadata.creation_timestamp
     return parse_time(date) if date else 0.0
-
-
-def tolerated_until(
-    tolerations: Sequence[Toleration],
-    taints: Sequence[Taint],
-    first_seen: Mapping[TaintId, float],
-    *,
-    since: float = 0.0,
-) -> float | None:
-    """Return the date at which the first of the taints is no longer tolerated, None for never.
-
-    No `tolerationSeconds` begin to run before `since`.
-    """
-    dates: list[float] = []
-    for taint in taints:
-        added = parse_time(taint.time_added) if taint.time_added else first_seen[taint_id(taint)]
-        matching = [t for t in tolerations if t.tolerates(taint)]
-        if not matching:
-            return added
-        limits = [t.toleration_seconds for t in matching if t.toleration_seconds is not None]
-        if limits:
-            dates.append(max(added, since) + max(0, min(limits)))
-    return min(dates, default=None)
-
-
-def taint_id(taint: Taint) -> TaintId:
-    """Identify a taint on its node."""
-    return taint.key, taint.value
 
 
 def reconcile(

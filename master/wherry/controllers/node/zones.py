@@ -24,8 +24,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from wherry.api.conditions import find
 from wherry.api.objects import Node
+from wherry.controllers.workload.nodes import node_ready
 
 _ZONE: Final = ("topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone")
 _REGION: Final = ("topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/region")
@@ -111,9 +111,3 @@ def wait_s(last_s: float | None, rate: float, now_s: float) -> float:
     if not rate:
         return math.inf
     return 0.0 if last_s is None else max(0.0, last_s + 1 / rate - now_s)
-
-
-def node_ready(node: Node) -> bool:
-    """Tell whether the node's Ready condition is True."""
-    ready = find(node.status.conditions, "Ready")
-    return ready is not None and ready.status == "True"

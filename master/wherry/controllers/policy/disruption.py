@@ -42,7 +42,6 @@ from wherry.control.framework import (
     split_key,
 )
 from wherry.controllers.custom_kinds import EVERY_CUSTOM_KIND, CustomObject, referenced_kind
-from wherry.controllers.deployment.rollout import resolve
 from wherry.controllers.views import (
     Deployment,
     DisruptionBudget,
@@ -50,6 +49,7 @@ from wherry.controllers.views import (
     ReplicationController,
     StatefulSet,
 )
+from wherry.controllers.workload.availability import resolve
 from wherry.kinds.catalogue import KINDS
 
 _SCALED: Final = (REPLICA_SET, REPLICATION_CONTROLLER, DEPLOYMENT, STATEFUL_SET)

@@ -38,9 +38,7 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.deployment.rollout import ROLLING_UPDATE, resolve
 from wherry.controllers.live import BEHIND, deletes, same_spec
-from wherry.controllers.replication import count_available
 from wherry.controllers.stateful_set.pod import (
     DELETE,
     POD_NAME,
@@ -59,6 +57,7 @@ from wherry.controllers.views import (
     StatefulSet,
     StatefulSetStatus,
 )
+from wherry.controllers.workload.availability import ROLLING_UPDATE, count_available, resolve
 from wherry.controllers.workload.dependents import INDICES, dependents_of
 from wherry.controllers.workload.history import (
     POD_REVISION,

@@ -19,10 +19,10 @@ from typing import Any, Final
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
 from wherry.api.objects import ObjectMeta, OwnerReference, Pod
 from wherry.control.framework import Action, Json, controller_reference
-from wherry.controllers.replication import new_pod
 from wherry.controllers.views import ControllerRevision, StatefulSet, to_dict
 from wherry.controllers.workload.history import POD_REVISION, template_of
 from wherry.controllers.workload.ownership import set_owners
+from wherry.controllers.workload.template import new_pod
 
 POD_NAME: Final = "statefulset.kubernetes.io/pod-name"
 POD_INDEX: Final = "apps.kubernetes.io/pod-index"

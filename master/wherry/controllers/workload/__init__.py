@@ -1,1 +1,1 @@
-"""What the controllers of pods share: adoption, history and disruption."""
+"""Code that several controllers of pods share; no controller imports another."""

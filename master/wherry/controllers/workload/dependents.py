@@ -16,9 +16,8 @@ from wherry.control.framework import (
     controller_uid_index,
     orphan_index,
 )
-from wherry.controllers.replication import still_there
 from wherry.controllers.views import ControllerRevision, DaemonSet, StatefulSet
-from wherry.controllers.workload.ownership import claim
+from wherry.controllers.workload.ownership import claim, still_there
 
 INDICES: Final = tuple(
     Index(kind, name, keys_of)

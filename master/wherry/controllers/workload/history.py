@@ -19,8 +19,8 @@ from wherry.api.kinds import CONTROLLER_REVISION, Kind
 from wherry.api.objects import ObjectMeta
 from wherry.control.framework import Action, Create, Json, Patch, controller_reference
 from wherry.control.guarded import delete
-from wherry.controllers.deployment.revision import normalized, template_hash
 from wherry.controllers.views import ControllerRevision
+from wherry.controllers.workload.template import normalized, template_hash
 
 POD_REVISION: Final = "controller-revision-hash"
 """The label of a pod that says which revision it was made from."""

@@ -16,6 +16,7 @@ from wherry.api.selectors import LabelSelector
 from wherry.control.framework import (
     Action,
     Caches,
+    Environment,
     Keys,
     Patch,
     controller_keys,
@@ -107,3 +108,13 @@ def without_owners(kind: Kind, meta: ObjectMeta, uids: frozenset[str]) -> Patch:
     """Drop the ownerReferences to `uids`."""
     kept = [to_dict(ref) for ref in meta.owner_references if ref.uid not in uids]
     return set_owners(kind, meta, kept)
+
+
+async def still_there(kind: Kind, meta: ObjectMeta, env: Environment) -> bool:
+    """Ask the server, not the cache, whether the owner exists; only then may it adopt pods.
+
+    The cache of one kind may lag behind another's: pods that were orphaned on purpose
+    would be adopted by an owner already gone, and then be collected as garbage.
+    """
+    live = await env.fetch(kind, meta.name, meta.namespace)
+    return live is not None and live.metadata.uid == meta.uid and not live.metadata.deleting

@@ -2,20 +2,17 @@
 
 API servers do not use it, because grpc.aio costs several times the CPU of the framed protocol.
 Reads and writes go through a `StoreClient`, so they are retried and applied once; watches are
-served from the local replica. One module for each of etcd's services:
-
-    etcd_kv  etcd_watch  etcd_lease  etcd_cluster  etcd_maintenance  etcd_auth
-    etcd_lock  etcd_election         over what they share: etcd_door, etcd_wire
+served from the local replica. Each of etcd's services has a module in this package; `service.py`
+and `messages.py` hold what the services share.
 """
 
 import ipaddress
 from collections.abc import AsyncIterator
-from typing import Final
+from typing import Any, Final
 
 import grpc
 
 from wherry.api.errors import ConfigError
-from wherry.store.etcd.auth import add_auth
 from wherry.store.etcd.cluster import Cluster
 from wherry.store.etcd.election import Election
 from wherry.store.etcd.kv import KV
@@ -29,6 +26,7 @@ from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import host_port
 from wherry.store.rpc.renewal import server_credentials
 from wherry.wire.etcd import (
+    auth_pb2,
     election_pb2_grpc,
     lock_pb2_grpc,
     rpc_pb2,
@@ -37,6 +35,13 @@ from wherry.wire.etcd import (
 
 MAX_MESSAGE_BYTES: Final = 64 << 20
 _DRAIN_S: Final = 1.0
+_NO_AUTH: Final = (
+    "etcdserver: authentication is not enabled: the client's certificate decides who may use "
+    "this store"
+)
+_AUTH_METHODS: Final = tuple(
+    method.name for method in auth_pb2.DESCRIPTOR.services_by_name["Auth"].methods
+)
 
 
 class EtcdServer:
@@ -108,3 +113,26 @@ def _is_loopback(listen: str) -> bool:
         return host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False
+
+
+def add_auth(door: Door, server: grpc.aio.Server) -> None:
+    """Serve etcd's Auth service, whose methods all refuse with UNIMPLEMENTED and the reason.
+
+    Only the client's certificate decides who may use the store: there are no passwords, tokens or
+    roles. An etcd that does not know a method gives the same status, so tools understand it.
+    """
+
+    async def refuse(_request: auth_pb2.AuthAnyRequest, context: Context) -> Any:
+        await door.authorize(context)
+        await context.abort(grpc.StatusCode.UNIMPLEMENTED, _NO_AUTH)
+
+    handler = grpc.unary_unary_rpc_method_handler(
+        refuse, auth_pb2.AuthAnyRequest.FromString, auth_pb2.AuthNoResponse.SerializeToString
+    )
+    server.add_generic_rpc_handlers(
+        [
+            grpc.method_handlers_generic_handler(
+                "etcdserverpb.Auth", dict.fromkeys(_AUTH_METHODS, handler)
+            )
+        ]
+    )

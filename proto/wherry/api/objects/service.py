@@ -1,9 +1,14 @@
 """Views of Services and EndpointSlices."""
 
+from typing import Final
+
 import msgspec
 
 from wherry.api.objects.meta import Condition, ObjectMeta, ObjectReference
 from wherry.api.objects.view import View
+
+SERVICE_NAME_LABEL: Final = "kubernetes.io/service-name"
+"""The label of an EndpointSlice that names its Service."""
 
 
 class ServicePort(View, frozen=True, kw_only=True):

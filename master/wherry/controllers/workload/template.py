@@ -1,0 +1,90 @@
+"""Pod templates: the pod that a template describes, and the hash that identifies a template. Pure."""
+
+import hashlib
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+
+from wherry.api.kinds import POD, Kind
+from wherry.api.objects import ObjectMeta
+from wherry.control.framework import Json, controller_reference
+
+HASH_LABEL: Final = "pod-template-hash"
+_ALPHABET: Final = "bcdfghjklmnpqrstvwxz2456789"
+"""Without vowels and look-alikes, so that no name is a word (apimachinery `rand`)."""
+_EMPTY_MEANS_ABSENT: Final = frozenset(("resources", "securityContext", "metadata"))
+
+
+def new_pod(
+    kind: Kind,
+    owner: ObjectMeta,
+    template: Mapping[str, Any],
+    *,
+    name: str = "",
+    labels: Mapping[str, str] | None = None,
+    spec: Mapping[str, Any] | None = None,
+) -> Json:
+    """Build the pod of a template, owned by its controller.
+
+    Args:
+        kind: Kind of the controller.
+        owner: Its metadata.
+        template: The pod template.
+        name: The pod's name; without one the API server picks it.
+        labels: Labels besides the template's.
+        spec: Fields of the spec that replace the template's.
+    """
+    meta = {**template_meta(template)}
+    if labels:
+        meta["labels"] = {**(meta.get("labels") or {}), **labels}
+    kept = {key: meta[key] for key in ("labels", "annotations", "finalizers") if meta.get(key)}
+    return {
+        "apiVersion": POD.api_version,
+        "kind": POD.kind,
+        "metadata": {
+            **({"name": name} if name else {"generateName": generate_name(owner.name)}),
+            "namespace": owner.namespace,
+            **kept,
+            "ownerReferences": [controller_reference(kind, owner)],
+        },
+        "spec": {**(template.get("spec") or {}), **(spec or {})},
+    }
+
+
+def generate_name(name: str) -> str:
+    """Return the prefix for names of dependents; the API server cuts what is too long."""
+    return f"{name}-"
+
+
+def template_meta(template: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the metadata of a pod template, which may have none."""
+    return template.get("metadata") or {}
+
+
+def normalized(template: Mapping[str, Any]) -> Json:
+    """Return the template as it is compared: no hash label, no nulls, no empty defaults."""
+    copy: Json = _strip(template)
+    labels = copy.get("metadata", {}).get("labels", {})
+    if HASH_LABEL in labels:
+        copy["metadata"] = {
+            **copy["metadata"],
+            "labels": {k: v for k, v in labels.items() if k != HASH_LABEL},
+        }
+    return copy
+
+
+def _strip(value: Any) -> Any:
+    if isinstance(value, Mapping):
+        stripped = {k: _strip(v) for k, v in value.items() if v is not None and v != []}
+        return {k: v for k, v in stripped.items() if v != {} or k not in _EMPTY_MEANS_ABSENT}
+    if isinstance(value, list):
+        return [_strip(v) for v in value]
+    return value
+
+
+def template_hash(template: Mapping[str, Any], collision_count: int = 0) -> str:
+    """Return the pod-template-hash: the same for equal templates, at most 10 characters."""
+    text = msgspec.json.encode([normalized(template), collision_count], order="deterministic")
+    number = int.from_bytes(hashlib.sha256(text).digest()[:4], "big")
+    return "".join(_ALPHABET[ord(c) % len(_ALPHABET)] for c in str(number))
