@@ -8,7 +8,7 @@ import click
 from wherry.cli.kubeconfig_command import read, user_files
 from wherry.explain.answer import format_json, format_text
 from wherry.explain.ask import ask, find_kind, parse_object
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 from wherry.explain.server import Server, find_access
 from wherry.process.clock import SystemClock
 
@@ -51,8 +51,8 @@ def command(
     server = Server(access, SystemClock())
     try:
         kind = find_kind(word, server.served())
-        sight = Sight(server, thorough=verbose or output == "json")
-        answer = ask(kind, name, namespace or access.namespace, sight)
+        reader = CachedReader(server, thorough=verbose or output == "json")
+        answer = ask(kind, name, namespace or access.namespace, reader)
     finally:
         server.close()
     if output == "json":

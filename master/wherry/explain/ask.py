@@ -48,7 +48,7 @@ from wherry.explain.other import (
     explain_quota,
 )
 from wherry.explain.pod import explain_pod
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 from wherry.explain.service import explain_service
 from wherry.explain.views import AnyObject, Pod
 from wherry.explain.workload import (
@@ -60,7 +60,7 @@ from wherry.explain.workload import (
     explain_stateful_set,
 )
 
-_KNOWN: Final[Mapping[Kind, tuple[type[View], Callable[[Any, Sight], Answer]]]] = {
+_KNOWN: Final[Mapping[Kind, tuple[type[View], Callable[[Any, CachedReader], Answer]]]] = {
     POD: (Pod, explain_pod),
     DEPLOYMENT: (Deployment, explain_deployment),
     REPLICA_SET: (ReplicaSet, partial(explain_replicas, REPLICA_SET)),
@@ -117,37 +117,39 @@ def find_kind(word: str, served: Iterable[Served]) -> Kind:
     raise ConfigError(f"the server doesn't have a resource type {word!r}")
 
 
-def ask(kind: Kind, name: str, namespace: str, sight: Sight, *, depth: int = MOST_OWNERS) -> Answer:
+def ask(
+    kind: Kind, name: str, namespace: str, reader: CachedReader, *, depth: int = MOST_OWNERS
+) -> Answer:
     """Explain one object, and what holds it up, `depth` owned objects deep.
 
     Raises:
         NotFoundError: there is none of that name.
     """
     view, explain = _KNOWN.get(kind, (AnyObject, partial(explain_any, kind)))
-    obj: Any = sight.one(kind, view, name, namespace)
+    obj: Any = reader.one(kind, view, name, namespace)
     if obj is None:
-        raise NotFoundError(f'{kind.qualified} "{name}" not found{_elsewhere(kind, name, sight)}')
+        raise NotFoundError(f'{kind.qualified} "{name}" not found{_elsewhere(kind, name, reader)}')
     if obj.metadata.deleting and kind not in _HAS_OWN_DELETION:
-        return _held(kind, obj.metadata, sight, depth)
-    return explain(obj, sight)
+        return _held(kind, obj.metadata, reader, depth)
+    return explain(obj, reader)
 
 
-def _held(kind: Kind, meta: ObjectMeta, sight: Sight, depth: int) -> Answer:
+def _held(kind: Kind, meta: ObjectMeta, reader: CachedReader, depth: int) -> Answer:
     """Say what holds an object, down to what its dependents wait for."""
-    answer = held_by(kind, meta, sight)
-    for other, below in dependents(kind, meta, sight)[:1] if depth else ():
+    answer = held_by(kind, meta, reader)
+    for other, below in dependents(kind, meta, reader)[:1] if depth else ():
         with suppress(NotFoundError):
-            because = (ask(other, below.name, below.namespace, sight, depth=depth - 1),)
+            because = (ask(other, below.name, below.namespace, reader, depth=depth - 1),)
             return replace(answer, because=because)
     return answer
 
 
-def _elsewhere(kind: Kind, name: str, sight: Sight) -> str:
+def _elsewhere(kind: Kind, name: str, reader: CachedReader) -> str:
     """Name a namespace that has such an object: `-n` is easily forgotten."""
     if not kind.namespaced:
         return ""
     try:
-        found = sight.all(kind, Meta, fields=f"metadata.name={name}")
+        found = reader.all(kind, Meta, fields=f"metadata.name={name}")
     except ForbiddenError:
         return ""
     return f"; there is one in namespace {found[0].metadata.namespace}" if found else ""

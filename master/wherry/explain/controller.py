@@ -41,7 +41,7 @@ from wherry.controllers.replication import ReplicaSetController, ReplicationCont
 from wherry.controllers.stateful_set.controller import StatefulSetController
 from wherry.controllers.views import view_of
 from wherry.explain import leader
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 
 CONTROLLERS: Final[Mapping[Kind, type[Controller]]] = {
     DEPLOYMENT: DeploymentController,
@@ -76,10 +76,10 @@ class _Cache:
 class _Caches:
     """`framework.Caches` over what was read."""
 
-    def __init__(self, controller: Controller, namespace: str, sight: Sight) -> None:
+    def __init__(self, controller: Controller, namespace: str, reader: CachedReader) -> None:
         self._controller = controller
         self._namespace = namespace
-        self._sight = sight
+        self._sight = reader
         self._known: dict[Kind, _Cache] = {}
 
     def __getitem__(self, kind: Kind) -> _Cache:
@@ -100,15 +100,15 @@ class _Pass:
 
     caches: _Caches
     now: float
-    sight: Sight
+    reader: CachedReader
     current: bool = True
     failure: str = ""
 
     async def fetch(self, kind: Kind, name: str, namespace: str = "") -> Meta | None:
-        return self.sight.one(kind, Meta, name, namespace)
+        return self.reader.one(kind, Meta, name, namespace)
 
     async def fetch_all(self, kind: Kind, namespace: str) -> Sequence[Meta]:
-        return self.sight.all(kind, Meta, namespace)
+        return self.reader.all(kind, Meta, namespace)
 
     async def fetch_object(
         self, kind: Kind, name: str, namespace: str, *, subresource: str = ""
@@ -124,14 +124,14 @@ class _Pass:
         fields: str = "",  # noqa: ARG002  # only for metrics, which `why` does not read
     ) -> Sequence[Json]:
         selector = parse_labels(labels)
-        found = [msgspec.json.decode(each) for each in self.sight.raw(kind, namespace)]
+        found = [msgspec.json.decode(each) for each in self.reader.raw(kind, namespace)]
         return [obj for obj in found if selector.matches(obj["metadata"].get("labels", {}))]
 
 
-def decide(kind: Kind, meta: ObjectMeta, sight: Sight) -> Result:
+def decide(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Result:
     """Return what the kind's controller would do now."""
     controller = CONTROLLERS[kind]()
-    env = _Pass(_Caches(controller, meta.namespace, sight), sight.now, sight)
+    env = _Pass(_Caches(controller, meta.namespace, reader), reader.now, reader)
     run = controller.reconcile(meta.key, env)
     try:
         run.send(None)
@@ -141,20 +141,22 @@ def decide(kind: Kind, meta: ObjectMeta, sight: Sight) -> Result:
     raise AssertionError(f"{controller.name} waits for something")
 
 
-def next_step(kind: Kind, meta: ObjectMeta, sight: Sight, waits_for: str, later: str) -> str:
+def next_step(
+    kind: Kind, meta: ObjectMeta, reader: CachedReader, waits_for: str, later: str
+) -> str:
     """Return who acts next about an object, and on what it waits if there is nothing to do now.
 
     Args:
         kind: The kind.
         meta: The object.
-        sight: The cluster.
+        reader: The cluster.
         waits_for: What it waits for while there is nothing to do.
         later: What it does when its time has come; `{}` stands for how long that is.
     """
-    absent = leader.absent(leader.CONTROLLERS, sight)
+    absent = leader.absent(leader.CONTROLLERS, reader)
     if absent:
         return absent
-    result = decide(kind, meta, sight)
+    result = decide(kind, meta, reader)
     who = f"the {kind.kind} controller"
     steps = list(_steps(result.actions))
     if steps:

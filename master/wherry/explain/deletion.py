@@ -17,7 +17,7 @@ from wherry.api.kinds import (
 )
 from wherry.api.objects import Meta, ObjectMeta
 from wherry.explain.answer import Answer
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 from wherry.explain.views import Managed
 
 _FOREGROUND: Final = "foregroundDeletion"
@@ -45,7 +45,7 @@ _OWNED: Final = (
 MOST_NAMED: Final = 3
 
 
-def held_by(kind: Kind, meta: ObjectMeta, sight: Sight) -> Answer:
+def held_by(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Answer:
     """Say which finalizers hold an object that is being deleted."""
     subject = f"{kind.kind.lower()}/{meta.name}"
     if not meta.finalizers:
@@ -54,13 +54,13 @@ def held_by(kind: Kind, meta: ObjectMeta, sight: Sight) -> Answer:
     foreign = [name for name in meta.finalizers if name not in _BUILT_IN]
     since = f"is being deleted since {meta.deletion_timestamp}, and held by"
     if not foreign:
-        left = [f"{k.kind.lower()}/{m.name}" for k, m in dependents(kind, meta, sight)]
+        left = [f"{k.kind.lower()}/{m.name}" for k, m in dependents(kind, meta, reader)]
         more = ", ..." if len(left) > MOST_NAMED else ""
         there = f"; still there: {', '.join(left[:MOST_NAMED])}{more}" if left else ""
         cause = f"{since} its finalizer {known[0]}{there}"
         return Answer(subject, cause, next=_BUILT_IN[known[0]])
     name = foreign[0]
-    manager = _set_by(kind, meta, name, sight)
+    manager = _set_by(kind, meta, name, reader)
     by = f" (set by {manager})" if manager else ""
     where = f" -n {meta.namespace}" if meta.namespace else ""
     patch = '{"metadata":{"finalizers":null}}'
@@ -74,9 +74,9 @@ def held_by(kind: Kind, meta: ObjectMeta, sight: Sight) -> Answer:
     )
 
 
-def _set_by(kind: Kind, meta: ObjectMeta, finalizer: str, sight: Sight) -> str:
+def _set_by(kind: Kind, meta: ObjectMeta, finalizer: str, reader: CachedReader) -> str:
     """Return the field manager that set a finalizer, "" if nobody noted it."""
-    found = sight.one(kind, Managed, meta.name, meta.namespace)
+    found = reader.one(kind, Managed, meta.name, meta.namespace)
     for entry in found.metadata.managed_fields if found is not None else ():
         held = entry.fields.get("f:metadata", {}).get("f:finalizers", {})
         if f'v:"{finalizer}"' in held:
@@ -84,20 +84,22 @@ def _set_by(kind: Kind, meta: ObjectMeta, finalizer: str, sight: Sight) -> str:
     return ""
 
 
-def dependents(kind: Kind, owner: ObjectMeta, sight: Sight) -> list[tuple[Kind, ObjectMeta]]:
+def dependents(
+    kind: Kind, owner: ObjectMeta, reader: CachedReader
+) -> list[tuple[Kind, ObjectMeta]]:
     """Return what an owner that is deleted in the foreground still waits for."""
     if _FOREGROUND not in owner.finalizers or not kind.namespaced:
         return []
     return [
         (other, each.metadata)
         for other in _OWNED
-        for each in _all(other, owner.namespace, sight)
+        for each in _all(other, owner.namespace, reader)
         if any(ref.uid == owner.uid for ref in each.metadata.owner_references)
     ]
 
 
-def _all(kind: Kind, namespace: str, sight: Sight) -> Sequence[Meta]:
+def _all(kind: Kind, namespace: str, reader: CachedReader) -> Sequence[Meta]:
     try:
-        return sight.all(kind, Meta, namespace)
+        return reader.all(kind, Meta, namespace)
     except ForbiddenError:
         return ()

@@ -6,22 +6,22 @@ from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import LEASE
 from wherry.api.objects import Lease
 from wherry.api.times import parse_time
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 
 SCHEDULER: Final = "kube-scheduler"
 CONTROLLERS: Final = "kube-controller-manager"
 
 
-def absent(name: str, sight: Sight) -> str:
+def absent(name: str, reader: CachedReader) -> str:
     """Return a sentence if no process leads, and "" if one does or nobody may know."""
     try:
-        lease = sight.one(LEASE, Lease, name, "kube-system")
+        lease = reader.one(LEASE, Lease, name, "kube-system")
     except ForbiddenError:
         return ""
     if lease is None or not lease.spec.renew_time:
         return ""  # it may run without an election
     renewed, lasts_s = lease.spec.renew_time, lease.spec.lease_duration_seconds or 15
-    if lease.spec.holder_identity and parse_time(renewed) + 2 * lasts_s > sight.now:
+    if lease.spec.holder_identity and parse_time(renewed) + 2 * lasts_s > reader.now:
         return ""
     return (
         f"nothing, because no {'controller manager' if name == CONTROLLERS else 'scheduler'} runs: the Lease kube-system/{name} was renewed last "

@@ -18,7 +18,7 @@ from wherry.controllers.views import DisruptionBudget, Namespace, ResourceQuota
 from wherry.explain.answer import Answer, Table
 from wherry.explain.deletion import held_by
 from wherry.explain.pod import event_table
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject
 
 _GOOD_WHEN_FALSE: Final = (
@@ -35,14 +35,14 @@ _GOOD_WHEN_FALSE: Final = (
 """Endings of conditions that are good when they are False, by Kubernetes' custom."""
 
 
-def explain_any(kind: Kind, obj: AnyObject, sight: Sight) -> Answer:
+def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     """Say what conditions, events and finalizers tell of an object."""
     meta = obj.metadata
     subject = f"{kind.kind.lower()}/{meta.name}"
     if meta.deleting:
-        return held_by(kind, meta, sight)
+        return held_by(kind, meta, reader)
     conditions = obj.conditions
-    events = tuple(sight.events(meta))
+    events = tuple(reader.events(meta))
     bad = [c for c in conditions if _is_bad(c)]
     warnings = [event for event in events if event.type == "Warning"]
     phase = f"is {obj.phase}" if obj.phase else ""
@@ -74,11 +74,11 @@ def condition_table(conditions: list[Condition]) -> tuple[Table, ...]:
     return (Table("CONDITIONS", ("TYPE", "STATUS", "SINCE", "REASON"), rows),) if rows else ()
 
 
-def explain_node(node: Node, sight: Sight) -> Answer:
+def explain_node(node: Node, reader: CachedReader) -> Answer:
     """Say why a node gets no pods."""
     meta, spec = node.metadata, node.spec
     subject, conditions = f"node/{meta.name}", node.status.conditions
-    details = (*condition_table(conditions), *event_table(tuple(sight.events(meta))))
+    details = (*condition_table(conditions), *event_table(tuple(reader.events(meta))))
     ready = next((c for c in conditions if c.type == "Ready"), None)
     if ready is None:
         helps = f"start 'wherry up' on {meta.name}, and look at logs/agent.log"
@@ -109,7 +109,7 @@ def explain_node(node: Node, sight: Sight) -> Answer:
     return Answer(subject, "is ready and takes new pods", details=details)
 
 
-def explain_namespace(namespace: Namespace, sight: Sight) -> Answer:
+def explain_namespace(namespace: Namespace, reader: CachedReader) -> Answer:
     """Say what holds a namespace that is being deleted."""
     meta = namespace.metadata
     subject, conditions = f"namespace/{meta.name}", namespace.status.conditions
@@ -121,25 +121,25 @@ def explain_namespace(namespace: Namespace, sight: Sight) -> Answer:
     if told:
         cause = f"{cause}, and not empty yet: {'; '.join(told)}"
     then = "the namespace controller deletes pods first, then all else, and the namespace at last"
-    return Answer(subject, cause, "", then, _left(told, meta.name, sight), details)
+    return Answer(subject, cause, "", then, _left(told, meta.name, reader), details)
 
 
-def _left(told: Sequence[str], namespace: str, sight: Sight) -> tuple[Answer, ...]:
+def _left(told: Sequence[str], namespace: str, reader: CachedReader) -> tuple[Answer, ...]:
     """Explain an object of the first kind that the namespace controller still sees."""
     named = {name for message in told for name in re.findall(r"(\S+) has \d+ resource", message)}
     for kind in KINDS:
         if {kind.qualified, f"{kind.plural}."} & named:
-            for obj in sight.all(kind, Meta, namespace):
+            for obj in reader.all(kind, Meta, namespace):
                 if obj.metadata.deleting:
-                    return (held_by(kind, obj.metadata, sight),)
+                    return (held_by(kind, obj.metadata, reader),)
     return ()
 
 
-def explain_budget(budget: DisruptionBudget, sight: Sight) -> Answer:
+def explain_budget(budget: DisruptionBudget, reader: CachedReader) -> Answer:
     """Say whether a PodDisruptionBudget lets pods be evicted, as `kubectl drain` does."""
     meta, status = budget.metadata, budget.status
     subject = f"poddisruptionbudget/{meta.name}"
-    details = event_table(tuple(sight.events(meta)))
+    details = event_table(tuple(reader.events(meta)))
     healthy = f"{status.current_healthy} of {status.expected_pods} pods are ready"
     needed = f"{status.desired_healthy} have to be"
     if status.disruptions_allowed:
@@ -156,7 +156,7 @@ def explain_budget(budget: DisruptionBudget, sight: Sight) -> Answer:
     )
 
 
-def explain_quota(quota: ResourceQuota, _sight: Sight) -> Answer:
+def explain_quota(quota: ResourceQuota, _sight: CachedReader) -> Answer:
     """Say what a ResourceQuota has left."""
     hard: Mapping[str, str] = quota.status.get("hard") or quota.spec.get("hard") or {}
     used: Mapping[str, str] = quota.status.get("used") or {}
@@ -168,14 +168,14 @@ def explain_quota(quota: ResourceQuota, _sight: Sight) -> Answer:
     return Answer(f"resourcequota/{quota.metadata.name}", cause, helps, details=details)
 
 
-def explain_claim(claim: PersistentVolumeClaim, sight: Sight) -> Answer:
+def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
     """Say why a PersistentVolumeClaim is not bound."""
     meta, spec = claim.metadata, claim.spec
     subject = f"persistentvolumeclaim/{meta.name}"
-    events = tuple(sight.events(meta))
+    events = tuple(reader.events(meta))
     details = event_table(events)
     if meta.deleting:
-        return held_by(PERSISTENT_VOLUME_CLAIM, meta, sight)
+        return held_by(PERSISTENT_VOLUME_CLAIM, meta, reader)
     if claim.status.phase == "Bound":
         return Answer(subject, f"is bound to volume {spec.volume_name}", details=details)
     if claim.status.phase == "Lost":
@@ -184,7 +184,7 @@ def explain_claim(claim: PersistentVolumeClaim, sight: Sight) -> Answer:
     found = None
     if name:
         try:
-            found = sight.one(STORAGE_CLASS, StorageClass, name)
+            found = reader.one(STORAGE_CLASS, StorageClass, name)
         except ForbiddenError:
             name = None
     if name and found is None:

@@ -19,7 +19,7 @@ from wherry.api.objects.storage import SELECTED_NODE
 from wherry.explain import leader
 from wherry.explain.answer import Answer, Table
 from wherry.explain.profile import Responsible, responsible
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
 from wherry.scheduler import views
 from wherry.scheduler.cache.cache import Cache
@@ -36,7 +36,7 @@ MOST_REASONS: Final = 3
 """So many reasons are told at once; `-v` shows all."""
 
 
-def explain_waiting(pod: Pod, sight: Sight) -> Answer:
+def explain_waiting(pod: Pod, reader: CachedReader) -> Answer:
     """Say why a pod has no node."""
     subject, spec = f"pod/{pod.metadata.name}", pod.spec
     if spec.scheduling_gates:
@@ -46,7 +46,7 @@ def explain_waiting(pod: Pod, sight: Sight) -> Answer:
             f"is not scheduled before its scheduling gates are removed: {gates}",
             "find out which controller set them in spec.schedulingGates; it removes them too",
         )
-    who = responsible(spec.scheduler_name, sight)
+    who = responsible(spec.scheduler_name, reader)
     if who is None and _said(pod):
         return Answer(
             subject, f"waits for a node. Its scheduler, {spec.scheduler_name}, says: {_said(pod)}"
@@ -58,31 +58,31 @@ def explain_waiting(pod: Pod, sight: Sight) -> Answer:
             f"start that scheduler, or leave spec.schedulerName out to use {DEFAULT_PROFILE.name}",
         )
     try:
-        info, cache = _read(pod, sight)
+        info, cache = _read(pod, reader)
     except ForbiddenError as error:
         return _as_told(pod, error)
-    return _among_nodes(pod, info, cache, who, sight)
+    return _among_nodes(pod, info, cache, who, reader)
 
 
-def _read(pod: Pod, sight: Sight) -> tuple[PodInfo, Cache]:
+def _read(pod: Pod, reader: CachedReader) -> tuple[PodInfo, Cache]:
     """Return the pod, and the cluster without it as the scheduler knows it."""
     spec = replace(pod.spec, node_name="")
     status = views.PodStatus(resource_claim_statuses=pod.status.resource_claim_statuses)
     info = PodInfo.of(views.Pod(metadata=pod.metadata, spec=spec, status=status))
     cache = Cache()
     namespace = pod.metadata.namespace
-    for node in sight.all(NODE, views.Node):
+    for node in reader.all(NODE, views.Node):
         cache.set_node(node)
-    for each in sight.all(NAMESPACE, views.Object):
+    for each in reader.all(NAMESPACE, views.Object):
         cache.set_namespace(each.metadata.name, each.metadata.labels)
     if info.claims or spec.resource_claims:
         for kind, objects in cache.claimable.caches.items():
-            for obj in sight.all(kind, objects.view):
+            for obj in reader.all(kind, objects.view):
                 objects.set(obj.metadata.key, obj)
-    for service in sight.all(SERVICE, Service, namespace):
+    for service in reader.all(SERVICE, Service, namespace):
         cache.set_service(service)
     priority = pod.spec.priority or 0
-    for other in sight.all(POD, views.Pod):
+    for other in reader.all(POD, views.Pod):
         if other.metadata.uid != pod.metadata.uid and not other.finished:
             # Pods that wait for the end of their victims count for those that matter no more.
             kept = other.status.nominated_node_name
@@ -107,14 +107,16 @@ def _said(pod: Pod) -> str:
     return next((condition.message for condition in found), "")
 
 
-def _among_nodes(pod: Pod, info: PodInfo, cache: Cache, who: Responsible, sight: Sight) -> Answer:
+def _among_nodes(
+    pod: Pod, info: PodInfo, cache: Cache, who: Responsible, reader: CachedReader
+) -> Answer:
     subject, total = f"pod/{pod.metadata.name}", len(cache.nodes)
     if not total:
         helps = "start a node: 'wherry up --role node', or 'wherry join' on another machine"
         return Answer(subject, "waits for a node, and the cluster has none", helps)
     verdicts = explain(info, cache, who.profile)
     found = _obstacles(verdicts, info, cache)
-    absent = leader.absent(who.lease, sight)
+    absent = leader.absent(who.lease, reader)
     details = (*_tables(verdicts, found),)
     kept = pod.status.nominated_node_name
     if verdicts[0].fits:
@@ -134,7 +136,7 @@ def _among_nodes(pod: Pod, info: PodInfo, cache: Cache, who: Responsible, sight:
         return Answer(subject, cause, "", absent or soon, details=details)
     proposals = propose(info, cache, who.profile, found)
     cause = f"waits for a node, and {summary(found)}"
-    helps = _help(proposals, found, pod, sight)
+    helps = _help(proposals, found, pod, reader)
     again = (
         "the scheduler tries again when a node, pod or claim changes so that it may fit, and every "
         f"{LONGEST_PARKED_S / 60:g} minutes"
@@ -213,7 +215,7 @@ def _help(
     proposals: Sequence[Proposal],
     found: Mapping[str, Sequence[Obstacle]],
     pod: Pod,
-    sight: Sight,
+    reader: CachedReader,
 ) -> str:
     """Tell the smallest change, and where or how to make it."""
     if not proposals:
@@ -222,7 +224,7 @@ def _help(
     best = proposals[0]
     where = ""
     if any(change.of_pod for change in best.changes):
-        made_by = maker(pod, sight)
+        made_by = maker(pod, reader)
         where = f" in the pod template of {made_by}" if made_by else " in a new pod"
     then = f", then it fits on {best.node}" if best.node else ""
     commands = [change.command for change in best.changes if change.command]
@@ -247,12 +249,12 @@ _CLAIMS: Final = (
 """What helps against a reason that holds these words."""
 
 
-def maker(pod: Pod, sight: Sight) -> str:
+def maker(pod: Pod, reader: CachedReader) -> str:
     """Return the object whose template the pod is made from, "" for none."""
     owner = pod.metadata.controller
     if owner is not None and owner.kind == REPLICA_SET.kind:
         try:
-            rs = sight.one(REPLICA_SET, Meta, owner.name, pod.metadata.namespace)
+            rs = reader.one(REPLICA_SET, Meta, owner.name, pod.metadata.namespace)
         except ForbiddenError:
             rs = None
         above = rs.metadata.controller if rs is not None else None
@@ -283,13 +285,13 @@ def _tables(
     return tables
 
 
-def placed_now(pod: Pod, sight: Sight) -> Sequence[Table]:
+def placed_now(pod: Pod, reader: CachedReader) -> Sequence[Table]:
     """Show how the nodes would compare if a placed pod were scheduled now."""
     try:
-        info, cache = _read(pod, sight)
+        info, cache = _read(pod, reader)
     except ForbiddenError:
         return ()
-    who = responsible(pod.spec.scheduler_name, sight)
+    who = responsible(pod.spec.scheduler_name, reader)
     if who is None:
         return ()
     verdicts = explain(info, cache, who.profile)

@@ -11,26 +11,26 @@ from wherry.explain.answer import Answer, Table
 from wherry.explain.container import Trouble, trouble
 from wherry.explain.deletion import held_by
 from wherry.explain.placement import explain_waiting, placed_now
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 from wherry.explain.views import Event, Pod
 
 MOST_EVENTS: Final = 10
 
 
-def explain_pod(pod: Pod, sight: Sight) -> Answer:
+def explain_pod(pod: Pod, reader: CachedReader) -> Answer:
     """Say why a pod is as it is."""
-    events = tuple(sight.events(pod.metadata))
+    events = tuple(reader.events(pod.metadata))
     if pod.metadata.deleting:
-        answer = _deleting(pod, sight)
+        answer = _deleting(pod, reader)
     elif pod.finished:
         answer = _finished(pod, events)
     elif not pod.spec.node_name:
-        answer = explain_waiting(pod, sight)
+        answer = explain_waiting(pod, reader)
     else:
-        answer = _on_node(pod, events, sight)
+        answer = _on_node(pod, events, reader)
     details = answer.details
-    if pod.spec.node_name and sight.thorough:
-        details = (*details, *placed_now(pod, sight))
+    if pod.spec.node_name and reader.thorough:
+        details = (*details, *placed_now(pod, reader))
     return replace(answer, details=(*details, *event_table(events)))
 
 
@@ -40,10 +40,10 @@ def event_table(events: tuple[Event, ...]) -> tuple[Table, ...]:
     return (Table("EVENTS", ("SEEN", "REASON", "COUNT", "MESSAGE"), rows),) if rows else ()
 
 
-def silent_node(name: str, sight: Sight) -> str:
+def silent_node(name: str, reader: CachedReader) -> str:
     """Return since when a node does not answer, or that it is gone; "" if it is well or unknown."""
     try:
-        node = sight.one(NODE, Node, name)
+        node = reader.one(NODE, Node, name)
     except ForbiddenError:
         return ""
     if node is None:
@@ -56,10 +56,10 @@ def silent_node(name: str, sight: Sight) -> str:
     return f"is not ready: {ready.message or ready.reason}"
 
 
-def _deleting(pod: Pod, sight: Sight) -> Answer:
+def _deleting(pod: Pod, reader: CachedReader) -> Answer:
     meta, node = pod.metadata, pod.spec.node_name
     subject = f"pod/{meta.name}"
-    silent = silent_node(node, sight) if node else ""
+    silent = silent_node(node, reader) if node else ""
     ended = pod.finished or all(s.state.terminated for s in pod.status.container_statuses)
     if silent and not pod.finished:
         return Answer(
@@ -69,11 +69,11 @@ def _deleting(pod: Pod, sight: Sight) -> Answer:
             "the pod goes when the node answers or is deleted; a StatefulSet replaces it only then",
         )
     if meta.finalizers and ended:
-        return held_by(POD, meta, sight)
+        return held_by(POD, meta, reader)
     end = parse_time(meta.deletion_timestamp or "1970-01-01T00:00:00Z")
     grace_s = meta.deletion_grace_period_seconds or 0
-    if end > sight.now:
-        left = f"its containers have {end - sight.now:.0f} s left of {grace_s} s to end"
+    if end > reader.now:
+        left = f"its containers have {end - reader.now:.0f} s left of {grace_s} s to end"
         return Answer(
             subject, f"is being deleted: {left}", "", f"the agent on node {node} kills them"
         )
@@ -96,9 +96,9 @@ def _finished(pod: Pod, events: tuple[Event, ...]) -> Answer:
     return Answer(subject, f"has failed: {found.cause}", found.helps)
 
 
-def _on_node(pod: Pod, events: tuple[Event, ...], sight: Sight) -> Answer:
+def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answer:
     subject, node = f"pod/{pod.metadata.name}", pod.spec.node_name
-    silent = silent_node(node, sight)
+    silent = silent_node(node, reader)
     if silent:
         owner = pod.metadata.controller
         stays = owner is not None and owner.kind == STATEFUL_SET.kind

@@ -9,7 +9,7 @@ from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import LEASE
 from wherry.api.objects import Lease
 from wherry.explain import leader
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 from wherry.scheduler.config.configuration import PUBLISHED, decode, read_document
 from wherry.scheduler.config.profiles import profiles_of
 from wherry.scheduler.framework import Profile
@@ -24,18 +24,18 @@ class Responsible:
     lease: str
 
 
-def responsible(name: str, sight: Sight) -> Responsible | None:
+def responsible(name: str, reader: CachedReader) -> Responsible | None:
     """Return who schedules pods with this `spec.schedulerName`, None if nobody says so."""
-    for lease in _leases(sight):
+    for lease in _leases(reader):
         for profile in _told(lease):
             if profile.name == name:
                 return Responsible(profile, lease.metadata.name)
     return Responsible(DEFAULT_PROFILE, leader.SCHEDULER) if name == DEFAULT_PROFILE.name else None
 
 
-def _leases(sight: Sight) -> list[Lease]:
+def _leases(reader: CachedReader) -> list[Lease]:
     try:
-        found = sight.all(LEASE, Lease, "kube-system")
+        found = reader.all(LEASE, Lease, "kube-system")
     except ForbiddenError:
         return []
     return [lease for lease in found if lease.metadata.annotations.get(PUBLISHED)]

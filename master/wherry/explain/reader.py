@@ -30,7 +30,7 @@ class Reader(Protocol):
         ...
 
 
-class Sight:
+class CachedReader:
     """See the module. `thorough` asks for all details, also of what is as it should be."""
 
     def __init__(self, reader: Reader, *, thorough: bool = False) -> None:

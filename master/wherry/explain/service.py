@@ -9,14 +9,14 @@ from wherry.api.load_balancer import condition_of
 from wherry.api.objects import EndpointSlice, Service
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.explain.answer import Answer, Table
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
 from wherry.explain.workload import causes
 
 _DNS: Final = "kube-system/kube-dns"
 
 
-def explain_service(service: Service, sight: Sight) -> Answer:
+def explain_service(service: Service, reader: CachedReader) -> Answer:
     """Say where a Service leads, or why it has no endpoints."""
     meta, spec = service.metadata, service.spec
     subject = f"service/{meta.name}"
@@ -24,7 +24,7 @@ def explain_service(service: Service, sight: Sight) -> Answer:
         return Answer(subject, f"is an alias: DNS answers with {spec.external_name}")
     slices = [
         each
-        for each in sight.all(ENDPOINT_SLICE, EndpointSlice, meta.namespace)
+        for each in reader.all(ENDPOINT_SLICE, EndpointSlice, meta.namespace)
         if each.metadata.labels.get(SERVICE_NAME_LABEL) == meta.name
     ]
     rows = [
@@ -57,7 +57,7 @@ def explain_service(service: Service, sight: Sight) -> Answer:
             "has no selector and no endpoints",
             "give it a selector, or write Endpoints or an EndpointSlice for it by hand",
         )
-    return _without_endpoints(service, spec.selector, sight, details)
+    return _without_endpoints(service, spec.selector, reader, details)
 
 
 _NODE_PORT: Final = (
@@ -80,12 +80,12 @@ def _target(ref: object) -> str:
 
 
 def _without_endpoints(
-    service: Service, selector: Mapping[str, str], sight: Sight, details: tuple[Table, ...]
+    service: Service, selector: Mapping[str, str], reader: CachedReader, details: tuple[Table, ...]
 ) -> Answer:
     meta = service.metadata
     subject = f"service/{meta.name}"
     wanted = ",".join(f"{key}={value}" for key, value in selector.items())
-    there = [pod for pod in sight.all(POD, Pod, meta.namespace) if not pod.finished]
+    there = [pod for pod in reader.all(POD, Pod, meta.namespace) if not pod.finished]
     pods = [pod for pod in there if selector.items() <= pod.metadata.labels.items()]
     if not pods:
         near = _nearest(selector, there)
@@ -123,7 +123,7 @@ def _without_endpoints(
         f"has no ready endpoints, because {'none of its pods' if len(pods) > 1 else 'its only pod'} "
         f"{'is' if len(pods) > 1 else 'is not'} ready",
         next="the EndpointSlice controller adds pods as soon as they are ready",
-        because=causes(pods, sight),
+        because=causes(pods, reader),
         details=details,
     )
 

@@ -34,7 +34,7 @@ from wherry.explain import leader
 from wherry.explain.answer import Answer, Table
 from wherry.explain.controller import next_step
 from wherry.explain.pod import event_table, explain_pod
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
 
 MOST_CAUSES: Final = 2
@@ -43,20 +43,20 @@ _REVISION: Final = "controller-revision-hash"
 _DEADLINE: Final = "reports a failed rollout {} if nothing changes"
 
 
-def pods_of(owner: ObjectMeta, sight: Sight) -> list[Pod]:
+def pods_of(owner: ObjectMeta, reader: CachedReader) -> list[Pod]:
     """Return the pods that an object controls, by name."""
-    found = sight.all(POD, Pod, owner.namespace)
+    found = reader.all(POD, Pod, owner.namespace)
     mine = [p for p in found if (c := p.metadata.controller) is not None and c.uid == owner.uid]
     return sorted(mine, key=lambda pod: (len(pod.metadata.name), pod.metadata.name))
 
 
-def causes(pods: Sequence[Pod], sight: Sight) -> tuple[Answer, ...]:
+def causes(pods: Sequence[Pod], reader: CachedReader) -> tuple[Answer, ...]:
     """Explain the pods that are not ready, one for each sort of trouble."""
     alike: dict[object, Pod] = {}
     for pod in pods:
         if not pod.ready or pod.metadata.deleting:
             alike.setdefault(_sort(pod), pod)
-    return tuple(explain_pod(pod, sight) for pod in list(alike.values())[:MOST_CAUSES])
+    return tuple(explain_pod(pod, reader) for pod in list(alike.values())[:MOST_CAUSES])
 
 
 def _sort(pod: Pod) -> object:
@@ -81,7 +81,7 @@ def _counted(pods: Sequence[Pod]) -> tuple[Table, ...]:
 def _answer(
     kind: Kind,
     meta: ObjectMeta,
-    sight: Sight,
+    reader: CachedReader,
     pods: Sequence[Pod],
     cause: str,
     helps: str = "",
@@ -91,12 +91,12 @@ def _answer(
     later: str = "",
 ) -> Answer:
     """Put an answer together; without `waits_for` and `later` nothing is to be done."""
-    events = tuple(sight.events(meta)) if sight.thorough else ()
+    events = tuple(reader.events(meta)) if reader.thorough else ()
     return Answer(
         f"{kind.kind.lower()}/{meta.name}",
         cause,
         helps,
-        next_step(kind, meta, sight, waits_for, later or "looks again {}")
+        next_step(kind, meta, reader, waits_for, later or "looks again {}")
         if waits_for or later
         else "",
         because,
@@ -111,12 +111,17 @@ def _refused(conditions: Sequence[Condition]) -> str:
 
 
 def _refusal(
-    kind: Kind, meta: ObjectMeta, sight: Sight, pods: Sequence[Pod], cause: str, refusal: str
+    kind: Kind,
+    meta: ObjectMeta,
+    reader: CachedReader,
+    pods: Sequence[Pod],
+    cause: str,
+    refusal: str,
 ) -> Answer:
     """Answer for a controller that the API server refuses pods."""
-    answer = _answer(kind, meta, sight, pods, cause, _allow(refusal, meta.namespace))
+    answer = _answer(kind, meta, reader, pods, cause, _allow(refusal, meta.namespace))
     tries = f"the {kind.kind} controller tries again by itself, less and less often"
-    return replace(answer, next=leader.absent(leader.CONTROLLERS, sight) or tries)
+    return replace(answer, next=leader.absent(leader.CONTROLLERS, reader) or tries)
 
 
 def _allow(refusal: str, namespace: str) -> str:
@@ -130,41 +135,41 @@ def _allow(refusal: str, namespace: str) -> str:
     return "change the pod template so that it keeps to the rule that the message names"
 
 
-def explain_deployment(d: Deployment, sight: Sight) -> Answer:
+def explain_deployment(d: Deployment, reader: CachedReader) -> Answer:
     """Say how far a rollout is, and what holds it up."""
     meta, status, wanted = d.metadata, d.status, d.replicas
     namespace = meta.namespace
     sets = [
         rs
-        for rs in sight.all(REPLICA_SET, ReplicaSet, namespace)
+        for rs in reader.all(REPLICA_SET, ReplicaSet, namespace)
         if (c := rs.metadata.controller) is not None and c.uid == meta.uid
     ]
     new = find_new(d, sets)
-    fresh = pods_of(new.metadata, sight) if new is not None else []
-    stale = [pod for rs in sets if rs is not new for pod in pods_of(rs.metadata, sight)]
+    fresh = pods_of(new.metadata, reader) if new is not None else []
+    stale = [pod for rs in sets if rs is not new for pod in pods_of(rs.metadata, reader)]
     pods = [*fresh, *stale]
     available = f"{status.available_replicas} of {wanted} pods are available"
     refused = _refused(status.conditions)
     if d.spec.paused:
         helps = f"kubectl rollout resume -n {namespace} deployment/{meta.name}"
-        return _answer(DEPLOYMENT, meta, sight, pods, f"is paused; {available}", helps)
+        return _answer(DEPLOYMENT, meta, reader, pods, f"is paused; {available}", helps)
     if refused:
         cause = f"cannot create pods: {refused}"
         tries = "the ReplicaSet controller, which tries again by itself"
         helps = _allow(refused, namespace)
         return _answer(
-            DEPLOYMENT, meta, sight, pods, cause, helps, waits_for=tries, later=_DEADLINE
+            DEPLOYMENT, meta, reader, pods, cause, helps, waits_for=tries, later=_DEADLINE
         )
     if not wanted and not pods:
         helps = f"kubectl scale -n {namespace} deployment/{meta.name} --replicas=1"
-        return _answer(DEPLOYMENT, meta, sight, pods, "is scaled to 0, so it has no pods", helps)
+        return _answer(DEPLOYMENT, meta, reader, pods, "is scaled to 0, so it has no pods", helps)
     ready = sum(pod.ready for pod in fresh)
     if not stale and ready == wanted == status.available_replicas:
-        return _answer(DEPLOYMENT, meta, sight, pods, f"is as it should be: {available}")
+        return _answer(DEPLOYMENT, meta, reader, pods, f"is as it should be: {available}")
     late = find(status.conditions, "Progressing")
     stuck = late is not None and late.reason == "ProgressDeadlineExceeded"
     since = f" for more than {d.spec.progress_deadline_seconds} s" if stuck else ""
-    because = causes(fresh, sight) or causes(stale, sight)
+    because = causes(fresh, reader) or causes(stale, reader)
     helps = ""
     if stale and any(not pod.ready for pod in fresh):
         helps = (
@@ -182,7 +187,7 @@ def explain_deployment(d: Deployment, sight: Sight) -> Answer:
     return _answer(
         DEPLOYMENT,
         meta,
-        sight,
+        reader,
         pods,
         cause,
         helps,
@@ -192,44 +197,51 @@ def explain_deployment(d: Deployment, sight: Sight) -> Answer:
     )
 
 
-def explain_replicas(kind: Kind, rs: ReplicaSet | ReplicationController, sight: Sight) -> Answer:
+def explain_replicas(
+    kind: Kind, rs: ReplicaSet | ReplicationController, reader: CachedReader
+) -> Answer:
     """Say why a ReplicaSet or ReplicationController has not all its pods."""
     wanted = 1 if rs.spec.replicas is None else rs.spec.replicas
-    pods = pods_of(rs.metadata, sight)
+    pods = pods_of(rs.metadata, reader)
     refused = _refused(rs.status.conditions)
     if refused:
         cause = f"has {len(pods)} of {wanted} pods, because the API server refuses more: {refused}"
-        return _refusal(kind, rs.metadata, sight, pods, cause, refused)
-    return _by_pods(kind, rs.metadata, sight, pods, wanted)
+        return _refusal(kind, rs.metadata, reader, pods, cause, refused)
+    return _by_pods(kind, rs.metadata, reader, pods, wanted)
 
 
 def _by_pods(
-    kind: Kind, meta: ObjectMeta, sight: Sight, pods: Sequence[Pod], wanted: int, more: str = ""
+    kind: Kind,
+    meta: ObjectMeta,
+    reader: CachedReader,
+    pods: Sequence[Pod],
+    wanted: int,
+    more: str = "",
 ) -> Answer:
     ready = sum(pod.ready and not pod.metadata.deleting for pod in pods)
     count = f"{ready} of {wanted} pods are ready"
     if ready == wanted == len(pods) and not more:
-        return _answer(kind, meta, sight, pods, f"is as it should be: {count}")
-    because = causes(pods, sight)
-    refusal = _last_refusal(meta, sight) if len(pods) < wanted and not because else ""
+        return _answer(kind, meta, reader, pods, f"is as it should be: {count}")
+    because = causes(pods, reader)
+    refusal = _last_refusal(meta, reader) if len(pods) < wanted and not because else ""
     if refusal:
         cause = f"waits: {count}{more}, because the API server refuses more: {refusal}"
-        return _refusal(kind, meta, sight, pods, cause, refusal)
+        return _refusal(kind, meta, reader, pods, cause, refusal)
     return _answer(
-        kind, meta, sight, pods, f"waits: {count}{more}", because=because, waits_for="its pods"
+        kind, meta, reader, pods, f"waits: {count}{more}", because=because, waits_for="its pods"
     )
 
 
-def _last_refusal(meta: ObjectMeta, sight: Sight) -> str:
+def _last_refusal(meta: ObjectMeta, reader: CachedReader) -> str:
     """Return why a pod could not be created last, by the controller's event, "" if none failed."""
-    events = sight.events(meta)
+    events = reader.events(meta)
     failed = events and events[-1].reason == "FailedCreate"
     return events[-1].message if failed else ""
 
 
-def explain_stateful_set(ss: StatefulSet, sight: Sight) -> Answer:
+def explain_stateful_set(ss: StatefulSet, reader: CachedReader) -> Answer:
     """Say which pod a StatefulSet waits for."""
-    pods = pods_of(ss.metadata, sight)
+    pods = pods_of(ss.metadata, reader)
     status, strategy = ss.status, ss.spec.update_strategy
     outdated = status.current_revision != status.update_revision
     more = ""
@@ -240,7 +252,7 @@ def explain_stateful_set(ss: StatefulSet, sight: Sight) -> Answer:
             more += "; it replaces a pod when you delete it (updateStrategy OnDelete)"
         elif partition:
             more += f"; pods below number {partition} keep the old one (partition)"
-    answer = _by_pods(STATEFUL_SET, ss.metadata, sight, pods, ss.replicas, more)
+    answer = _by_pods(STATEFUL_SET, ss.metadata, reader, pods, ss.replicas, more)
     ordered = ss.spec.pod_management_policy == "OrderedReady"
     first = next((pod for pod in pods if not pod.ready), None)
     old = first is not None and first.metadata.labels.get(_REVISION) != status.update_revision
@@ -254,47 +266,47 @@ def explain_stateful_set(ss: StatefulSet, sight: Sight) -> Answer:
     return answer
 
 
-def explain_daemon_set(ds: DaemonSet, sight: Sight) -> Answer:
+def explain_daemon_set(ds: DaemonSet, reader: CachedReader) -> Answer:
     """Say on which nodes a DaemonSet has no ready pod."""
-    pods = pods_of(ds.metadata, sight)
+    pods = pods_of(ds.metadata, reader)
     wanted = ds.status.desired_number_scheduled
     if not wanted and not pods:
         cause = "has no pods, because its template fits no node by labels and taints"
         helps = "compare nodeSelector, affinity and tolerations of its template: kubectl get nodes --show-labels"
-        return _answer(DAEMON_SET, ds.metadata, sight, pods, cause, helps, waits_for="a node")
-    return _by_pods(DAEMON_SET, ds.metadata, sight, pods, wanted)
+        return _answer(DAEMON_SET, ds.metadata, reader, pods, cause, helps, waits_for="a node")
+    return _by_pods(DAEMON_SET, ds.metadata, reader, pods, wanted)
 
 
-def explain_job(job: Job, sight: Sight) -> Answer:
+def explain_job(job: Job, reader: CachedReader) -> Answer:
     """Say why a Job has not completed, or how it ended."""
     meta, status, spec = job.metadata, job.status, job.spec
-    pods = pods_of(meta, sight)
+    pods = pods_of(meta, reader)
     counts = f"{status.succeeded} succeeded, {status.failed} failed, {status.active} active"
     ended = job.ended
     failed = [pod for pod in pods if pod.status.phase == "Failed"]
     if ended is not None and ended.type == "Complete":
-        return _answer(JOB, meta, sight, pods, f"is complete: {counts}")
+        return _answer(JOB, meta, reader, pods, f"is complete: {counts}")
     if ended is not None:
-        because = tuple(explain_pod(pod, sight) for pod in failed[-1:])
+        because = tuple(explain_pod(pod, reader) for pod in failed[-1:])
         cause = f"has failed: {ended.message or ended.reason} ({counts})"
         helps = "correct the cause and create the Job again: a Job that has failed stays so"
-        return _answer(JOB, meta, sight, pods, cause, helps, because=because)
+        return _answer(JOB, meta, reader, pods, cause, helps, because=because)
     if spec.suspend:
         helps = (
             f"kubectl patch job -n {meta.namespace} {meta.name} "
             '--type=merge -p \'{"spec":{"suspend":false}}\''
         )
-        return _answer(JOB, meta, sight, pods, f"is suspended: {counts}", helps)
+        return _answer(JOB, meta, reader, pods, f"is suspended: {counts}", helps)
     if not job.ours:
-        return _answer(JOB, meta, sight, pods, f"is run by {spec.managed_by} (spec.managedBy)")
+        return _answer(JOB, meta, reader, pods, f"is run by {spec.managed_by} (spec.managedBy)")
     if not spec.parallelism:
-        return _answer(JOB, meta, sight, pods, "runs no pods, because spec.parallelism is 0")
+        return _answer(JOB, meta, reader, pods, "runs no pods, because spec.parallelism is 0")
     active = [pod for pod in pods if not pod.finished]
-    because = causes(active, sight) or tuple(explain_pod(pod, sight) for pod in failed[-1:])
+    because = causes(active, reader) or tuple(explain_pod(pod, reader) for pod in failed[-1:])
     return _answer(
         JOB,
         meta,
-        sight,
+        reader,
         pods,
         f"goes on: {counts}",
         because=because,
@@ -303,7 +315,7 @@ def explain_job(job: Job, sight: Sight) -> Answer:
     )
 
 
-def explain_cron_job(cron: CronJob, sight: Sight) -> Answer:
+def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
     """Say when a CronJob makes its next Job, and why not now."""
     meta, spec = cron.metadata, cron.spec
     last = cron.status.last_schedule_time
@@ -318,18 +330,18 @@ def explain_cron_job(cron: CronJob, sight: Sight) -> Answer:
     running = [ref.name for ref in cron.status.active]
     jobs = [
         job
-        for job in sight.all(JOB, Job, meta.namespace)
+        for job in reader.all(JOB, Job, meta.namespace)
         if job.metadata.name in running and running
     ]
     held = spec.concurrency_policy == "Forbid" and bool(jobs)
-    because = tuple(explain_job(job, sight) for job in jobs[:1]) if held else ()
+    because = tuple(explain_job(job, reader) for job in jobs[:1]) if held else ()
     cause = f"makes a Job at each time of its schedule, {spec.schedule}; {past}"
     if held:
         cause = f"makes no Job while the last one runs (concurrencyPolicy Forbid); {past}"
     return _answer(
         CRON_JOB,
         meta,
-        sight,
+        reader,
         (),
         cause,
         because=because,

@@ -1,4 +1,4 @@
-"""The scheduler as a component: informers, leader election, and one `Term` while it leads."""
+"""The scheduler as a component: informers, leader election, and one `SchedulingLoop` while it leads."""
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
@@ -28,7 +28,7 @@ from wherry.scheduler.binding.binder import DefaultBinder
 from wherry.scheduler.cache.assumed import Claimable
 from wherry.scheduler.config.configuration import PUBLISHED
 from wherry.scheduler.framework import BindPlugin, Profile
-from wherry.scheduler.loop import Term
+from wherry.scheduler.loop import SchedulingLoop
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.queue import FIRST_BACKOFF_S, MOST_BACKOFF_S, SchedulingQueue
 from wherry.scheduler.views import Node, Object, Pod, PodDisruptionBudget
@@ -92,24 +92,27 @@ class Scheduler:
         self._clock = clock
         self._rng = rng
         self._binder = binder or DefaultBinder(api)
-        self._term: Term | None = None
-        self._informers: list[tuple[Informer[Any], Callable[[Term, Any, Any], None]]] = []
-        self._follow(NODE, Node, Term.node_changed)
-        self._follow(SERVICE, Service, Term.service_changed)
-        self._follow(NAMESPACE, Object, Term.namespace_changed)
+        self._loop: SchedulingLoop | None = None
+        self._informers: list[tuple[Informer[Any], Callable[[SchedulingLoop, Any, Any], None]]] = []
+        self._follow(NODE, Node, SchedulingLoop.node_changed)
+        self._follow(SERVICE, Service, SchedulingLoop.service_changed)
+        self._follow(NAMESPACE, Object, SchedulingLoop.namespace_changed)
         for kind, cache in Claimable().caches.items():
-            self._follow(kind, cache.view, partial(Term.claimable_changed, kind=kind))
-        self._follow(POD_DISRUPTION_BUDGET, PodDisruptionBudget, Term.budget_changed)
-        self._pods = self._follow(POD, Pod, Term.pod_changed)
+            self._follow(kind, cache.view, partial(SchedulingLoop.claimable_changed, kind=kind))
+        self._follow(POD_DISRUPTION_BUDGET, PodDisruptionBudget, SchedulingLoop.budget_changed)
+        self._pods = self._follow(POD, Pod, SchedulingLoop.pod_changed)
 
     def _follow(
-        self, kind: Kind, view: type[T], changed: Callable[[Term, T | None, T | None], None]
+        self,
+        kind: Kind,
+        view: type[T],
+        changed: Callable[[SchedulingLoop, T | None, T | None], None],
     ) -> Informer[T]:
-        """Watch a kind, and tell the current term of each change."""
+        """Watch a kind, and pass each change to the scheduling loop, if this process leads."""
 
         def tell(old: T | None, new: T | None) -> None:
-            if self._term is not None:
-                changed(self._term, old, new)
+            if self._loop is not None:
+                changed(self._loop, old, new)
 
         informer = Informer(self._api, kind, view, rng=self._rng)
         informer.add_listener(tell)
@@ -177,7 +180,7 @@ class Scheduler:
         """Start from what the API server has: what a former term assumed may not have happened."""
         config = self._config
         await self._catch_up()
-        self._term = term = Term(
+        self._loop = loop = SchedulingLoop(
             self._api,
             clock=self._clock,
             rng=self._rng,
@@ -189,8 +192,8 @@ class Scheduler:
         )
         for informer, changed in self._informers:
             for obj in informer.values():
-                changed(term, None, obj)
+                changed(loop, None, obj)
         try:
-            await term.run()
+            await loop.run()
         finally:
-            self._term = None
+            self._loop = None

@@ -48,7 +48,7 @@ _PREEMPTIONS: Final = Counter("scheduler_preemption_attempts", "Attempts to make
 _PENDING: Final = Gauge("scheduler_pending_pods", "Pods that wait for a node", ["queue"])
 
 
-class Term:
+class SchedulingLoop:
     """See the module.
 
     Args:

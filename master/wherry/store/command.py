@@ -35,7 +35,7 @@ from wherry.store.rpc.peer import NetworkLink
 from wherry.store.rpc.peer_trust import PeerTrust
 from wherry.store.rpc.renewal import keep_renewed
 from wherry.store.rpc.server import StoreServer
-from wherry.store.rpc.shared_revision import RevisionPage, page_beside
+from wherry.store.rpc.shared_revision import SharedRevision, revision_file
 from wherry.store.tools.command import StoreCommand
 
 _TIDY_S: Final = 2.0
@@ -121,7 +121,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             name, config.cluster, others, peer_network, flags.listen_peer, runtime.rng, address
         )
         flags.socket.parent.mkdir(parents=True, exist_ok=True)
-        page = RevisionPage(page_beside(flags.socket))
+        page = SharedRevision(revision_file(flags.socket))
         replica = Replica(
             config,
             disk,

@@ -58,13 +58,13 @@ from wherry.store.quota.space import (
     snapshot_room_bytes,
     worth_compacting,
 )
-from wherry.store.raft.core import MembersReply, Vouch
+from wherry.store.raft.core import FollowerTerm, MembersReply
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.machine import Lost, RaftConfig
 from wherry.store.raft.node import RaftNode
 from wherry.store.rpc import messages
-from wherry.store.rpc.forwarding import Questions, index_answer, lease_answer, lost, result_answer
+from wherry.store.rpc.forwarding import Forwarder, index_answer, lease_answer, lost, result_answer
 
 log = logging.getLogger(__name__)
 _STEP_S = 0.1  # of the housekeeping ...
@@ -72,7 +72,7 @@ _IDLE_STEP_S = 0.5  # ... when there is nothing that it would have to be in time
 _PROPOSE_AGAIN_S = 1.0  # an Expire or Compact that got lost is proposed again
 _HISTORY_S = 3.0  # near the quota, history is kept for at least so long: watchers catch up
 
-_QUESTIONS = (
+_FORWARDED = (
     messages.Propose
     | messages.ReadIndex
     | messages.KeepAlive
@@ -129,8 +129,8 @@ class Replica:
             now=clock.now,
             may_snapshot=self._may_snapshot,
         )
-        self._questions = Questions(self.node, clock, rng)
-        self._members = Members(self.node, self._questions.ask, clock, rng)
+        self._forwarder = Forwarder(self.node, clock, rng)
+        self._members = Members(self.node, self._forwarder.ask, clock, rng)
         self._clock = clock
         self._compactor = Compactor(compaction or Compaction(), clock.monotonic())
         self.quota = quota or Quota()
@@ -214,7 +214,7 @@ class Replica:
         def answered(answer: messages.Between | Lost) -> None:
             reply(answer.outcome if isinstance(answer, messages.Result) else lost(answer))
 
-        self._questions.ask(lambda number: messages.Propose(number, command), answered)
+        self._forwarder.ask(lambda number: messages.Propose(number, command), answered)
 
     def _refused(self, command: Command, reply: OutcomeReply) -> bool:
         """Answer a command for which there is no space; return whether it is one."""
@@ -244,8 +244,8 @@ class Replica:
             else:
                 reply(lost(answer))
 
-        self._questions.ask(
-            lambda number: messages.ReadIndex(number, self.node.vouching_term), answered
+        self._forwarder.ask(
+            lambda number: messages.ReadIndex(number, self.node.following_term), answered
         )
 
     def lease(self, lease: int, reply: LeaseReply, *, renew: bool) -> None:
@@ -267,7 +267,7 @@ class Replica:
                 reply(lost(answer))
 
         kind = messages.KeepAlive if renew else messages.LeaseGet
-        self._questions.ask(lambda number: kind(number, lease), answered)
+        self._forwarder.ask(lambda number: kind(number, lease), answered)
 
     def _lease_here(self, lease: int, index: int | Lost, reply: LeaseReply, *, renew: bool) -> None:
         if isinstance(index, Lost):
@@ -323,21 +323,21 @@ class Replica:
         except msgspec.MsgspecError as error:
             log.warning("unreadable", extra={"member": member, "why": str(error)})
             return
-        if isinstance(message, _QUESTIONS):
-            self._on_question(member, message)
+        if isinstance(message, _FORWARDED):
+            self._on_forwarded(member, message)
             return
-        self._questions.take(message)
+        self._forwarder.take(message)
 
-    def _on_question(
+    def _on_forwarded(
         self,
         member: str,
-        question: messages.Propose
+        request: messages.Propose
         | messages.ReadIndex
         | messages.KeepAlive
         | messages.LeaseGet
         | messages.ChangeMembers,
     ) -> None:
-        number = question.id
+        number = request.id
 
         def answer(message: messages.Between) -> None:
             self.node.send(member, messages.encode(message))
@@ -345,24 +345,25 @@ class Replica:
         if not self.node.is_leader:  # a forwarded request is not forwarded again
             answer(messages.Failed(number, messages.RETRY, Lost.NOT_LEADER.value))
             return
-        match question:
+        match request:
             case messages.Propose():
                 self._propose_forwarded(
-                    question.command, lambda got: answer(result_answer(number, got))
+                    request.command, lambda got: answer(result_answer(number, got))
                 )
             case messages.ReadIndex():
                 self.node.read_index(
-                    lambda got: answer(index_answer(number, got)), Vouch(member, question.term)
+                    lambda got: answer(index_answer(number, got)),
+                    FollowerTerm(member, request.term),
                 )
             case messages.KeepAlive() | messages.LeaseGet():
                 self.lease(
-                    question.lease,
+                    request.lease,
                     lambda got: answer(lease_answer(number, got)),
-                    renew=isinstance(question, messages.KeepAlive),
+                    renew=isinstance(request, messages.KeepAlive),
                 )
             case messages.ChangeMembers():
                 self._members.change(
-                    question.change,
+                    request.change,
                     lambda got: answer(members_answer(number, got)),
                     passed_on=True,
                 )
@@ -381,7 +382,7 @@ class Replica:
         self._show_revision()
         self._led_elsewhere.set()
         self._members.step()
-        self._questions.give_up()
+        self._forwarder.give_up()
         self.look_at_space()
 
     def _on_applied(self) -> None:
@@ -405,10 +406,10 @@ class Replica:
     async def _keep_house(self) -> None:
         sweeping = False
         while True:
-            busy = self._questions.waiting or self._members.waiting or self.state.leases or sweeping
+            busy = self._forwarder.waiting or self._members.waiting or self.state.leases or sweeping
             await asyncio.sleep(_STEP_S if busy else _IDLE_STEP_S)
             now = self._clock.monotonic()
-            self._questions.give_up()
+            self._forwarder.give_up()
             self._members.step()
             sweeping = self.state.sweep()
             self.look_at_space()

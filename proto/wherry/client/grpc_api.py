@@ -58,7 +58,7 @@ class GrpcApi:
     """`wherry.client.api.Api` over gRPC; see the module.
 
     Args:
-        endpoints: `host:port` of the servers' gRPC doors, or `file:///path` with a line for each,
+        endpoints: `host:port` of the servers' gRPC listeners, or `file:///path` with a line for each,
             which is read again when a server fails. Which one is used first is drawn by `rng`,
             so that many clients spread.
         ca: The cluster's authority, PEM.

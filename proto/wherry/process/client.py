@@ -31,7 +31,7 @@ class ClientFlags:
     apiserver: Annotated[
         tuple[str, ...],
         (
-            "gRPC door of an API server; repeat for each master. Or file:///PATH with a "
+            "gRPC listener of an API server; repeat for each master. Or file:///PATH with a "
             "line for each, which is read again when a server fails."
         ),
         Flag(metavar="HOST:PORT", callback=_endpoints),

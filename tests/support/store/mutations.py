@@ -25,7 +25,7 @@ from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.mvcc.watch import Watcher, WatchHub
 from wherry.store.raft import core, record, snapshot, wal
 from wherry.store.raft import message as msg
-from wherry.store.raft.core import RaftCore, Vouch
+from wherry.store.raft.core import FollowerTerm, RaftCore
 from wherry.store.raft.match import Append, Matched, Reject
 from wherry.store.raft.node import RaftNode
 from wherry.store.raft.wal import Wal
@@ -225,7 +225,7 @@ def _read_without_quorum(patch: Patch) -> None:
 
 
 def _vouch_of_any_size(patch: Patch) -> None:
-    def suffices(self: Any, vouch: Vouch) -> bool:
+    def suffices(self: Any, vouch: FollowerTerm) -> bool:
         return bool(vouch.term == self.term)
 
     patch.set(RaftCore, "_suffices", suffices)

@@ -16,7 +16,7 @@ from wherry.store.members.membership import AddMember, RemoveMember
 from wherry.store.mvcc.entry import NOBODY, Expire, Grant, Revoke, encode_command
 from wherry.store.mvcc.state_machine import MvccState
 from wherry.store.raft import message as msg
-from wherry.store.raft.core import Vouch
+from wherry.store.raft.core import FollowerTerm
 from wherry.store.raft.machine import Lost
 
 
@@ -130,7 +130,7 @@ def two_of_five_are_asked_to_read() -> None:
         world = cluster("abcde")
         old = await settled(world)
         follower, *rest = others(world, old)
-        vouch = Vouch(follower.name, node(follower).vouching_term)
+        vouch = FollowerTerm(follower.name, node(follower).following_term)
         world.network.partition({old.name, follower.name}, {member.name for member in rest})
         await until(lambda: any(node(member).is_leader for member in rest))
         (new,) = (member for member in rest if node(member).is_leader)

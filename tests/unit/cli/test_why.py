@@ -30,7 +30,7 @@ from wherry.api.kinds import (
 from wherry.api.times import format_time
 from wherry.explain.answer import Answer, Table, format_json, format_text
 from wherry.explain.ask import Served, ask, find_kind, parse_object
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 from wherry.explain.server import find_access
 from wherry.machine.kubeconfig import Kubeconfig
 from wherry.scheduler.config.configuration import PUBLISHED, published
@@ -93,8 +93,8 @@ def lease(name: str, age_s: float, told: str = "") -> Json:
 def why(
     kind: Kind, name: str, *objects: Json, forbidden: tuple[str, ...] = (), verbose: bool = False
 ) -> str:
-    sight = Sight(MemoryReader(objects, forbidden=forbidden), thorough=verbose)
-    return format_text(ask(kind, name, "default", sight), verbose=verbose)
+    reader = CachedReader(MemoryReader(objects, forbidden=forbidden), thorough=verbose)
+    return format_text(ask(kind, name, "default", reader), verbose=verbose)
 
 
 RUNNING = {"running": {"startedAt": AGO}}

@@ -8,15 +8,20 @@ from pathlib import Path
 import pytest
 
 from wherry.api.errors import ConfigError
-from wherry.store.rpc.shared_revision import RevisionPage, RevisionView, page_beside, view_page
+from wherry.store.rpc.shared_revision import (
+    RevisionView,
+    SharedRevision,
+    map_revision,
+    revision_file,
+)
 
 
 class Pair:
     """A page and a connection, both ends of which are this process's."""
 
     def __init__(self, directory: Path) -> None:
-        self.path = page_beside(directory / "s.sock")
-        self.page = RevisionPage(self.path)
+        self.path = revision_file(directory / "s.sock")
+        self.page = SharedRevision(self.path)
         with socket.socket(socket.AF_UNIX) as listening:
             listening.bind(str(directory / "s.sock"))
             listening.listen()
@@ -25,7 +30,7 @@ class Pair:
             self.far, _ = listening.accept()
 
     def view(self) -> RevisionView | None:
-        return view_page(self.path, self.near.fileno())
+        return map_revision(self.path, self.near.fileno())
 
     def close(self) -> None:
         self.near.close()
@@ -84,7 +89,7 @@ def test_a_view_has_its_own_hold_on_the_connection(pair: Pair, view: RevisionVie
 def test_a_page_of_another_process_is_not_believed(pair: Pair) -> None:
     child = os.fork()
     if not child:  # pragma: no cover  # another process
-        RevisionPage(pair.path).publish(9)
+        SharedRevision(pair.path).publish(9)
         os._exit(0)
     assert os.waitpid(child, 0)[1] == 0
     assert pair.path.exists()
@@ -113,4 +118,4 @@ def test_a_page_closes_once_it_shows_nothing(tmp_path: Path) -> None:
 
 def test_a_place_where_no_page_can_be(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"cannot create .*/none/p: No such file or directory"):
-        RevisionPage(tmp_path / "none" / "p")
+        SharedRevision(tmp_path / "none" / "p")

@@ -21,7 +21,7 @@ from support.store.members import (
 )
 from support.virtual_loop import run, until
 from wherry.store.raft import message as msg
-from wherry.store.raft.core import Vouch
+from wherry.store.raft.core import FollowerTerm
 from wherry.store.raft.machine import Lost
 
 
@@ -34,14 +34,14 @@ async def three(names: str = "abc") -> tuple[Cluster, Member, Member]:
     return world, leader, others(world, leader)[0]
 
 
-def read(leader: Member, vouch: Vouch | None) -> list[int | Lost]:
+def read(leader: Member, vouch: FollowerTerm | None) -> list[int | Lost]:
     got: list[int | Lost] = []
     node(leader).read_index(got.append, vouch)
     return got
 
 
-def vouch_of(member: Member) -> Vouch:
-    return Vouch(member.name, node(member).vouching_term)
+def vouch_of(member: Member) -> FollowerTerm:
+    return FollowerTerm(member.name, node(member).following_term)
 
 
 def test_two_of_three_need_no_round() -> None:
@@ -57,16 +57,16 @@ def test_two_of_three_need_no_round() -> None:
 @pytest.mark.parametrize(
     "vouch",
     [
-        lambda leader, follower: Vouch(follower.name, 0),
-        lambda leader, follower: Vouch(follower.name, node(leader).term - 1),
-        lambda leader, follower: Vouch(follower.name, node(leader).term + 1),
-        lambda leader, follower: Vouch(leader.name, node(leader).term),
-        lambda leader, follower: Vouch("stranger", node(leader).term),
+        lambda leader, follower: FollowerTerm(follower.name, 0),
+        lambda leader, follower: FollowerTerm(follower.name, node(leader).term - 1),
+        lambda leader, follower: FollowerTerm(follower.name, node(leader).term + 1),
+        lambda leader, follower: FollowerTerm(leader.name, node(leader).term),
+        lambda leader, follower: FollowerTerm("stranger", node(leader).term),
     ],
     ids=["it does not", "an older term", "a newer term", "of itself", "a stranger"],
 )
 def test_what_does_not_vouch_for_this_term_needs_a_round(
-    vouch: Callable[[Member, Member], Vouch],
+    vouch: Callable[[Member, Member], FollowerTerm],
 ) -> None:
     async def main() -> None:
         world, leader, follower = await three()
@@ -114,7 +114,9 @@ def test_a_new_disk_does_not_vouch_nor_confirm() -> None:
         node(leader).receive(follower.name, ack)
         await asyncio.sleep(0.01)
         assert got == []
-        assert read(leader, Vouch(follower.name, node(leader).term)) == [], "it said that it is new"
+        assert read(leader, FollowerTerm(follower.name, node(leader).term)) == [], (
+            "it said that it is new"
+        )
         await world.stop()
 
     run(main())

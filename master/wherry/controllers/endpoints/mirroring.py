@@ -31,7 +31,7 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.endpoints.slices import MANAGED_BY, MAX_ENDPOINTS, SERVICE_NAME_LABEL
+from wherry.controllers.endpoints.slices import MANAGED_BY, MAX_ENDPOINTS
 from wherry.controllers.views import (
     EndpointAddress,
     Endpoints,

@@ -46,7 +46,7 @@ from wherry.scheduler.plugins.volume_zone import VolumeZone
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class PluginFactory:
     """A plugin: its extension points, its weight by default, and how it is made from its args."""
 
     points: tuple[str, ...]
@@ -60,26 +60,30 @@ _SCORE: Final = ("pre_score", "score")
 _RESERVE: Final = ("reserve", "pre_bind")
 _BOTH: Final = (*_FILTER, *_SCORE)
 
-KNOWN: Final[Mapping[str, Known]] = {
-    "SchedulingGates": Known(("pre_enqueue",), lambda _: None),
-    "PrioritySort": Known(("queue_sort",), lambda _: None),
-    "NodeUnschedulable": Known(("filter",), lambda _: NodeUnschedulable()),
-    "NodeName": Known(("filter",), lambda _: NodeName()),
-    "TaintToleration": Known(("filter", *_SCORE), lambda _: TaintToleration(), 3),
-    "NodeAffinity": Known(_BOTH, lambda a: NodeAffinity(added=a.added_affinity), 2, AffinityArgs),
-    "NodePorts": Known(_FILTER, lambda _: NodePorts()),
-    "NodeResourcesFit": Known(_BOTH, make_fit, 1, FitArgs),
-    "VolumeRestrictions": Known(_FILTER, lambda _: VolumeRestrictions()),
-    "NodeVolumeLimits": Known(_FILTER, lambda _: NodeVolumeLimits()),
-    "VolumeBinding": Known((*_FILTER, *_RESERVE), make_volume_binding, 0, VolumeBindingArgs),
-    "VolumeZone": Known(_FILTER, lambda _: VolumeZone()),
-    "PodTopologySpread": Known(_BOTH, make_spread, 2, SpreadArgs),
-    "InterPodAffinity": Known(_BOTH, make_inter_pod, 2, InterPodArgs),
-    "DynamicResources": Known((*_BOTH, *_RESERVE), lambda _: DynamicResources(), 2),
-    "DefaultPreemption": Known(("post_filter",), make_preemption, 0, PreemptionArgs),
-    "NodeResourcesBalancedAllocation": Known(_SCORE, make_balanced, 1, BalancedArgs),
-    "ImageLocality": Known(_SCORE, lambda _: ImageLocality(), 1),
-    "DefaultBinder": Known(("bind",), lambda _: None),
+KNOWN: Final[Mapping[str, PluginFactory]] = {
+    "SchedulingGates": PluginFactory(("pre_enqueue",), lambda _: None),
+    "PrioritySort": PluginFactory(("queue_sort",), lambda _: None),
+    "NodeUnschedulable": PluginFactory(("filter",), lambda _: NodeUnschedulable()),
+    "NodeName": PluginFactory(("filter",), lambda _: NodeName()),
+    "TaintToleration": PluginFactory(("filter", *_SCORE), lambda _: TaintToleration(), 3),
+    "NodeAffinity": PluginFactory(
+        _BOTH, lambda a: NodeAffinity(added=a.added_affinity), 2, AffinityArgs
+    ),
+    "NodePorts": PluginFactory(_FILTER, lambda _: NodePorts()),
+    "NodeResourcesFit": PluginFactory(_BOTH, make_fit, 1, FitArgs),
+    "VolumeRestrictions": PluginFactory(_FILTER, lambda _: VolumeRestrictions()),
+    "NodeVolumeLimits": PluginFactory(_FILTER, lambda _: NodeVolumeLimits()),
+    "VolumeBinding": PluginFactory(
+        (*_FILTER, *_RESERVE), make_volume_binding, 0, VolumeBindingArgs
+    ),
+    "VolumeZone": PluginFactory(_FILTER, lambda _: VolumeZone()),
+    "PodTopologySpread": PluginFactory(_BOTH, make_spread, 2, SpreadArgs),
+    "InterPodAffinity": PluginFactory(_BOTH, make_inter_pod, 2, InterPodArgs),
+    "DynamicResources": PluginFactory((*_BOTH, *_RESERVE), lambda _: DynamicResources(), 2),
+    "DefaultPreemption": PluginFactory(("post_filter",), make_preemption, 0, PreemptionArgs),
+    "NodeResourcesBalancedAllocation": PluginFactory(_SCORE, make_balanced, 1, BalancedArgs),
+    "ImageLocality": PluginFactory(_SCORE, lambda _: ImageLocality(), 1),
+    "DefaultBinder": PluginFactory(("bind",), lambda _: None),
 }
 """The default plugins, in upstream's order."""
 

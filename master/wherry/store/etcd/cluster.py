@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import grpc
 
-from wherry.store.etcd.service import Door, RefusedError, served
+from wherry.store.etcd.service import Backend, RefusedError, served
 from wherry.store.kv import Range
 from wherry.store.members.membership import (
     AddMember,
@@ -30,29 +30,29 @@ _CHANGE_S: Final = 10.0
 class Cluster(rpc_pb2_grpc.ClusterServicer):
     """See the module."""
 
-    def __init__(self, door: Door) -> None:
-        self.door = door
+    def __init__(self, backend: Backend) -> None:
+        self.backend = backend
 
     @served
     async def MemberList(self, request: rpc_pb2.MemberListRequest) -> rpc_pb2.MemberListResponse:
         """List the members."""
         if request.linearizable:
-            await self.door.store.range(Range(b"\0", count_only=True))
+            await self.backend.store.range(Range(b"\0", count_only=True))
         return rpc_pb2.MemberListResponse(
-            header=self.door.header(0), members=self._messages(self.door.replica.members())
+            header=self.backend.header(0), members=self._messages(self.backend.replica.members())
         )
 
     @served
     async def MemberAdd(self, request: rpc_pb2.MemberAddRequest) -> rpc_pb2.MemberAddResponse:
         """Add a member, which may start when this is answered."""
         peer = peer_of(request.peerURLs)
-        before = {one.id for one in self.door.replica.members()}
+        before = {one.id for one in self.backend.replica.members()}
         members = await self._change(AddMember("", peer, request.isLearner))
         added = next((one for one in members if one.peer == peer), None)
         if added is None:
             added = next(one for one in members if one.id not in before)
         return rpc_pb2.MemberAddResponse(
-            header=self.door.header(0),
+            header=self.backend.header(0),
             member=self._message(added),
             members=self._messages(members),
         )
@@ -64,7 +64,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
         """Remove a member for good."""
         members = await self._change(RemoveMember(request.ID))
         return rpc_pb2.MemberRemoveResponse(
-            header=self.door.header(0), members=self._messages(members)
+            header=self.backend.header(0), members=self._messages(members)
         )
 
     @served
@@ -74,7 +74,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
         """Give a member another address."""
         members = await self._change(UpdateMember(request.ID, peer_of(request.peerURLs)))
         return rpc_pb2.MemberUpdateResponse(
-            header=self.door.header(0), members=self._messages(members)
+            header=self.backend.header(0), members=self._messages(members)
         )
 
     @served
@@ -84,7 +84,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
         """Make a voter of a learner."""
         members = await self._change(PromoteMember(request.ID))
         return rpc_pb2.MemberPromoteResponse(
-            header=self.door.header(0), members=self._messages(members)
+            header=self.backend.header(0), members=self._messages(members)
         )
 
     async def _change(
@@ -97,7 +97,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
             if not done.done():
                 done.set_result(got)
 
-        self.door.replica.change_members(change, reply)
+        self.backend.replica.change_members(change, reply)
         try:
             async with asyncio.timeout(_CHANGE_S):
                 got = await done
@@ -112,7 +112,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
 
     def _message(self, member: MemberInfo) -> rpc_pb2.Member:
         """Describe a member; where it serves clients is guessed: at its host, at our port."""
-        options = self.door.options
+        options = self.backend.options
         own_host, port = host_port(options.listen)
         peer = member.peer or options.peers.get(member.name, "")
         host = host_port(peer)[0] if peer else own_host

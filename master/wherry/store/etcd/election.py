@@ -10,7 +10,7 @@ import grpc
 
 from wherry.store.etcd import messages as wire
 from wherry.store.etcd.lock import Queue
-from wherry.store.etcd.service import Door, RefusedError, served, streamed
+from wherry.store.etcd.service import Backend, RefusedError, served, streamed
 from wherry.store.kv import Compare, Put, Target, prefix_end
 from wherry.wire.etcd import election_pb2, election_pb2_grpc
 
@@ -18,15 +18,15 @@ from wherry.wire.etcd import election_pb2, election_pb2_grpc
 class Election(election_pb2_grpc.ElectionServicer):
     """See the module."""
 
-    def __init__(self, door: Door) -> None:
-        self.door = door
+    def __init__(self, backend: Backend) -> None:
+        self.backend = backend
 
     @served
     async def Campaign(
         self, request: election_pb2.CampaignRequest
     ) -> election_pb2.CampaignResponse:
         """Wait until elected."""
-        queue = Queue(self.door.store, request.name)
+        queue = Queue(self.backend.store, request.name)
         mine = await queue.join(request.lease, request.value)
         if mine.value != request.value:
             await self._proclaim(mine.key, mine.create_revision, mine.lease, request.value)
@@ -34,7 +34,7 @@ class Election(election_pb2_grpc.ElectionServicer):
         leader = election_pb2.LeaderKey(
             name=request.name, key=mine.key, rev=mine.create_revision, lease=mine.lease
         )
-        return election_pb2.CampaignResponse(header=self.door.header(), leader=leader)
+        return election_pb2.CampaignResponse(header=self.backend.header(), leader=leader)
 
     @served
     async def Proclaim(
@@ -43,22 +43,22 @@ class Election(election_pb2_grpc.ElectionServicer):
         """Say something else as the leader."""
         leader = _given(request)
         await self._proclaim(leader.key, leader.rev, leader.lease, request.value)
-        return election_pb2.ProclaimResponse(header=self.door.header())
+        return election_pb2.ProclaimResponse(header=self.backend.header())
 
     async def _proclaim(self, key: bytes, created: int, lease: int, value: bytes) -> None:
         same = Compare(key, Target.CREATE, "=", created)
-        done = await self.door.store.txn([same], [Put(key, value, lease)])
+        done = await self.backend.store.txn([same], [Put(key, value, lease)])
         if not done.succeeded:
             raise RefusedError(grpc.StatusCode.UNKNOWN, "election: not leader")
 
     @served
     async def Leader(self, request: election_pb2.LeaderRequest) -> election_pb2.LeaderResponse:
         """Say who leads."""
-        first, revision = await Queue(self.door.store, request.name).first()
+        first, revision = await Queue(self.backend.store, request.name).first()
         if first is None:
             raise RefusedError(grpc.StatusCode.UNKNOWN, "election: no leader")
         return election_pb2.LeaderResponse(
-            header=self.door.header(revision), kv=wire.kv_message(first)
+            header=self.backend.header(revision), kv=wire.kv_message(first)
         )
 
     @streamed
@@ -66,16 +66,16 @@ class Election(election_pb2_grpc.ElectionServicer):
         self, request: election_pb2.LeaderRequest
     ) -> AsyncIterator[election_pb2.LeaderResponse]:
         """Tell every leader, and all that it proclaims; what came and went between is left out."""
-        queue = Queue(self.door.store, request.name)
+        queue = Queue(self.backend.store, request.name)
         told = 0
         first, revision = await queue.first()
-        watch = self.door.store.watch(queue.prefix, prefix_end(queue.prefix), revision=revision)
+        watch = self.backend.store.watch(queue.prefix, prefix_end(queue.prefix), revision=revision)
         async with contextlib.aclosing(watch) as batches:  # type: ignore[type-var]  # a generator
             while True:
                 if first is not None and first.mod_revision != told:
                     told = first.mod_revision
                     yield election_pb2.LeaderResponse(
-                        header=self.door.header(revision), kv=wire.kv_message(first)
+                        header=self.backend.header(revision), kv=wire.kv_message(first)
                     )
                 while not (await anext(batches)).events:
                     pass
@@ -85,8 +85,8 @@ class Election(election_pb2_grpc.ElectionServicer):
     async def Resign(self, request: election_pb2.ResignRequest) -> election_pb2.ResignResponse:
         """Lead no longer."""
         leader = _given(request)
-        revision = await Queue(self.door.store, leader.name).leave(leader.key, leader.rev)
-        return election_pb2.ResignResponse(header=self.door.header(revision))
+        revision = await Queue(self.backend.store, leader.name).leave(leader.key, leader.rev)
+        return election_pb2.ResignResponse(header=self.backend.header(revision))
 
 
 def _given(

@@ -12,7 +12,7 @@ from typing import Final
 
 import grpc
 
-from wherry.store.etcd.service import Door, RefusedError, served
+from wherry.store.etcd.service import Backend, RefusedError, served
 from wherry.store.kv import (
     Compare,
     DeleteRange,
@@ -113,21 +113,21 @@ def _only(done: TxnResult) -> KeyValue:
 class Lock(lock_pb2_grpc.LockServicer):
     """See the module."""
 
-    def __init__(self, door: Door) -> None:
-        self.door = door
+    def __init__(self, backend: Backend) -> None:
+        self.backend = backend
 
     @served
     async def Lock(self, request: lock_pb2.LockRequest) -> lock_pb2.LockResponse:
         """Wait for the lock. It is held until `Unlock`, or until the lease ends."""
-        queue = Queue(self.door.store, request.name)
+        queue = Queue(self.backend.store, request.name)
         mine = await queue.join(request.lease)
         await queue.wait(mine)
-        return lock_pb2.LockResponse(header=self.door.header(), key=mine.key)
+        return lock_pb2.LockResponse(header=self.backend.header(), key=mine.key)
 
     @served
     async def Unlock(self, request: lock_pb2.UnlockRequest) -> lock_pb2.UnlockResponse:
         """Release the lock."""
         if not request.key:
             raise ValueError("etcdserver: key is not provided")
-        done = await self.door.store.txn([], [DeleteRange(request.key)])
-        return lock_pb2.UnlockResponse(header=self.door.header(done.revision))
+        done = await self.backend.store.txn([], [DeleteRange(request.key)])
+        return lock_pb2.UnlockResponse(header=self.backend.header(done.revision))

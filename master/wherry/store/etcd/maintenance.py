@@ -9,7 +9,7 @@ from typing import Final
 
 from wherry.store.backup.stream import snapshot_bytes
 from wherry.store.etcd.cluster import refused
-from wherry.store.etcd.service import Door, served, streamed
+from wherry.store.etcd.service import Backend, served, streamed
 from wherry.store.kv import CompactedError, FutureRevisionError, KeyValue, Range
 from wherry.store.members.membership import TRANSFER_TIMEOUT, MemberError
 from wherry.store.mvcc.entry import NOSPACE
@@ -28,13 +28,13 @@ _AT_ONCE: Final = 1000  # keys, or revisions, that are hashed before others get 
 class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
     """See the module."""
 
-    def __init__(self, door: Door) -> None:
-        self.door = door
+    def __init__(self, backend: Backend) -> None:
+        self.backend = backend
 
     @served
     async def Status(self, _request: rpc_pb2.StatusRequest) -> rpc_pb2.StatusResponse:
         """Describe the member that is asked."""
-        replica = self.door.replica
+        replica = self.backend.replica
         member = replica.status()
         members = replica.members()
         size = replica.state.size_bytes
@@ -45,7 +45,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
             for number, kind in replica.alarms()
         ]
         return rpc_pb2.StatusResponse(
-            header=self.door.header(),
+            header=self.backend.header(),
             version=VERSION,
             dbSize=size,
             dbSizeInUse=size,
@@ -61,18 +61,20 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
     async def Alarm(self, request: rpc_pb2.AlarmRequest) -> rpc_pb2.AlarmResponse:
         """List alarms, raise one, or end one. Under NOSPACE nothing is written but deletions."""
         if request.action == rpc_pb2.AlarmRequest.GET:
-            await self.door.store.range(Range(b"\0", count_only=True))
+            await self.backend.store.range(Range(b"\0", count_only=True))
             raised = [
-                one for one in self.door.replica.alarms() if request.alarm in (rpc_pb2.NONE, one[1])
+                one
+                for one in self.backend.replica.alarms()
+                if request.alarm in (rpc_pb2.NONE, one[1])
             ]
         else:
             if request.alarm not in _ALARMS:
                 raise ValueError("etcdserver: unknown alarm")
             active = request.action == rpc_pb2.AlarmRequest.ACTIVATE
-            known = (request.memberID, request.alarm) in self.door.replica.alarms()
+            known = (request.memberID, request.alarm) in self.backend.replica.alarms()
             raised = [(request.memberID, request.alarm)] if active or known else []
             if request.alarm in (NOSPACE, rpc_pb2.CORRUPT):
-                await self.door.store.alarm(request.memberID, request.alarm, active=active)
+                await self.backend.store.alarm(request.memberID, request.alarm, active=active)
                 log.warning("alarm", extra={"member": f"{request.memberID:x}", "active": active})
         return rpc_pb2.AlarmResponse(
             alarms=[
@@ -91,13 +93,14 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
     async def Hash(self, _request: rpc_pb2.HashRequest) -> rpc_pb2.HashResponse:
         """Hash all of the state: equal where as much was applied."""
         return rpc_pb2.HashResponse(
-            header=self.door.header(), hash=zlib.crc32(self.door.replica.state.digest().encode())
+            header=self.backend.header(),
+            hash=zlib.crc32(self.backend.replica.state.digest().encode()),
         )
 
     @served
     async def HashKV(self, request: rpc_pb2.HashKVRequest) -> rpc_pb2.HashKVResponse:
         """Hash keys up to a revision: equal on all members that compacted as far."""
-        state = self.door.replica.state
+        state = self.backend.replica.state
         revision = request.revision if request.revision > 0 else state.revision
         if revision > state.revision:
             raise FutureRevisionError("etcdserver: mvcc: required revision is a future revision")
@@ -106,7 +109,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
         compacted = state.compact_revision
         return rpc_pb2.HashKVResponse(
             hash=await hash_kv(state, revision),
-            header=self.door.header(),
+            header=self.backend.header(),
             compact_revision=compacted or -1,
             hash_revision=revision,
         )
@@ -116,9 +119,9 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
         self, _request: rpc_pb2.SnapshotRequest
     ) -> AsyncIterator[rpc_pb2.SnapshotResponse]:
         """Send a snapshot: the bytes of a `.snap` file, for `wherry store snapshot restore`."""
-        await self.door.store.range(Range(b"\0", count_only=True))
-        header = self.door.header()
-        async with contextlib.aclosing(snapshot_bytes(self.door.replica)) as pieces:
+        await self.backend.store.range(Range(b"\0", count_only=True))
+        header = self.backend.header()
+        async with contextlib.aclosing(snapshot_bytes(self.backend.replica)) as pieces:
             async for data in pieces:
                 yield rpc_pb2.SnapshotResponse(header=header, blob=data)
 
@@ -131,7 +134,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
             if not done.done():
                 done.set_result(got)
 
-        self.door.replica.move_leader(request.targetID, reply)
+        self.backend.replica.move_leader(request.targetID, reply)
         try:
             async with asyncio.timeout(_MOVE_S):
                 got = await done
@@ -139,7 +142,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
             got = TRANSFER_TIMEOUT
         if got is not None:
             raise refused(got)
-        return rpc_pb2.MoveLeaderResponse(header=self.door.header())
+        return rpc_pb2.MoveLeaderResponse(header=self.backend.header())
 
 
 async def hash_kv(state: MvccState, revision: int) -> int:

@@ -19,7 +19,7 @@ from wherry.store.etcd.kv import KV
 from wherry.store.etcd.lease import Lease
 from wherry.store.etcd.lock import Lock
 from wherry.store.etcd.maintenance import Maintenance
-from wherry.store.etcd.service import Context, Door, EtcdOptions
+from wherry.store.etcd.service import Backend, Context, EtcdOptions
 from wherry.store.etcd.watch import WatchSession
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
@@ -53,7 +53,7 @@ class EtcdServer:
                 f"{options.listen} is not a loopback address: etcd's API needs certificates there"
             )
         self._options = options
-        self._door = Door(replica, store, options)
+        self._backend = Backend(replica, store, options)
 
     async def run(self) -> None:
         """Serve until cancelled."""
@@ -64,15 +64,15 @@ class EtcdServer:
                 ("grpc.so_reuseport", 0),
             ]
         )
-        door = self._door
-        rpc_pb2_grpc.add_KVServicer_to_server(KV(door), server)
-        rpc_pb2_grpc.add_WatchServicer_to_server(Watch(door), server)
-        rpc_pb2_grpc.add_LeaseServicer_to_server(Lease(door), server)
-        rpc_pb2_grpc.add_ClusterServicer_to_server(Cluster(door), server)
-        rpc_pb2_grpc.add_MaintenanceServicer_to_server(Maintenance(door), server)
-        add_auth(door, server)
-        lock_pb2_grpc.add_LockServicer_to_server(Lock(door), server)
-        election_pb2_grpc.add_ElectionServicer_to_server(Election(door), server)
+        backend = self._backend
+        rpc_pb2_grpc.add_KVServicer_to_server(KV(backend), server)
+        rpc_pb2_grpc.add_WatchServicer_to_server(Watch(backend), server)
+        rpc_pb2_grpc.add_LeaseServicer_to_server(Lease(backend), server)
+        rpc_pb2_grpc.add_ClusterServicer_to_server(Cluster(backend), server)
+        rpc_pb2_grpc.add_MaintenanceServicer_to_server(Maintenance(backend), server)
+        add_auth(backend, server)
+        lock_pb2_grpc.add_LockServicer_to_server(Lock(backend), server)
+        election_pb2_grpc.add_ElectionServicer_to_server(Election(backend), server)
         self._bind(server)
         await server.start()
         try:
@@ -94,15 +94,15 @@ class EtcdServer:
 class Watch(rpc_pb2_grpc.WatchServicer):
     """etcd's Watch service; what a stream does is `WatchSession`'s."""
 
-    def __init__(self, door: Door) -> None:
-        self.door = door
+    def __init__(self, backend: Backend) -> None:
+        self.backend = backend
 
     async def Watch(
         self, request_iterator: AsyncIterator[rpc_pb2.WatchRequest], context: Context
     ) -> AsyncIterator[rpc_pb2.WatchResponse]:
         """Serve one stream."""
-        await self.door.authorize(context)
-        session = WatchSession(self.door.replica.hub, self.door.header)
+        await self.backend.authorize(context)
+        session = WatchSession(self.backend.replica.hub, self.backend.header)
         async for response in session.serve(request_iterator):
             yield response
 
@@ -115,7 +115,7 @@ def _is_loopback(listen: str) -> bool:
         return False
 
 
-def add_auth(door: Door, server: grpc.aio.Server) -> None:
+def add_auth(backend: Backend, server: grpc.aio.Server) -> None:
     """Serve etcd's Auth service, whose methods all refuse with UNIMPLEMENTED and the reason.
 
     Only the client's certificate decides who may use the store: there are no passwords, tokens or
@@ -123,7 +123,7 @@ def add_auth(door: Door, server: grpc.aio.Server) -> None:
     """
 
     async def refuse(_request: auth_pb2.AuthAnyRequest, context: Context) -> Any:
-        await door.authorize(context)
+        await backend.authorize(context)
         await context.abort(grpc.StatusCode.UNIMPLEMENTED, _NO_AUTH)
 
     handler = grpc.unary_unary_rpc_method_handler(

@@ -88,7 +88,7 @@ class EtcdOptions:
     peers: Mapping[str, str]
 
 
-class Door:
+class Backend:
     """See the module."""
 
     def __init__(self, replica: Replica, store: StoreClient, options: EtcdOptions) -> None:
@@ -131,7 +131,7 @@ def served(
 
     @functools.wraps(method)
     async def call(self: Any, request: Request, context: Context) -> Response:
-        await self.door.authorize(context)
+        await self.backend.authorize(context)
         try:
             return await method(self, request)
         except _TOLD as error:
@@ -150,7 +150,7 @@ def streamed(
 
     @functools.wraps(method)
     async def call(self: Any, request: Request, context: Context) -> AsyncIterator[Response]:
-        await self.door.authorize(context)
+        await self.backend.authorize(context)
         try:
             async for response in method(self, request):
                 yield response

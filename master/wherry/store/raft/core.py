@@ -77,7 +77,7 @@ from wherry.store.raft import message as msg
 from wherry.store.raft.machine import Lost, RaftConfig
 from wherry.store.raft.match import Append, Matched, Reject, match
 from wherry.store.raft.snapshot import Header
-from wherry.store.raft.syncobj import Member, Owner, StockMember, loop_time
+from wherry.store.raft.syncobj import Member, Owner, SyncObjMember, loop_time
 from wherry.store.raft.transfer import Transfers
 from wherry.store.raft.wal import CONFIGURATION, NOOP, Entry, Wal
 
@@ -97,7 +97,7 @@ ReadReply = Callable[[int | Lost], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Vouch:
+class FollowerTerm:
     """The follower that sent a read request, and the term in which it followed; 0: unknown.
 
     If that is still the leader's term, and both are a majority (two of three), no other leader can
@@ -124,7 +124,7 @@ def base_of(config: RaftConfig) -> bytes:
     return encode(initial(config.cluster, config.members, config.peers))
 
 
-class RaftCore(StockMember, Generic[R]):
+class RaftCore(SyncObjMember, Generic[R]):
     """One member. Not a task: `tick` and `receive` are called by `RaftNode`."""
 
     def __init__(
@@ -193,25 +193,25 @@ class RaftCore(StockMember, Generic[R]):
             self._commands.append((command, reply))
             self._queued_bytes += len(command)
 
-    def read_index(self, reply: ReadReply, vouch: Vouch | None = None) -> bool:
+    def read_index(self, reply: ReadReply, follower: FollowerTerm | None = None) -> bool:
         """Give `reply` an index: a replica that applied it holds everything acknowledged so far.
 
-        Returns whether that needs a round of heartbeats, which a `vouch` may save.
+        Returns whether that needs a round of heartbeats, which a `follower`'s term may save.
         """
         if not self.is_leader:
             reply(Lost.NOT_LEADER)
-        elif vouch is not None and self._suffices(vouch):
+        elif follower is not None and self._suffices(follower):
             reply(self.commit)
         else:
             self._reads.append(reply)
             return True
         return False
 
-    def _suffices(self, vouch: Vouch) -> bool:
+    def _suffices(self, follower: FollowerTerm) -> bool:
         """Whether this leader and the follower are a majority, and the follower is in its term."""
-        node = self._peers.get(vouch.member)
+        node = self._peers.get(follower.member)
         return (
-            vouch.term == self.term
+            follower.term == self.term
             and node in self._other_voters
             and node not in self._unsure
             and len(self._other_voters) <= 2  # two of three
@@ -428,7 +428,7 @@ class RaftCore(StockMember, Generic[R]):
                 if self._wal.fresh and (not unanimous or self._outdated(known)):
                     return
                 self._candidate_log = (last_index, last_term)
-                self._stock(
+                self._to_syncobj(
                     node,
                     {
                         "type": "request_vote",
@@ -458,7 +458,7 @@ class RaftCore(StockMember, Generic[R]):
         news = self._votes - self._counted if enough else set()
         self._counted = self._counted | news
         for voter in sorted(news, key=lambda one: str(one.id)):
-            self._stock(voter, {"type": "response_vote", "term": self.term})
+            self._to_syncobj(voter, {"type": "response_vote", "term": self.term})
 
     def _on_pre_vote(self, node: Member, request: msg.PreVote) -> None:
         if self._tell_removed(node, request.id):
@@ -562,7 +562,7 @@ class RaftCore(StockMember, Generic[R]):
         if not self._voter:
             return
         self._unanimous = self._wal.fresh
-        self._stock(node, {"type": "timeout_now", "term": term})
+        self._to_syncobj(node, {"type": "timeout_now", "term": term})
 
     # ---- follower
 
@@ -581,7 +581,7 @@ class RaftCore(StockMember, Generic[R]):
     def _heard(self, node: Member, term: int, read: int, commit: int) -> None:
         """Note a message of the leader: its term, commit index and read number."""
         newer = term > self.term
-        self._stock(node, {"type": "append_entries", "term": term, "commit_index": commit})
+        self._to_syncobj(node, {"type": "append_entries", "term": term, "commit_index": commit})
         if newer and self._wal.fresh:
             # A vote given in this term before the disk was lost must not be given again.
             self._set_term(term, vote=node.id)
@@ -611,7 +611,7 @@ class RaftCore(StockMember, Generic[R]):
                 if prev_index < self.commit:
                     raise AssertionError(f"cut at {prev_index}, committed up to {self.commit}")
                 self._heard(node, message.term, message.read, self.commit)
-                self._stock(
+                self._to_syncobj(
                     node,
                     {
                         "type": "append_entries",
@@ -677,7 +677,7 @@ class RaftCore(StockMember, Generic[R]):
             match_index[node] = min(match_index[node], ack.next_index - 1)  # its disk is new
         before = next_index[node]
         lowest = match_index[node] + 1
-        self._stock(
+        self._to_syncobj(
             node,
             {
                 "type": "next_node_idx",
@@ -797,7 +797,7 @@ class RaftCore(StockMember, Generic[R]):
 
     @property
     def known(self) -> tuple[int, ...]:
-        """See `StockMember`."""
+        """See `SyncObjMember`."""
         now = self.configuration
         return (*(one.id for one in now.voters), *now.removed)
 

@@ -1,13 +1,13 @@
 """Decides which of a leader's entries a follower keeps, appends or cuts. Pure.
 
-PySyncObj deletes everything behind `prev_index` before it appends, even what is identical
-and acknowledged; a re-sent, shorter message would so lose entries that the leader counts on.
-Here the log is cut only where it really conflicts, and never at or below the commit index:
+    index      1  2  3  4  5      The leader sends entries 3 to 5, after (index 2, term 1).
+    leader     1  1  2  3  3      Entry 3 has the same term in both logs and is skipped.
+    follower   1  1  2  2         Entry 4 conflicts: the follower cuts it, and appends 4 and 5.
 
-* what is committed here is identical in every leader's log, so it is skipped unseen;
-* the prefix that matches is skipped, and only the rest is appended;
-* where `prev_index` itself conflicts, the leader is told to go on from the commit index,
-  which always matches, instead of walking back one entry per heartbeat.
+PySyncObj deletes everything behind `prev_index`, so a re-sent, shorter message would lose
+acknowledged entries. Here the log is cut only at a conflict, and never at or below the commit
+index, up to which every leader's log is the same. If `prev_index` itself conflicts, the leader is
+told to go on from the commit index, instead of walking back one entry per heartbeat.
 """
 
 from collections.abc import Sequence

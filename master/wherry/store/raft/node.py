@@ -19,11 +19,11 @@ from wherry.api.errors import ConfigError
 from wherry.store.members.membership import REMOVED, Change, Configuration, MemberError
 from wherry.store.raft import message as msg
 from wherry.store.raft import snapshot
-from wherry.store.raft.core import MembersReply, RaftCore, ReadReply, Reply, Vouch, base_of
+from wherry.store.raft.core import FollowerTerm, MembersReply, RaftCore, ReadReply, Reply, base_of
 from wherry.store.raft.disk import Disk
 from wherry.store.raft.link import PeerLink
 from wherry.store.raft.machine import Joined, Lost, Machine, RaftConfig
-from wherry.store.raft.snapshotter import Keeper
+from wherry.store.raft.snapshotter import Snapshotter
 from wherry.store.raft.transfer import Transfers
 from wherry.store.raft.wal import Wal
 
@@ -88,7 +88,7 @@ class RaftNode(Generic[R]):
         self._rounds = Rounds(config.tick_s, self._due, self._flush)
         self._applied = 0
         self._waiting: list[tuple[int, ReadReply]] = []
-        self._keeper = Keeper(
+        self._snapshotter = Snapshotter(
             config, machine, disk, link, lambda: self._core, self._installed, may_snapshot
         )
 
@@ -151,18 +151,18 @@ class RaftNode(Generic[R]):
         self.wake()
 
     @property
-    def vouching_term(self) -> int:
-        """Return this member's term for `core.Vouch`; 0 on a new disk."""
+    def following_term(self) -> int:
+        """Return this member's term for `core.FollowerTerm`; 0 on a new disk."""
         return 0 if self._core is None or self.fresh else self._core.term
 
-    def read_index(self, reply: ReadReply, vouch: Vouch | None = None) -> None:
+    def read_index(self, reply: ReadReply, follower: FollowerTerm | None = None) -> None:
         """Give `reply` an index at which a read is linearizable; only on the leader.
 
-        With a `vouch` only for reads that began before the other member gave it.
+        Pass `follower` only for reads that began before that member sent its term.
         """
         if self._core is None:
             reply(Lost.NOT_LEADER)
-        elif self._core.read_index(reply, vouch):
+        elif self._core.read_index(reply, follower):
             self.wake()
 
     def when_applied(self, index: int, reply: ReadReply) -> None:
@@ -237,7 +237,7 @@ class RaftNode(Generic[R]):
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._fail_stop(failure))
                 tasks.create_task(self._tick())
-                tasks.create_task(self._keeper.run())
+                tasks.create_task(self._snapshotter.run())
                 tasks.create_task(self._link.run(self))
         finally:
             self._core = None
@@ -261,7 +261,7 @@ class RaftNode(Generic[R]):
             segment_bytes=config.segment_bytes,
             now=self._now,
         )
-        header = self._keeper.restore(wal)
+        header = self._snapshotter.restore(wal)
         core: RaftCore[R] = RaftCore(config, wal, Transfers(self._disk), self, self._rng)
         if header is not None:
             core.start_at(header)
@@ -307,7 +307,7 @@ class RaftNode(Generic[R]):
         except Exception as error:  # noqa: BLE001  # ends run(): see the module
             self._fail(error)
             return
-        self._keeper.look(core.applied)
+        self._snapshotter.look(core.applied)
         self._rounds.arrange()
 
     def _serve_waiting(self) -> None:
@@ -361,7 +361,7 @@ class RaftNode(Generic[R]):
 
     def apply(self, command: bytes) -> R:
         """See `core.Owner`."""
-        self._keeper.applied_bytes += len(command)
+        self._snapshotter.applied_bytes += len(command)
         return self._machine.apply(command)
 
     def send_message(self, member: str, message: msg.Message) -> bool:
@@ -387,21 +387,21 @@ class RaftNode(Generic[R]):
 
     def receive_snapshot(self, member: str, chunk: msg.SnapshotChunk) -> None:
         """See `core.Owner`."""
-        self._keeper.receive(member, chunk)
+        self._snapshotter.receive(member, chunk)
 
     def doubt_snapshot(self, index: int, term: int) -> None:
         """See `core.Owner`."""
-        self._keeper.doubt(snapshot.SnapshotId(index, term))
+        self._snapshotter.doubt(snapshot.SnapshotId(index, term))
 
     # ---- snapshots
 
     def snapshot_header(self) -> snapshot.Header | None:
         """Return the header of a snapshot of the state as it is now; None: there is none yet."""
-        return self._keeper.header()
+        return self._snapshotter.header()
 
     async def take_snapshot(self) -> None:
-        """See `Keeper.take`."""
-        await self._keeper.take()
+        """See `Snapshotter.take`."""
+        await self._snapshotter.take()
 
     def begin_segment(self) -> None:
         """See `Wal.begin_segment`."""

@@ -26,7 +26,7 @@ R = TypeVar("R")
 _KEEP_SNAPSHOTS: Final = 2
 
 
-class Keeper(Generic[R]):
+class Snapshotter(Generic[R]):
     """See the module.
 
     Args:

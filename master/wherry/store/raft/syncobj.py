@@ -1,6 +1,6 @@
 """The only module that imports pysyncobj: checks its version and overrides its unsafe methods.
 
-`StockMember` is its `SyncObj` with our log below it, messages instead of sockets, the loop's
+`SyncObjMember` is its `SyncObj` with our log below it, messages instead of sockets, the loop's
 time, and injected chance. It still replicates and elects as PySyncObj does; `core.py` replaces
 what is unsafe in that. Private names of PySyncObj (Python's name mangling calls them `_SyncObj__x`)
 stand here only, behind plain ones; the version and the presence of each are checked on import.
@@ -14,7 +14,7 @@ from abc import ABC, abstractmethod
 from random import Random
 from typing import Any, Final, Protocol
 
-from pysyncobj import syncobj as stock
+from pysyncobj import syncobj as library
 from pysyncobj.config import SyncObjConf
 from pysyncobj.journal import Journal
 from pysyncobj.node import Node
@@ -66,7 +66,7 @@ def _check_audited() -> None:
     fields = SyncObj.__init__.__code__.co_names
     missing += [n for n in _PRIVATE_FIELDS if f"_SyncObj__{n}" not in fields]
     missing += [
-        n for n in ("createJournal", "createPoller", "monotonicTime") if not hasattr(stock, n)
+        n for n in ("createJournal", "createPoller", "monotonicTime") if not hasattr(library, n)
     ]
     if VERSION != "0.3.17" or missing:
         raise ImportError(
@@ -98,10 +98,10 @@ def loop_time() -> float:
 
 
 _check_audited()
-stock.monotonicTime = loop_time
-stock.random = _NoChance()
-stock.createPoller = lambda _kind: _NullPoller()
-stock.createJournal = lambda journal: journal  # `conf.journalFile` is the journal itself
+library.monotonicTime = loop_time
+library.random = _NoChance()
+library.createPoller = lambda _kind: _NullPoller()
+library.createJournal = lambda journal: journal  # `conf.journalFile` is the journal itself
 
 
 class Member(Node):  # type: ignore[misc]  # untyped library
@@ -168,7 +168,7 @@ class _Journal(Journal):  # type: ignore[misc]  # untyped library
 class _Transport(Transport):  # type: ignore[misc]  # untyped library
     """Hands what PySyncObj sends to the core, which decides what really leaves."""
 
-    def __init__(self, core: "StockMember", self_node: Member, others: list[Member]) -> None:
+    def __init__(self, core: "SyncObjMember", self_node: Member, others: list[Member]) -> None:
         super().__init__(core, self_node, others)
         self._core = core
 
@@ -219,7 +219,7 @@ class Owner(Protocol[R_co]):
         ...
 
 
-class StockMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
+class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
     """PySyncObj on our log. Nothing it wants to send leaves unseen: see `outgoing`."""
 
     # PySyncObj's own fields, as far as they are used here.
@@ -317,7 +317,7 @@ class StockMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
     def outgoing(self, node: Member, message: dict[str, Any]) -> None:
         """PySyncObj wants to send this."""
 
-    def _stock(self, node: Member, message: dict[str, Any]) -> None:
+    def _to_syncobj(self, node: Member, message: dict[str, Any]) -> None:
         """Let PySyncObj handle a message that was found harmless."""
         self._SyncObj__onMessageReceived(node, message)
 

@@ -58,7 +58,7 @@ class Transfers:
             return False
         if ack.offset == DAMAGED:
             transfer.offset = 0
-            transfer.resend_at = now + RESEND_S  # see `Keeper.doubt`
+            transfer.resend_at = now + RESEND_S  # see `Snapshotter.doubt`
             return False
         if ack.offset >= transfer.size:
             transfer.offset = 0

@@ -41,7 +41,7 @@ class Channel:
         self._connection = connection
 
     def ask(
-        self, question: Callable[[int], messages.Request], deadline: float
+        self, make_request: Callable[[int], messages.Request], deadline: float
     ) -> "asyncio.Future[messages.Answer]":
         """Send a request; the future gets its answer, or `LostError`.
 
@@ -58,7 +58,7 @@ class Channel:
         if not self._looks:
             self._looks = True
             self._loop.call_later(_LOOK_S, self._give_up)
-        self._connection.send(messages.encode(question(number)))
+        self._connection.send(messages.encode(make_request(number)))
         return future
 
     def published(self) -> int:

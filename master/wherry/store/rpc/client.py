@@ -93,7 +93,7 @@ class StoreClient:
     # ---- asking
 
     async def _ask(
-        self, question: Callable[[int], messages.Request], *, timeout_s: float | None = None
+        self, make_request: Callable[[int], messages.Request], *, timeout_s: float | None = None
     ) -> tuple[messages.Answer, int]:
         """Return the answer and the number of attempts that it took.
 
@@ -111,7 +111,7 @@ class StoreClient:
             now = loop.time()
             endpoint = self._endpoints.pick(now)
             answer, why = await self._attempt(
-                endpoint, question, deadline, min(deadline, now + _ATTEMPT_S)
+                endpoint, make_request, deadline, min(deadline, now + _ATTEMPT_S)
             )
             if answer is not None:
                 return answer, attempts
@@ -125,7 +125,7 @@ class StoreClient:
     async def _attempt(
         self,
         endpoint: str,
-        question: Callable[[int], messages.Request],
+        make_request: Callable[[int], messages.Request],
         deadline: float,
         patience: float,
     ) -> tuple[messages.Answer | None, str]:
@@ -135,7 +135,7 @@ class StoreClient:
             if channel is None:
                 async with asyncio.timeout_at(deadline):
                     channel = await self._endpoints.channel(endpoint)
-            answer = await channel.ask(question, patience)
+            answer = await channel.ask(make_request, patience)
         except (OSError, TimeoutError, UnavailableError) as error:
             self._endpoints.bar(endpoint)
             return None, f"{endpoint}: {str(error) or 'no answer'}"

@@ -26,26 +26,26 @@ class _Pending:
     answered: Answered
 
 
-class Questions:
+class Forwarder:
     """The requests of one member that wait for an answer."""
 
     def __init__(self, node: RaftNode[Outcome], clock: Clock, rng: Random) -> None:
         self._node = node
         self._clock = clock
         self._pending: dict[int, _Pending] = {}
-        self._last = rng.getrandbits(48)  # answers to an earlier life fit no question
+        self._last = rng.getrandbits(48)  # answers to an earlier life fit no request
 
     @property
     def waiting(self) -> bool:
         """Whether there are any."""
         return bool(self._pending)
 
-    def ask(self, question: Callable[[int], messages.Between], answered: Answered) -> None:
-        """Send a question with a number of its own; `answered` gets what comes back."""
+    def ask(self, request: Callable[[int], messages.Between], answered: Answered) -> None:
+        """Send a request with a number of its own; `answered` gets what comes back."""
         leader = self._node.leader
         self._last += 1
         number = self._last
-        if leader is None or not self._node.send(leader, messages.encode(question(number))):
+        if leader is None or not self._node.send(leader, messages.encode(request(number))):
             answered(Lost.NOT_LEADER)
             return
         self._pending[number] = _Pending(leader, self._clock.monotonic() + _ANSWER_S, answered)

@@ -58,7 +58,7 @@ class Status(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class ReadIndex(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """Only among stores. Answer: `Index`. `term` is for `core.Vouch`."""
+    """Only among stores. Answer: `Index`. `term` is for `core.FollowerTerm`."""
 
     id: int
     term: int = 0

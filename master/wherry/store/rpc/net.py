@@ -20,7 +20,7 @@ from typing import Any, Final, Protocol, cast
 
 from wherry.api.errors import ConfigError
 from wherry.store.rpc.peer_trust import PeerTrust
-from wherry.store.rpc.shared_revision import RevisionView, page_beside, view_page
+from wherry.store.rpc.shared_revision import RevisionView, map_revision, revision_file
 
 log = logging.getLogger(__name__)
 
@@ -213,10 +213,10 @@ class _Stream(asyncio.Protocol):
         transport = self._transport
         return self._output_bytes + (transport.get_write_buffer_size() if transport else 0)
 
-    def watch_page(self, path: Path) -> None:
+    def watch_revision(self, path: Path) -> None:
         """Have `published` look at the page of the store that this leads to."""
         if self._transport is not None:
-            self._page = view_page(path, self._transport.get_extra_info("socket").fileno())
+            self._page = map_revision(path, self._transport.get_extra_info("socket").fileno())
 
     def published(self) -> int:
         return self._page.revision() if self._page is not None else 0
@@ -288,7 +288,7 @@ class Sockets:
         path = unix_path(endpoint)
         if path is not None:
             await loop.create_unix_connection(lambda: stream, path)
-            stream.watch_page(page_beside(path))
+            stream.watch_revision(revision_file(path))
         else:
             host, port = host_port(endpoint)
             await loop.create_connection(

@@ -29,12 +29,12 @@ _WRITER, _REVISION = 0, 1  # words of eight bytes, each read and written at once
 _PEER: Final = struct.Struct("3i")  # ucred of socket(7): pid, uid, gid
 
 
-def page_beside(path: str | Path) -> Path:
+def revision_file(path: str | Path) -> Path:
     """Return the path of the page of the store with this socket."""
     return Path(f"{path}.revision")
 
 
-class RevisionPage:
+class SharedRevision:
     """The writer's side; nothing is published at first.
 
     On a full disk there is no file, and readers ask the store.
@@ -96,7 +96,7 @@ class RevisionView:
         os.close(self._fd)
 
 
-def view_page(path: Path, fd: int) -> RevisionView | None:
+def map_revision(path: Path, fd: int) -> RevisionView | None:
     """Return the page of the store that a connected Unix socket leads to, None if it has none."""
     with contextlib.ExitStack() as stack:
         try:

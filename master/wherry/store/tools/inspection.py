@@ -124,13 +124,13 @@ def inspect(path: Path) -> Inspection:
     names = disk.names()
     found = Inspection(path)
     segments = [name for name in names if name.endswith(".wal")]
-    images = [name for name in names if name.endswith(".snap")]
-    if not segments and not images:
+    snapshots = [name for name in names if name.endswith(".snap")]
+    if not segments and not snapshots:
         raise ConfigError(f"{path} holds no log and no snapshot of a store")
     for name in segments:
         found.files.append(_segment(disk, name, found, last=name == segments[-1]))
-    for name in images:
-        found.files.append(image(disk, name))
+    for name in snapshots:
+        found.files.append(snapshot_file(disk, name))
     if not segments:
         _log_is_gone(found, names)
     _open(found, segments, path)
@@ -165,7 +165,7 @@ def _segment(disk: ReadOnly, name: str, found: Inspection, *, last: bool) -> Fil
     return file
 
 
-def image(disk: ReadOnly, name: str) -> File:
+def snapshot_file(disk: ReadOnly, name: str) -> File:
     """Judge a snapshot file, down to its keys."""
     file = File(name)
     try:
