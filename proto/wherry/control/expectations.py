@@ -14,7 +14,7 @@ is seen twice, merged or lost to a relist changes nothing. A write that does not
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
@@ -99,5 +99,5 @@ class Expectations:
         return not unmet
 
     def _unmet(self, expected: Expected, now_s: float) -> bool:
-        seen: Any = self._look(expected.kind, expected.key)
-        return now_s < expected.until_s and not is_met(expected, seen)
+        seen = self._look(expected.kind, expected.key)  # None: its definition was deleted since
+        return seen is not None and now_s < expected.until_s and not is_met(expected, seen)

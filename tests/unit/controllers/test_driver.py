@@ -62,6 +62,15 @@ def test_expectations_compare_states(revision: int, look: Seen, met: bool) -> No
     assert is_met(Expected(POD, "default/x", "u", revision, NOW), look) is met
 
 
+def test_nothing_is_expected_of_a_kind_whose_definition_was_deleted() -> None:
+    caches = {POD: seen("u")}
+    expectations = Expectations(lambda kind, _key: caches.get(kind))
+    expectations.deleted("key", POD, "default/x", "u", now_s=0.0)
+    assert not expectations.current("key", now_s=1.0)
+    caches.clear()
+    assert expectations.current("key", now_s=1.0)
+
+
 def test_an_expectation_that_is_never_met_is_forgotten() -> None:
     expectations = Expectations(lambda _kind, _key: seen())
     written = view(Meta, {"metadata": meta("x", resourceVersion="7")}).metadata
