@@ -116,6 +116,13 @@ def test_decisions_that_code_refers_to_exist():
     assert named <= decisions
 
 
+def test_the_index_lists_every_decision_by_its_title():
+    index = (ROOT / "docs/adr/README.md").read_text()
+    for path in (ROOT / "docs/adr").glob("0*.md"):
+        number, _, title = path.read_text().splitlines()[0].removeprefix("# ").partition(". ")
+        assert f"[{number}]({path.name}) {title}\n" in index
+
+
 def test_the_tour_can_be_read_in_a_week():
     """Its files exist, and are fewer than 10,000 lines together."""
     files = set(re.findall(r"^\| \[`([^`]+)`\]", TOUR, re.MULTILINE))

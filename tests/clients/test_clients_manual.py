@@ -1,0 +1,47 @@
+"""The README's first screen and the tutorial's first half print what the pages show."""
+
+import signal
+import subprocess
+
+import pytest
+
+from lablib.kubectl import debian_build
+from support.clients.manual import ROOT, Shell, Step, steps
+from support.clusters.hollow import DOWN_S, first_port
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.mark.parametrize(
+    ("page", "end"), [("README.md", "With real containers"), ("docs/tutorial.md", "## Real")]
+)
+def test_a_hollow_cluster(page, end, tmp_path):
+    install, start, *rest = steps((ROOT / page).read_text().partition(end)[0])
+    assert install.command == "./scripts/env runtime"  # this test runs in what it makes
+    removal = [step for step in rest if step.command.startswith("rm ")]
+    shell = Shell(tmp_path, debian_build(), {})
+    start = shell.localize(start)
+    argv = ["bash", "-c", f"exec {start.command} --ports-from {first_port()}"]
+    with subprocess.Popen(argv, cwd=ROOT, env=shell.env, stdout=subprocess.PIPE, text=True) as up:
+        try:
+            assert start.fits("".join(up.stdout.readline() for _ in start.lines))
+            for step in rest[: len(rest) - len(removal)]:
+                shell.type(step)
+        finally:
+            up.send_signal(signal.SIGINT)
+            up.wait(DOWN_S)
+    assert up.returncode == 0
+    for step in removal:
+        shell.type(step)
+
+
+@pytest.mark.parametrize(
+    ("printed", "fits"),
+    [
+        ("web-56b99c6fdc-sl929  1/1  3m2s\nmore\nend\n", True),
+        ("web-56b99c6fdc-sl929  0/1  3m2s\nend\n", False),
+        ("web-56b99c6fdc-sl929  1/1  3m2s\nend\nmore\n", False),
+    ],
+)
+def test_only_names_and_times_may_differ(printed, fits):
+    assert Step("", ("web-759cd8858f-9w5mf 1/1 6s", "...", "end")).fits(printed) is fits
