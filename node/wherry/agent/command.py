@@ -26,11 +26,11 @@ from wherry.agent.runtime.cri.shims import ForgottenShims
 from wherry.agent.storage.mounts import LinuxMounter
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.api.errors import ConfigError
+from wherry.api.memory import collect_regularly
 from wherry.pki.tls import TlsFiles, server_context
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import PORT, Flag, with_flags
-from wherry.process.memory import collect_regularly
 from wherry.process.reload import CertificateReload
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.side_task import keep_running

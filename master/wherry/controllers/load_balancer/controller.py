@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from wherry.api import conditions
 from wherry.api.families import IPV4
 from wherry.api.kinds import CONFIG_MAP, ENDPOINT_SLICE, NODE, POD, SERVICE
 from wherry.api.load_balancer import (
@@ -36,7 +37,6 @@ from wherry.control.framework import (
     Source,
     reference,
 )
-from wherry.controllers import conditions
 from wherry.controllers.endpoints.slices import SERVICE_NAME
 from wherry.controllers.load_balancer.allocation import Allocator, Decision, families_of, is_ready
 from wherry.controllers.load_balancer.settings import (
@@ -202,8 +202,7 @@ def _publish(service: Service, decision: Decision, now: float) -> Iterator[Actio
     if same and listed == [ports] * len(decision.addresses):
         return
     new = conditions.to_json(conditions.condition(CONDITION, status, decision.reason, message, now))
-    if old.status == status and old.last_transition_time:
-        new["lastTransitionTime"] = old.last_transition_time
+    new["lastTransitionTime"] = conditions.transition_time(old, status, now)
     written = null_free(msgspec.to_builtins(ports))
     ingress = [{"ip": each, "ipMode": "VIP", "ports": written} for each in decision.addresses]
     yield _patch(service, [new], {"loadBalancer": {"ingress": ingress or None}})
