@@ -2,17 +2,19 @@
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from random import Random
 
 import pytest
 import uvloop
 
 from support.pauses import attempts
-from support.store.real import process as store_process
+from support.store.real import etcd_pair
+from support.store.real.process import Processes
 from support.store.world import StoreWorld
 from support.virtual_loop import VirtualClock, run
 from wherry.api.errors import TooLargeError
+from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import (
     CompactedError,
     Compare,
@@ -38,6 +40,7 @@ from wherry.store.mvcc.entry import LeaseExistsError
 from wherry.store.paging import pages
 
 Body = Callable[[Store], Awaitable[None]]
+On = Callable[[Body], None]
 
 
 def on_memory(body: Body) -> None:
@@ -49,7 +52,7 @@ def on_memory(body: Body) -> None:
     run(main())
 
 
-def on_world(*names: str) -> Callable[[Body], None]:
+def on_world(*names: str) -> On:
     def with_body(body: Body) -> None:
         async def main() -> None:
             world = StoreWorld(names, Random(1))
@@ -66,13 +69,20 @@ def on_world(*names: str) -> Callable[[Body], None]:
 
 
 def on_real(
-    make: Callable[[], contextlib.AbstractAsyncContextManager[Store]],
+    connect: Callable[[], Store],
     loop: Callable[[], asyncio.AbstractEventLoop] = uvloop.new_event_loop,
-) -> Callable[[Body], None]:
+) -> On:
+    """The tests of one kind of store share its processes; each begins without keys."""
+
     def with_body(body: Body) -> None:
         async def main() -> None:
-            async with make() as store, asyncio.timeout(180):
-                await body(store)
+            store = connect()
+            try:
+                async with asyncio.timeout(180):
+                    await store.txn([], [DeleteRange(b"/", prefix_end(b"/"))])
+                    await body(store)
+            finally:
+                await store.close()
 
         with asyncio.Runner(loop_factory=loop) as runner:
             runner.run(main())
@@ -80,31 +90,46 @@ def on_real(
     return with_body
 
 
+@contextlib.contextmanager
+def members(count: int) -> Iterator[Processes]:
+    with contextlib.closing(Processes(count)) as processes:
+        processes.start_all()
+        asyncio.run(processes.ready())
+        yield processes
+
+
 @pytest.fixture(
+    scope="module",
     params=[
-        pytest.param(on_memory, id="memory"),
-        pytest.param(on_world("m1"), id="raft-1-simulated"),
-        pytest.param(on_world("m1", "m2", "m3"), id="raft-3-simulated"),
-        pytest.param(on_real(store_process.one), id="raft-1", marks=pytest.mark.integration),
-        pytest.param(
-            on_real(store_process.three, asyncio.new_event_loop),
-            id="raft-3",
-            marks=pytest.mark.integration,
-        ),
-        pytest.param(
-            on_real(store_process.etcd),
-            id="etcd",
-            marks=[pytest.mark.integration, pytest.mark.needs("etcd")],
-        ),
-        pytest.param(
-            on_real(store_process.through_etcd_door), id="etcd-door", marks=pytest.mark.integration
-        ),
-    ]
+        *("memory", "raft-1-simulated", "raft-3-simulated"),
+        pytest.param("raft-1", marks=pytest.mark.integration),
+        pytest.param("raft-3", marks=pytest.mark.integration),
+        pytest.param("etcd", marks=[pytest.mark.integration, pytest.mark.needs("etcd")]),
+        pytest.param("etcd-door", marks=pytest.mark.integration),
+    ],
 )
-def on(request: pytest.FixtureRequest) -> Callable[[Body], None]:
+def on(request: pytest.FixtureRequest) -> Iterator[On]:
     """Run a test body on one kind of store."""
-    kind: Callable[[Body], None] = request.param
-    return kind
+    match request.param:
+        case "memory":
+            yield on_memory
+        case "raft-1-simulated":
+            yield on_world("m1")
+        case "raft-3-simulated":
+            yield on_world("m1", "m2", "m3")
+        case "raft-1":
+            with members(1) as one:
+                yield on_real(lambda: one.client(timeout_s=30))
+        case "raft-3":
+            with members(3) as three:
+                yield on_real(lambda: three.client("m3", timeout_s=30), asyncio.new_event_loop)
+        case "etcd":
+            with etcd_pair.real() as etcd:
+                yield on_real(lambda: EtcdStore([etcd.endpoint], Random(), timeout_s=60))
+        case "etcd-door":
+            with members(1) as one:
+                endpoints, tls = [one.etcd("m1")], one.tls("admin")
+                yield on_real(lambda: EtcdStore(endpoints, Random(), tls=tls, timeout_s=30))
 
 
 async def now(store: Store) -> int:
@@ -125,7 +150,7 @@ async def changes(
     raise AssertionError("the watch ended")
 
 
-def test_create_only_if_absent(on: Callable[[Body], None]) -> None:
+def test_create_only_if_absent(on: On) -> None:
     async def body(store: Store) -> None:
         absent = [Compare(b"/a", Target.MOD, "=", 0)]
         first = await store.txn(absent, [Put(b"/a", b"1")], [Range(b"/a")])
@@ -147,7 +172,7 @@ def test_create_only_if_absent(on: Callable[[Body], None]) -> None:
     on(body)
 
 
-def test_update_and_delete_return_what_was_there(on: Callable[[Body], None]) -> None:
+def test_update_and_delete_return_what_was_there(on: On) -> None:
     async def body(store: Store) -> None:
         one = await store.txn([], [Put(b"/a", b"1")])
         two = await store.txn([Compare(b"/a", Target.MOD, "=", one.revision)], [Put(b"/a", b"2")])
@@ -166,7 +191,7 @@ def test_update_and_delete_return_what_was_there(on: Callable[[Body], None]) -> 
     on(body)
 
 
-def test_comparisons(on: Callable[[Body], None]) -> None:
+def test_comparisons(on: On) -> None:
     async def body(store: Store) -> None:
         done = await store.txn([], [Put(b"/a", b"v")])
         rows: list[tuple[Compare, bool]] = [
@@ -186,7 +211,7 @@ def test_comparisons(on: Callable[[Body], None]) -> None:
     on(body)
 
 
-def test_comparisons_of_ranges(on: Callable[[Body], None]) -> None:
+def test_comparisons_of_ranges(on: On) -> None:
     async def body(store: Store) -> None:
         for key in (b"/r/a", b"/r/b", b"/r/b"):
             await store.txn([], [Put(key, b"v")])
@@ -204,7 +229,7 @@ def test_comparisons_of_ranges(on: Callable[[Body], None]) -> None:
     on(body)
 
 
-def test_a_transaction_inside_of_one(on: Callable[[Body], None]) -> None:
+def test_a_transaction_inside_of_one(on: On) -> None:
     async def body(store: Store) -> None:
         await store.txn([], [Put(b"/a", b"1")])
         before = [Compare(b"/a", Target.VALUE, "=", b"1")]
@@ -226,7 +251,7 @@ def test_a_transaction_inside_of_one(on: Callable[[Body], None]) -> None:
     on(body)
 
 
-def test_a_put_keeps_what_it_ignores(on: Callable[[Body], None]) -> None:
+def test_a_put_keeps_what_it_ignores(on: On) -> None:
     async def body(store: Store) -> None:
         with pytest.raises(KeyNotFoundError):
             await store.txn([], [Put(b"/a", b"", ignore_value=True)])
@@ -242,7 +267,7 @@ def test_a_put_keeps_what_it_ignores(on: Callable[[Body], None]) -> None:
     on(body)
 
 
-def test_a_revision_that_is_known_is_the_newest(on: Callable[[Body], None]) -> None:
+def test_a_revision_that_is_known_is_the_newest(on: On) -> None:
     async def body(store: Store) -> None:
         for number in range(20):
             done = await store.txn([], [Put(b"/a", str(number).encode())])
@@ -254,7 +279,7 @@ def test_a_revision_that_is_known_is_the_newest(on: Callable[[Body], None]) -> N
     on(body)
 
 
-def test_pages_are_of_one_revision(on: Callable[[Body], None]) -> None:
+def test_pages_are_of_one_revision(on: On) -> None:
     async def body(store: Store) -> None:
         for name in b"abcdef":
             await store.txn([], [Put(b"/p/%c" % name, b"1")])
@@ -274,7 +299,7 @@ def test_pages_are_of_one_revision(on: Callable[[Body], None]) -> None:
     on(body)
 
 
-def test_a_watch_has_every_change_in_order_with_what_was_before(on: Callable[[Body], None]) -> None:
+def test_a_watch_has_every_change_in_order_with_what_was_before(on: On) -> None:
     async def body(store: Store) -> None:
         start = await now(store)
         await store.txn([], [Put(b"/w/a", b"1"), Put(b"/x", b"other")])
@@ -293,7 +318,7 @@ def test_a_watch_has_every_change_in_order_with_what_was_before(on: Callable[[Bo
     on(body)
 
 
-def test_a_watch_tells_progress(on: Callable[[Body], None]) -> None:
+def test_a_watch_tells_progress(on: On) -> None:
     async def body(store: Store) -> None:
         start = await now(store)
         watch = store.watch(b"/quiet", revision=start, progress_s=0.2)
@@ -305,7 +330,7 @@ def test_a_watch_tells_progress(on: Callable[[Body], None]) -> None:
     on(body)
 
 
-def test_a_watch_that_waits_sees_what_comes(on: Callable[[Body], None]) -> None:
+def test_a_watch_that_waits_sees_what_comes(on: On) -> None:
     async def body(store: Store) -> None:
         start = await now(store)
         async with asyncio.TaskGroup() as tasks:
@@ -318,7 +343,7 @@ def test_a_watch_that_waits_sees_what_comes(on: Callable[[Body], None]) -> None:
     on(body)
 
 
-def test_leases(on: Callable[[Body], None]) -> None:
+def test_leases(on: On) -> None:
     async def body(store: Store) -> None:
         with pytest.raises(LeaseNotFoundError):
             await store.txn([], [Put(b"/l", b"", 4711)])
@@ -340,7 +365,7 @@ def test_leases(on: Callable[[Body], None]) -> None:
     on(body)
 
 
-def test_a_lease_ends_by_itself(on: Callable[[Body], None]) -> None:
+def test_a_lease_ends_by_itself(on: On) -> None:
     async def body(store: Store) -> None:
         async with asyncio.timeout(90):
             done = await put_with_a_short_lease(store)
@@ -361,7 +386,7 @@ async def put_with_a_short_lease(store: Store) -> TxnResult:
     return done
 
 
-def test_compaction(on: Callable[[Body], None]) -> None:
+def test_compaction(on: On) -> None:
     async def body(store: Store) -> None:
         start = await now(store)
         for number in range(5):
@@ -382,7 +407,7 @@ def test_compaction(on: Callable[[Body], None]) -> None:
     on(body)
 
 
-def test_what_is_refused(on: Callable[[Body], None]) -> None:
+def test_what_is_refused(on: On) -> None:
     async def body(store: Store) -> None:
         with pytest.raises(ValueError, match="duplicate key"):
             await store.txn([], [Put(b"/a", b""), Put(b"/a", b"")])
@@ -395,7 +420,7 @@ def test_what_is_refused(on: Callable[[Body], None]) -> None:
     on(body)
 
 
-def test_many_at_once(on: Callable[[Body], None]) -> None:
+def test_many_at_once(on: On) -> None:
     async def body(store: Store) -> None:
         async def add(number: int) -> None:
             for _ in range(5):
@@ -418,7 +443,7 @@ def test_many_at_once(on: Callable[[Body], None]) -> None:
 
 
 def test_a_range_larger_than_a_frame_is_read_and_its_deletion_is_watched(
-    on: Callable[[Body], None],
+    on: On,
 ) -> None:
     values = {b"/big/%02d" % n: bytes([n]) * 900_000 for n in range(30)}
     span = (b"/big/", prefix_end(b"/big/"))

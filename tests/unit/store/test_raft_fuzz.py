@@ -28,7 +28,7 @@ def test_nothing_acknowledged_is_lost_with_three_members(first: int) -> None:
     assert total.renewals > 2 * SEEDS
     assert total.terms > SEEDS
     assert total.probed > 100 * SEEDS
-    assert sum(total.faults.values()) > 5 * SEEDS
+    assert sum(total.faults.values()) > sized(10, release=50)
 
 
 def test_with_five_members() -> None:

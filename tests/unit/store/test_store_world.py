@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from support.search import sized
 from support.store.world import StoreWorld
 from support.virtual_loop import run, until
 from wherry.api.errors import UnavailableError
@@ -102,7 +103,7 @@ class Load:
         await until(lambda: len({replica.state.digest() for replica in replicas}) == 1)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(sized(3, release=8)))
 def test_writes_reads_and_watches_through_crashes_and_cuts(seed: int) -> None:
     async def main() -> None:
         rng = Random(seed)

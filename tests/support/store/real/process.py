@@ -242,33 +242,6 @@ async def cluster(count: int, *, flags: Sequence[str] = ()) -> AsyncIterator[Pro
 
 
 @contextlib.asynccontextmanager
-async def one() -> AsyncIterator[Store]:
-    async with cluster(1) as processes:
-        client = processes.client(timeout_s=30)
-        yield client
-        await client.close()
-
-
-@contextlib.asynccontextmanager
-async def three() -> AsyncIterator[Store]:
-    async with cluster(3) as processes:
-        client = processes.client(processes.names[-1], timeout_s=30)
-        yield client
-        await client.close()
-
-
-@contextlib.asynccontextmanager
-async def through_etcd_door() -> AsyncIterator[Store]:
-    async with cluster(1) as processes:
-        name = processes.names[0]
-        store = EtcdStore(
-            [processes.etcd(name)], Random(), tls=processes.tls("admin"), timeout_s=30
-        )
-        yield store
-        await store.close()
-
-
-@contextlib.asynccontextmanager
 async def etcd() -> AsyncIterator[Store]:
     """Debian's etcd, one member."""
     async with etcd_address() as address:
