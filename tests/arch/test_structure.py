@@ -36,6 +36,13 @@ def test_wherry_is_a_namespace_split_over_the_source_roots() -> None:
     assert [r for r in ROOTS if (ROOT / r / "wherry" / "__init__.py").exists()] == []
 
 
+def test_no_package_is_a_heap_of_modules() -> None:
+    """A topic gets a folder. Only the catalogue of kinds is a flat list."""
+    modules = Counter(p.parent.relative_to(ROOT) for p in SOURCES if p.name != "__init__.py")
+    del modules[Path("master/wherry/kinds")]
+    assert {str(package): count for package, count in modules.items() if count > 25} == {}
+
+
 def bare_tasks(node: ast.AST, function: str = "") -> Iterator[str]:
     """Yield the name of the enclosing function for each task that is started outside a group."""
     if isinstance(node, ast.Call) and re.fullmatch(
