@@ -16,13 +16,13 @@ import uvloop
 
 from support.clusters.hollow import DOWN_S, READY, HollowCluster, first_port, until
 from support.ports import claim_row
-from wherry.cli.up import _child
 from wherry.machine.certificates.watch import Peers
 from wherry.machine.layout import Host
 from wherry.machine.lock import holder, locked
 from wherry.machine.masters.lists import write_lists
 from wherry.machine.plan import Machine, plan, ports_from
 from wherry.machine.problems import Problems
+from wherry.machine.up.supervise import child_of
 from wherry.pki.tls import TlsFiles
 from wherry.process.clock import SystemClock
 from wherry.process.health import Health
@@ -113,7 +113,7 @@ def test_dns_waits_for_its_port_and_says_so_once(
 
     async def main(other: socket.socket) -> None:
         with locked(node.directory, "test") as lock:
-            supervisor = Supervisor([_child(node, dns, lock)], rng=Random(1), healthy_s=0)
+            supervisor = Supervisor([child_of(node, dns, lock)], rng=Random(1), healthy_s=0)
             problems = Problems({}, supervisor.failures)
             task = asyncio.ensure_future(supervisor.run())
             try:

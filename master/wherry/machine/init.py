@@ -18,6 +18,7 @@ from pathlib import Path
 from wherry.api.errors import ConfigError
 from wherry.api.families import parse_ranges
 from wherry.api.text import read_text
+from wherry.machine import addons
 from wherry.machine.certificates.dates import mismatch
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.join import token_files
@@ -90,6 +91,7 @@ def initialise(cluster: Cluster, *, now_s: float, renew: bool = False) -> list[s
             service_ip=cluster.service_ip,
             hollow=cluster.hollow,
             sans=(*cluster.sans, *_hosts(pki / "apiserver.crt")),
+            addons=addons.with_process(),
         )
         _leaves(writer, ca, wanted, now_s)
         _signing_key(writer)

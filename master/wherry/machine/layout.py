@@ -34,6 +34,16 @@ class Host:
     address: str
 
 
+def addon_identity(name: str) -> str:
+    """Return the name of an add-on's process, of its certificate's file and of its Lease."""
+    return f"addon-{name}"
+
+
+def addon_user(name: str) -> str:
+    """Return the user as which an add-on's process acts."""
+    return f"system:addon:{name}"
+
+
 def identities(
     masters: Sequence[Host],
     nodes: Sequence[Host],
@@ -41,6 +51,7 @@ def identities(
     service_ip: str,
     hollow: bool = False,
     sans: Sequence[str] = (),
+    addons: Sequence[str] = (),
 ) -> dict[str, Subject]:
     """Return the subject of every certificate, by file name.
 
@@ -52,6 +63,7 @@ def identities(
         hollow: Also `hollow`, by which one process is any number of hollow nodes. It may
             act as every node, so no other cluster has it.
         sans: Further names and addresses of the API servers.
+        addons: Names of the add-ons that have a process on the masters.
     """
     reach = [part for m in masters for part in (m.name, m.address)]
     found = {
@@ -65,6 +77,7 @@ def identities(
         "scheduler": Subject("system:kube-scheduler"),
         "controller-manager": Subject("system:kube-controller-manager"),
         **HELPERS,
+        **{addon_identity(name): Subject(addon_user(name)) for name in addons},
         "admin": Subject("kubernetes-admin", ("system:masters",)),
     }
     for master in masters:

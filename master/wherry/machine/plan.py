@@ -1,20 +1,20 @@
 """Which processes one machine runs, and with which flags. Pure.
 
-    master    store, apiserver, scheduler, controller-manager
+    master    store, apiserver, scheduler, controller-manager; addon-NAME for add-ons that have one
     node      overlay, agent, proxy, dns           (with the cri runtime)
     node      agent, standing for many nodes       (with the hollow runtime)
 
-Each process waits for what it needs by itself. Beside an API server, its clients are held back
+Each process waits for its servers by itself. Beside an API server, its clients are held back
 until that has answered once (`after`): they could do nothing yet, and would only take the
 cores that store and API server start on.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from wherry.machine.layout import Host
+from wherry.machine.layout import Host, addon_identity
 from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, dns_addresses
 
 PORTS: Final = {
@@ -41,7 +41,12 @@ _LISTENERS: Final = {
     "apiserver": ("secure", "grpc"),
     "agent": ("agent",),
 }
-"""What each process listens on besides its /readyz."""
+"""The ports of each process besides that of its /readyz."""
+_ADDON_HEALTH: Final = 10270
+"""The /readyz of the first add-on's process; the others follow."""
+_DISPENSABLE: Final = ("overlay", "dns")
+"""Processes that take no flag from the user: whatever stops them lies in the machine or in the
+cluster, and may need the API server and the agent to be mended."""
 
 
 def ports_from(first: int) -> dict[str, int]:
@@ -52,6 +57,18 @@ def ports_from(first: int) -> dict[str, int]:
 def at(host: str, port: int) -> str:
     """Return HOST:PORT, an IPv6 address in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+@dataclass(frozen=True, slots=True)
+class Addon:
+    """An add-on that is switched on (`wherry.machine.addons`)."""
+
+    name: str
+    folder: Path
+    image: str
+    """Stands for `$image` in its manifests."""
+    has_process: bool
+    """Its folder has a `master.py`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,8 +110,7 @@ class Machine:
     agent_flags: tuple[str, ...] = ()
     proxy_flags: tuple[str, ...] = ()
     """Further flags of the proxy."""
-    context: str = ""
-    """Name of the cluster's context in the user's kubeconfig, "" for none."""
+    addons: tuple[Addon, ...] = ()
 
     @property
     def pki(self) -> Path:
@@ -137,7 +153,7 @@ class Machine:
 
 @dataclass(frozen=True, slots=True)
 class Planned:
-    """A process to run: arguments after `wherry`, and the port of its /readyz on loopback."""
+    """A process to run: arguments after `python -m MODULE`, and the port of its /readyz on loopback."""
 
     name: str
     arguments: tuple[str, ...]
@@ -145,6 +161,9 @@ class Planned:
     after: tuple[str, ...] = ()
     uses: tuple[str, ...] = ()
     """Processes that are stopped after this one, besides those that it starts after."""
+    module: str = "wherry.cli"
+    dispensable: bool = False
+    """While this process fails, the others run and `wherry up` counts as started."""
 
 
 def plan(machine: Machine) -> list[Planned]:
@@ -152,7 +171,7 @@ def plan(machine: Machine) -> list[Planned]:
     planned: list[Planned] = []
     if "master" in machine.roles:
         planned += [] if machine.ephemeral else [_store(machine)]
-        planned += [_apiserver(machine), *_deciders(machine)]
+        planned += [_apiserver(machine), *_deciders(machine), *_addons(machine)]
     if "node" in machine.roles:
         planned += [_hollow(machine)] if machine.runtime == "hollow" else _node(machine)
     return planned
@@ -163,7 +182,8 @@ def _planned(machine: Machine, name: str, flags: Sequence[str | int | Path]) -> 
     arguments = (name, *map(str, flags), "--health-port", str(port))
     client = "master" in machine.roles and name not in ("store", "apiserver")
     uses = ("store",) if name == "apiserver" and not machine.ephemeral else ()
-    return Planned(name, arguments, port, ("apiserver",) if client else (), uses)
+    after = ("apiserver",) if client else ()
+    return Planned(name, arguments, port, after, uses, dispensable=name in _DISPENSABLE)
 
 
 def _tls(machine: Machine, identity: str) -> list[str | Path]:
@@ -260,6 +280,21 @@ def _deciders(machine: Machine) -> list[Planned]:
             ],
         ),
     ]
+
+
+def _addons(machine: Machine) -> Iterator[Planned]:
+    first = _ADDON_HEALTH if machine.ports == PORTS else max(machine.ports.values()) + 1
+    for port, addon in enumerate((each for each in machine.addons if each.has_process), first):
+        name = addon_identity(addon.name)
+        flags = ("--name", addon.name, *_client(machine, name), "--health-port", port)
+        yield Planned(
+            name,
+            tuple(map(str, flags)),
+            port,
+            ("apiserver",),
+            module="wherry.machine.addon_process",
+            dispensable=True,
+        )
 
 
 def _hollow(machine: Machine) -> Planned:

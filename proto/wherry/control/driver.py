@@ -1,9 +1,9 @@
-"""Runs every controller: queues keys, calls `reconcile`, performs its actions, retries.
+"""Runs a controller: queues keys, calls `reconcile`, performs its actions, retries.
 
-Failures never end it. What the server refuses is told as an event where the action says
-so, remembered for the next pass, and retried later and later; while nobody answers, keys
-are retried at a steady pace, because then waiting longer helps nobody. A conflict or an
-object that is gone only means that the cache was behind: look again.
+No failure ends the driver. An action that the API server refuses is recorded as an Event where
+its `telling` asks for one, shown to the next pass, and retried with exponential back-off. While
+no API server answers, keys are retried at a steady pace. A conflict or a missing object only
+means that the cache was behind, and the key is retried without a warning.
 """
 
 import asyncio
@@ -32,11 +32,12 @@ from wherry.api.kinds import NAMESPACE, POD, Kind
 from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
-from wherry.client.workqueue import WorkQueue
+from wherry.client.workqueue import MOST_DELAY_S, WorkQueue
 from wherry.control.caches import InformerSet
 from wherry.control.expectations import Expectations, Seen
 from wherry.control.framework import (
     Action,
+    Apply,
     Caches,
     Controller,
     Create,
@@ -60,7 +61,7 @@ RECHECK_S: Final = 5.0
 """When to look again at a key whose writes the caches do not show yet and nothing woke."""
 UNAVAILABLE_S: Final = 1.0
 FINISH_S: Final = 2.0
-"""How long a leader that stops waits for answers to what it has sent."""
+"""How long a leader that stops waits for the answers to its requests."""
 
 _PASSES = Counter("wherry_controller_passes", "Passes of control loops", ["controller", "outcome"])
 _decode = Decoder(Meta)
@@ -131,13 +132,14 @@ class Driver:
     """Runs one controller.
 
     Args:
-        controller: What to decide.
+        controller: Decides the actions.
         api: Where actions are performed.
         caches: Shared informers; the controller's sources are added to them.
         clock: Dates, and the expiry of expectations.
         rng: Jitter of retries.
-        events: Where outcomes are told.
+        events: Records the Events.
         workers: Keys worked on at once.
+        most_delay_s: The longest back-off of a key that keeps failing.
     """
 
     def __init__(
@@ -150,6 +152,7 @@ class Driver:
         rng: Random,
         events: EventRecorder,
         workers: int = WORKERS,
+        most_delay_s: float = MOST_DELAY_S,
     ) -> None:
         self._controller = controller
         self._api = api
@@ -158,7 +161,7 @@ class Driver:
         self._rng = rng
         self._events = events
         self._workers = workers
-        self.queue = WorkQueue(rng)
+        self.queue = WorkQueue(rng, most_delay_s=most_delay_s)
         self._expectations = Expectations(self._look)
         self._failures: dict[str, str] = {}
         self._uncertain: dict[str, set[tuple[Kind, str]]] = {}
@@ -271,6 +274,8 @@ class Driver:
                     await self._create(key, action, body)
                 case Patch():
                     await self._patch(key, action)
+                case Apply():
+                    await self._apply(key, action)
                 case Delete():
                     await self._delete(key, action)
                 case Finalize():
@@ -317,6 +322,14 @@ class Driver:
         answer = _decode(raw).metadata
         self._expectations.wrote(key, action.kind, answer, now_s=self._clock.monotonic())
         self._succeeded(action.telling, action.name)
+
+    async def _apply(self, key: str, action: Apply) -> None:
+        body, manager = orjson.dumps(action.body), self._controller.name
+        raw = await self._api.apply(
+            action.kind, action.name, body, action.namespace, manager=manager
+        )
+        answer = _decode(raw).metadata
+        self._expectations.wrote(key, action.kind, answer, now_s=self._clock.monotonic())
 
     async def _delete(self, key: str, action: Delete) -> None:
         try:

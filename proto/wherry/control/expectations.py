@@ -1,7 +1,7 @@
 """Remembers a controller's writes until its caches show them. Pure.
 
-Between a write and its event the cache is behind: who counts in it then creates pods
-twice. So each write is remembered until the cache is at least as new as its answer:
+Between a write and its event the cache is behind: a controller that counts pods in the
+cache would create them twice. So each write is remembered until the cache is at least as new as its answer:
 
     created, patched   the cache has this uid at this revision, or has read beyond it
     deleted            the cache has no object of this uid, or shows it as being deleted
@@ -36,7 +36,7 @@ class Expected:
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """What a cache knows about one object, and how far it has read."""
+    """An object's metadata in a cache, and the revision of that cache."""
 
     meta: ObjectMeta | None
     revision: int

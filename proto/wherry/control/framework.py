@@ -1,8 +1,8 @@
 """The interface of a controller: sources, keys, `reconcile` and its actions. Pure.
 
-A controller names the kinds that it looks at (`Source`), which keys a change of them
-wakes, and a `reconcile` that turns a key into the `Action`s to do next. It never calls the
-API to change anything: `wherry.control.driver` performs the actions, remembers what
+A controller names the kinds that it watches (`Source`), which keys a change of them
+wakes, and a `reconcile` that turns a key into the `Action`s to do next. A controller never
+writes to the API: `wherry.control.driver` performs the actions, remembers the writes that
 the caches have not shown yet, and calls again.
 
     cache event -> Source.keys -> work queue -> reconcile(key, env) -> Result -> driver -> Api
@@ -33,7 +33,7 @@ class Telling:
     """The Events that report the outcome of an action on `ref`.
 
     `success` and `failure` are (reason, text); in the text `{name}` stands for the object
-    that was acted on and `{error}` for what went wrong.
+    that was acted on and `{error}` for the API server's message.
     """
 
     ref: Json
@@ -60,7 +60,7 @@ class Create:
 class Patch:
     """Merge `body` into an object, or into its status.
 
-    With `revision` only if the object is still at it; with `uid` only that incarnation.
+    With `revision` only at that resourceVersion; with `uid` only if the object has that uid.
     """
 
     kind: Kind
@@ -74,10 +74,20 @@ class Patch:
 
 
 @dataclass(frozen=True, slots=True)
+class Apply:
+    """Apply `body` server-side, with the controller's name as field manager; conflicts are forced."""
+
+    kind: Kind
+    namespace: str
+    name: str
+    body: Json
+
+
+@dataclass(frozen=True, slots=True)
 class Delete:
     """Delete the object if it still has this uid; an object that is gone is no error.
 
-    With `revision` only if it is still at it; else the controller looks again. Deletions
+    With `revision` only at that resourceVersion; else the key is retried. Deletions
     that follow each other are sent at once, unless they are `ordered`.
     """
 
@@ -94,13 +104,13 @@ class Delete:
 
 @dataclass(frozen=True, slots=True)
 class Finalize:
-    """Take the `kubernetes` finalizer off a Namespace's spec, which lets it go."""
+    """Take the `kubernetes` finalizer off a Namespace's spec, so that the Namespace is removed."""
 
     name: str
     uid: str
 
 
-Action = Create | Patch | Delete | Finalize | Emit
+Action = Create | Patch | Apply | Delete | Finalize | Emit
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,7 +258,7 @@ class Controller(Protocol):
         ...
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Decide what to do about one key; called for one key by one worker at a time."""
+        """Return the actions for one key; called for one key by one worker at a time."""
         ...
 
 
@@ -321,7 +331,7 @@ def reference(kind: Kind, meta: ObjectMeta) -> Json:
 
 
 def controller_reference(kind: Kind, meta: ObjectMeta) -> Json:
-    """Return the ownerReference by which a controller marks what it made."""
+    """Return the ownerReference by which a controller marks the objects that it made."""
     return {
         "apiVersion": kind.api_version,
         "kind": kind.kind,

@@ -10,11 +10,12 @@ import pytest
 
 from support.ports import claim_row
 from wherry.api.errors import ConfigError
-from wherry.cli.up import _settled, command
+from wherry.cli.up import command
 from wherry.machine.layout import Host
 from wherry.machine.machine_file import JoinedMachine, format_machine
 from wherry.machine.plan import PORTS, Machine, ports_from
 from wherry.machine.preflight import check, check_ports, parse_endpoint, why_no_runtime
+from wherry.machine.up.node import settle_certificates
 
 JOINED = JoinedMachine(Host("n1", "10.0.0.11"), ("10.0.0.1:6444", "10.0.0.2:6444"))
 
@@ -121,4 +122,4 @@ def test_a_machine_that_never_joined_is_told_to(machine: Machine) -> None:
     with pytest.raises(ConfigError, match=r"ca\.crt is missing: .* run 'wherry join TOKEN"):
         check(replace(machine, runtime="hollow"))
     with pytest.raises(ConfigError, match=r"agent-n1\.crt is missing: .* run 'wherry join TOKEN"):
-        _settled(machine)
+        settle_certificates(machine)

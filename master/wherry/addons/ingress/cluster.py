@@ -29,7 +29,7 @@ ObjectT = TypeVar("ObjectT", bound=Object)
 
 @dataclass(frozen=True, slots=True)
 class Backend:
-    """Where a port of a Service leads, and whether its `appProtocol` is HTTP/2."""
+    """The endpoints of a Service's port, and whether its `appProtocol` is HTTP/2."""
 
     endpoints: tuple[Endpoint, ...]
     http2: bool
@@ -74,7 +74,7 @@ class Cluster:
         raise ValueError(f"Service {key!r} has no TCP port {port!r}")
 
     def secret(self, namespace: str, name: str, read: Callable[[SecretData], T]) -> T:
-        """Return what `read` finds in a Secret.
+        """Return the result of `read` for the data of a Secret.
 
         Raises:
             ValueError: there is no such Secret, or `read` refuses it.

@@ -16,7 +16,7 @@ class Daemon:
         self._ended = False
 
     def alive(self) -> bool:
-        """Tell whether it runs. In a pod the controller is process 1, and so reaps it here."""
+        """Tell whether the process runs. In a pod the controller is process 1, so it reaps here."""
         poll = select.poll()
         poll.register(self._fd)
         if not self._ended and poll.poll(0):
@@ -27,12 +27,12 @@ class Daemon:
         return not self._ended
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal, unless it has ended."""
+        """Send a signal, unless the process has ended."""
         if self.alive():
             with suppress(ProcessLookupError):
                 signal.pidfd_send_signal(self._fd, number)
 
     async def wait(self) -> None:
-        """Wait for its end."""
+        """Wait until the process has ended."""
         while self.alive():  # noqa: ASYNC110
             await asyncio.sleep(0.02)

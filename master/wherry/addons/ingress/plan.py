@@ -14,7 +14,7 @@ from wherry.api.objects import Service
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """The table, and what the statuses need.
+    """The table, and the translated objects from which the statuses follow.
 
     `classless` are Ingresses whose class does not exist: no other controller will correct their status.
     """

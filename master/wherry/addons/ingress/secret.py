@@ -19,7 +19,7 @@ _USER: Final = re.compile(r"([\w.@+-]+):((?:\$[156]\$[\w./]+|\$2[aby]\$0[4-8])\$
 
 @functools.lru_cache(maxsize=4096)  # loading an RSA key takes tens of milliseconds
 def key_and_chain(data: SecretData) -> str:
-    """Return both as PEM, encoded anew so that nothing else of the Secret reaches HAProxy.
+    """Return chain and key as PEM, encoded anew so that nothing else of the Secret reaches HAProxy.
 
     Raises:
         ValueError: one cannot be read, or they do not belong together.

@@ -1,4 +1,4 @@
-"""What the controller tells users: statuses, Events, and the ports of its Service. Pure."""
+"""The statuses, Events and Service ports that follow from a plan. Pure."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -21,25 +21,16 @@ from wherry.addons.ingress.views import (
     Object,
 )
 from wherry.api.kinds import INGRESS, SERVICE, Kind
-from wherry.api.objects import ObjectMeta
 from wherry.api.objects.service import ServicePort
 from wherry.api.objects.view import null_free
+from wherry.control.framework import Emit, Patch
+from wherry.control.guarded import patch, patch_status, warning
 
 _PORT_PREFIX: Final = "gateway-"
 _HTTP_ROUTE: Final = {"group": GROUP, "kind": HTTP_ROUTE.kind}
 _TRUE_IF_WRONG: Final = ("Conflicted", "PartiallyInvalid")
 _NO_ADDRESS: Final = Problem("AddressNotAssigned", f"Service {NAMESPACE}/{NAME} has no address")
 _NO_PARAMETERS: Final = Problem("InvalidParameters", "parametersRef is not supported")
-
-
-@dataclass(frozen=True, slots=True)
-class Patch:
-    """A merge patch of `status` or `spec`, for the version of the object that was seen."""
-
-    kind: Kind
-    meta: ObjectMeta
-    part: str
-    value: Json
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,13 +41,13 @@ class Outcome:
     refused: Mapping[Entry, str]
     now: str
 
-    def warnings(self) -> Iterator[tuple[ObjectMeta, str, str]]:
-        """Yield Ingress, reason and message of Events; an Ingress has no conditions."""
+    def warnings(self) -> Iterator[Emit]:
+        """Yield Events about Ingresses, which have no conditions."""
         for each in self.plan.ingresses:
             entries: list[Entry] = [*each.certificates, *each.rules]
             refusals = [("Rejected", self.refused[e]) for e in entries if e in self.refused]
             for reason, message in (*each.warnings, *refusals):
-                yield each.ingress.metadata, reason, message
+                yield warning(INGRESS, each.ingress.metadata, reason, message)
 
     def patches(self) -> Iterator[Patch]:
         """Yield a patch for each object that is not up to date."""
@@ -85,7 +76,7 @@ class Outcome:
         desired = kept + [ServicePort(name=f"{_PORT_PREFIX}{n}", port=n) for n in missing]
         if service.metadata.name and desired != service.spec.ports:
             value = {"ports": null_free(msgspec.to_builtins(desired))}
-            yield Patch(SERVICE, service.metadata, "spec", value)
+            yield patch(SERVICE, service.metadata, {"spec": value})
 
     def _ingresses(self) -> Iterator[Patch]:
         addresses = [
@@ -95,12 +86,10 @@ class Outcome:
         desired = {"loadBalancer": {"ingress": addresses or None}}
         for ingress in (each.ingress for each in self.plan.ingresses):
             if ingress.status.get("loadBalancer", {}).get("ingress", []) != addresses:
-                yield Patch(INGRESS, ingress.metadata, "status", desired)
+                yield patch_status(INGRESS, ingress.metadata, desired)
         for ingress in self.plan.classless:
             if ingress.status == desired:
-                yield Patch(
-                    INGRESS, ingress.metadata, "status", {"loadBalancer": {"ingress": None}}
-                )
+                yield patch_status(INGRESS, ingress.metadata, {"loadBalancer": {"ingress": None}})
 
     def _gateway(self, state: GatewayState) -> Json:
         gateway = state.gateway
@@ -207,4 +196,4 @@ class Outcome:
 
 def _if_changed(kind: Kind, of: Object, lists: Json) -> Iterator[Patch]:
     if any(of.status.get(name, []) != value for name, value in lists.items()):
-        yield Patch(kind, of.metadata, "status", lists)
+        yield patch_status(kind, of.metadata, lists)

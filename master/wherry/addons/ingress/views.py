@@ -116,7 +116,7 @@ class Class(Object, frozen=True, kw_only=True):
 
 
 class Reference(View, frozen=True, kw_only=True, omit_defaults=True):
-    """Any reference of Gateway API; what an absent group and kind mean depends on its place."""
+    """Any reference of Gateway API; the defaults of group and kind depend on the field."""
 
     group: str | None = None
     kind: str = ""
@@ -126,7 +126,7 @@ class Reference(View, frozen=True, kw_only=True, omit_defaults=True):
     port: int = 0
 
     def is_a(self, kind: Kind) -> bool:
-        """Tell whether it refers to the kind that is the default in its place."""
+        """Tell whether the reference names `kind`; an absent group or kind counts as `kind`'s."""
         return self.group in (None, kind.group) and self.kind in ("", kind.kind)
 
 

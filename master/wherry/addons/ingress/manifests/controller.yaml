@@ -1,4 +1,3 @@
-# `wherry up --ingress` writes this file at each start.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: wherry-ingress, namespace: kube-system}

@@ -1,0 +1,153 @@
+"""Finds add-ons by their folders, and writes their manifests (ADR 111).
+
+    wherry/addons/NAME/manifests/*.yaml   applied while the add-on is on, definitions included
+    wherry/addons/NAME/master.py          optional: `lead` runs on one master (`addon_process.py`)
+
+`wherry.addons` is a namespace package, so a folder may come from any entry of `sys.path`. No module
+of an add-on is imported here.
+"""
+
+import json
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from importlib.metadata import version
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Final
+
+from wherry.api.errors import ConfigError
+from wherry.machine.layout import addon_identity, addon_user
+from wherry.machine.masters.lists import write_changed
+from wherry.machine.plan import Addon, Machine
+
+_NAME: Final = re.compile(r"[a-z][a-z0-9]*")
+"""Fits into the names of modules, files and API objects."""
+_ON: Final = "# `wherry up --enable {name}` writes this file at each start.\n"
+_ON_BEFORE: Final = "# `wherry up --{name}` writes this file at each start.\n"
+"""The first line in releases that had only `--ingress`."""
+_OFF: Final = """\
+# `wherry up` runs without --enable {name}. This empty List has the add-on's objects deleted.
+{{apiVersion: v1, kind: List, items: []}}
+"""
+_PROCESS_RIGHTS: Final = """\
+# The add-on's process may hold its Lease and record Events.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: "$user", namespace: kube-system}
+rules:
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [$lease], verbs: [get, update]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: "$user", namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "$user"}
+subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: "$user"}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: "$user:events"}
+rules: [{apiGroups: [""], resources: [events], verbs: [create, patch]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: "$user:events"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "$user:events"}
+subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: "$user"}]
+"""
+
+
+def installed() -> dict[str, Path]:
+    """Return the folder of every add-on by its name; of two with one name, that which is imported."""
+    spec = find_spec("wherry.addons")
+    found: dict[str, Path] = {}
+    for root in (spec.submodule_search_locations if spec else None) or ():
+        for manifests in Path(root).glob("*/manifests"):
+            if _NAME.fullmatch(manifests.parent.name):
+                found.setdefault(manifests.parent.name, manifests.parent)
+    return dict(sorted(found.items()))
+
+
+def with_process() -> list[str]:
+    """Return the names of the installed add-ons that have a process on the masters."""
+    return [name for name, folder in installed().items() if _has_process(folder)]
+
+
+def _has_process(folder: Path) -> bool:
+    return (folder / "master.py").exists()
+
+
+def parse_names(given: Iterable[str]) -> tuple[str, ...]:
+    """Parse all values of `--enable`; one value may hold several, with commas between them.
+
+    Raises:
+        ConfigError: an add-on is unknown; names those that are installed.
+    """
+    names = {name.strip() for value in given for name in value.split(",")} - {""}
+    if unknown := names - installed().keys():
+        known = ", ".join(installed())
+        raise ConfigError(f"there is no add-on {min(unknown)!r}; the add-ons are: {known}")
+    return tuple(sorted(names))
+
+
+def find(names: Iterable[str], images: Mapping[str, str] | None = None) -> tuple[Addon, ...]:
+    """Return the installed add-ons among `names`; `images` replaces default images, by name."""
+    return tuple(
+        Addon(name, folder, (images or {}).get(name) or default_image(name), _has_process(folder))
+        for name, folder in installed().items()
+        if name in names
+    )
+
+
+def default_image(name: str) -> str:
+    """Return a name that no public registry can answer for: an add-on's pods have wide rights."""
+    return f"localhost/wherry/{name}:{version('wherry')}"
+
+
+def manifest(addon: Addon) -> str:
+    """Return all manifests of an add-on as one file, in the order of their names."""
+    paths = sorted((addon.folder / "manifests").glob("*.yaml"))
+    parts = [path.read_text(encoding="utf-8").rstrip("\n") + "\n" for path in paths]
+    if addon.has_process:
+        rights = _PROCESS_RIGHTS.replace("$user", addon_user(addon.name))
+        parts.append(rights.replace("$lease", addon_identity(addon.name)))
+    text = re.sub(r"\$image\b", lambda _: json.dumps(addon.image), "---\n".join(parts))
+    return _ON.format(name=addon.name) + text
+
+
+def write_manifests(directory: Path, enabled: Sequence[Addon]) -> None:
+    """Write `wherry-NAME.yaml` for each add-on; empty those of add-ons that are no longer enabled.
+
+    The objects of a file that is removed would stay, so such a file lists no objects instead. Its
+    first line tells it from a file of the user's that happens to have such a name.
+    """
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for addon in enabled:
+        write_changed(directory / f"wherry-{addon.name}.yaml", manifest(addon).encode())
+    for path in directory.glob("wherry-*.yaml"):
+        name = path.stem.removeprefix("wherry-")
+        if all(addon.name != name for addon in enabled) and _is_generated(path, name):
+            write_changed(path, _OFF.format(name=name).encode())
+
+
+def _is_generated(path: Path, name: str) -> bool:
+    try:
+        text = path.read_text(errors="replace")
+    except OSError:
+        return False  # the controller manager reports a file that cannot be read
+    return text.startswith((_ON.format(name=name), _ON_BEFORE.format(name=name)))
+
+
+def check_certificates(machine: Machine) -> None:
+    """Refuse an add-on whose process has no certificate on this master.
+
+    Raises:
+        ConfigError: the certificates were made elsewhere, before the add-on was installed.
+    """
+    for addon in machine.addons:
+        path = machine.pki / f"{addon_identity(addon.name)}.crt"
+        if addon.has_process and not path.exists():
+            raise ConfigError(
+                f"--enable {addon.name}: {path} is missing; run 'wherry init' again where the "
+                "certificates were made, and copy the new files here"
+            )

@@ -1,0 +1,1 @@
+"""The work of `wherry up`: prepare the data directory, then supervise the processes."""

@@ -1,0 +1,115 @@
+"""Keeps a node's certificates valid, and its list of API servers current."""
+
+import asyncio
+import contextlib
+from functools import partial
+
+from wherry.api.errors import ConfigError
+from wherry.api.kinds import ENDPOINTS
+from wherry.client.grpc_api import GrpcApi
+from wherry.client.informer import Informer
+from wherry.controllers.views import Endpoints
+from wherry.machine.certificates.pairs import Pairs
+from wherry.machine.certificates.renewal import Renewal
+from wherry.machine.disk import LatestWrite
+from wherry.machine.machine_file import doors
+from wherry.machine.masters.lists import (
+    write_lists,
+)
+from wherry.machine.plan import (
+    Machine,
+    agent_identity,
+)
+from wherry.pki.certificates import has_key, hosts
+from wherry.pki.node import LOCAL_NAMES, node_pairs
+from wherry.process.run import Runtime
+
+
+def settle_certificates(machine: Machine) -> None:
+    """Finish a renewal of the node's certificates that a crash interrupted.
+
+    Raises:
+        ConfigError: there are no certificates, or a pair is damaged.
+    """
+    pairs, subjects = Pairs(machine.pki), node_pairs(machine.host.name, machine.host.address)
+    for name in subjects:
+        pairs.settle(name)
+    missing = [pairs.path(name, "crt") for name in subjects if not pairs.read(name)]
+    if missing:
+        raise ConfigError(
+            f"{missing[0]} is missing: this machine is no node of a cluster yet; "
+            "run 'wherry join TOKEN --server https://MASTER:6443' first"
+        )
+    for name in subjects:
+        if not _is_pair(pairs.read(name), pairs.read(name, "key")):
+            raise ConfigError(
+                f"{pairs.path(name, 'crt')} and {name}.key are damaged or do not belong together: "
+                "run 'wherry join' again, which gets new ones"
+            )
+
+
+def _is_pair(certificate: bytes, key: bytes) -> bool:
+    try:
+        return has_key(certificate, key)
+    except ValueError:
+        return False
+
+
+def why_not_certified(machine: Machine) -> str | None:
+    """Return the problem of a node whose certificate is for another address."""
+    if not machine.is_worker or machine.host.address in LOCAL_NAMES:  # the API servers' own
+        return None
+    with contextlib.suppress(OSError, ValueError):
+        if machine.host.address not in hosts(Pairs(machine.pki).read(agent_identity(machine.host))):
+            return (
+                f"the node's certificate is not for {machine.host.address}, so 'kubectl logs' and "
+                f"'exec' fail; run 'wherry join' again with --address {machine.host.address}"
+            )
+    return None
+
+
+async def keep_node(machine: Machine, lists: LatestWrite, runtime: Runtime) -> None:
+    """Keep a node's certificates valid and its list of API servers current, as that node."""
+    pairs, agent = Pairs(machine.pki), agent_identity(machine.host)
+    subjects = node_pairs(machine.host.name, machine.host.address)
+    api = GrpcApi(
+        [f"file://{machine.api_servers}"],
+        ca=pairs.path("ca", "crt"),
+        cert=pairs.path(agent, "crt"),
+        key=pairs.path(agent, "key"),
+        rng=runtime.rng,
+    )
+    renewal = Renewal(
+        pairs,
+        subjects,
+        api,
+        requester=subjects[agent].user,
+        clock=runtime.clock,
+        rng=runtime.rng,
+    )
+
+    # Endpoints name the masters that live: a list that a majority wrote has one of every later
+    # majority. It stays on disk for a start while the first master is dead.
+    masters: Informer[Endpoints] = Informer(
+        api,
+        ENDPOINTS,
+        Endpoints,
+        namespace="default",
+        fields="metadata.name=kubernetes",
+        rng=runtime.rng,
+    )
+    port = int(machine.doors[0].rpartition(":")[2])
+
+    def changed(_old: Endpoints | None, new: Endpoints | None) -> None:
+        subsets = new.subsets if new is not None else ()
+        addresses = sorted({address.ip for subset in subsets for address in subset.addresses})
+        if addresses:  # a master on loopback publishes none
+            lists.do(partial(write_lists, machine, doors(addresses, port, first=addresses[0])))
+
+    masters.add_listener(changed)
+    try:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(renewal.run())
+            group.create_task(masters.run())
+    finally:
+        await api.close()

@@ -1,0 +1,145 @@
+"""Checks the machine, and writes the files that its processes need."""
+
+import contextlib
+import ipaddress
+import os
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError
+from wherry.machine import addons, preflight
+from wherry.machine.backup import contents
+from wherry.machine.certificates.front_proxy import ensure_front_proxy
+from wherry.machine.certificates.watch import issue
+from wherry.machine.init import Cluster, parse_host
+from wherry.machine.layout import Host
+from wherry.machine.masters.cluster_file import ClusterFile
+from wherry.machine.masters.lists import (
+    UNFINISHED,
+    read_api_servers,
+    read_masters,
+    write_lists,
+    write_masters,
+)
+from wherry.machine.masters.membership import known_masters
+from wherry.machine.own_name import own_name
+from wherry.machine.plan import (
+    PORTS,
+    Machine,
+)
+from wherry.machine.ranges import Ranges
+from wherry.machine.up.node import settle_certificates
+
+
+def own_host(name: str, address: str) -> Host:
+    """Return this machine.
+
+    Raises:
+        ConfigError: the name or the address cannot be used.
+    """
+    try:
+        ipaddress.IPv4Address(address)
+    except ValueError as error:
+        raise ConfigError(
+            f"--address {address!r} is no IPv4 address: give the one at which others reach this machine"
+        ) from error
+    try:
+        return parse_host(f"{name or os.uname().nodename.lower()}={address}")
+    except ConfigError as error:
+        raise ConfigError(f"{error}; choose another --name") from error
+
+
+def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster | None]:
+    """Check the machine and write the files that its processes need; may be repeated.
+
+    Returns:
+        The machine as it is to run, and the arguments of `initialise` if it issues certificates.
+    """
+    if (machine.directory / UNFINISHED).exists():
+        raise ConfigError(
+            f"'wherry join' did not come to its end in {machine.directory}: run it again, or remove "
+            "the directory"
+        )
+    if (machine.directory / contents.UNFINISHED).exists():
+        raise ConfigError(
+            f"'wherry restore' did not come to its end in {machine.directory}: run it again"
+        )
+    machine = _with_own_name(machine, name)
+    preflight.check(machine)
+    cluster = None
+    if "master" in machine.roles and machine.masters == (machine.host,):
+        cluster = Cluster(
+            machine.directory,
+            machine.masters,
+            (machine.host,),
+            machine.service_cidr,
+            machine.ports["secure"],
+            hollow="node" in machine.roles and machine.runtime == "hollow",
+            sans=machine.sans,
+        )
+        issue(cluster, clock.now())
+    elif machine.sans:
+        raise ConfigError(
+            "--tls-san: the certificate is not made here; give it to 'wherry init', which makes "
+            "the certificates of several masters"
+        )
+    machine = replace(_with_masters(machine), signs=(machine.pki / "ca.key").exists())
+    if machine.is_worker:
+        settle_certificates(machine)
+    if "master" in machine.roles:
+        machine.manifests.mkdir(mode=0o700, parents=True, exist_ok=True)
+        addons.write_manifests(machine.manifests, machine.addons)
+        addons.check_certificates(machine)
+        made = ensure_front_proxy(machine.pki, now_s=clock.now())
+        machine = replace(machine, front_proxy=made)
+    return machine, cluster
+
+
+def _with_own_name(machine: Machine, given: str) -> Machine:
+    master = "master" in machine.roles
+    if machine.ephemeral or not (master or machine.is_worker):
+        return machine
+    was = machine.host
+    host = replace(
+        was, name=own_name(machine.directory, given, was.name, was.address, master=master)
+    )
+    return replace(
+        machine, host=host, masters=tuple(host if m == was else m for m in machine.masters)
+    )
+
+
+def _with_masters(machine: Machine) -> Machine:
+    """Add the masters that earlier starts have recorded and the command line lacks."""
+    if "master" not in machine.roles:
+        write_lists(machine, read_api_servers(machine))
+        return machine
+    if machine.ephemeral:
+        write_lists(machine)
+        return machine
+    known = known_masters(machine.masters, read_masters(machine.directory).masters)
+    remember_masters(machine, known.masters)
+    return replace(machine, masters=known.masters, joins=known.joins)
+
+
+def remember_masters(machine: Machine, masters: Sequence[Host]) -> None:
+    """Write the masters into `cluster.yaml` and into the lists that the processes read."""
+    flags: dict[str, str | int] = {
+        **Ranges(pods=machine.cluster_cidr).flags,
+        "service-cidr": machine.service_cidr,
+        "cluster-signing-duration": machine.signing_duration,
+    }
+    if machine.ports != PORTS:
+        flags["ports-from"] = min(machine.ports.values())
+    write_masters(machine.directory, ClusterFile(tuple(masters), flags))
+    write_lists(replace(machine, masters=tuple(masters)))
+
+
+def discard_directory(directory: Path) -> None:
+    """Remove a data directory, but not the files of volumes that are still mounted in it."""
+    from wherry.agent.storage.drivers.built_in import discard
+    from wherry.agent.storage.mounts import LinuxMounter  # late: `up` stays small while it runs
+
+    with contextlib.suppress(OSError):
+        discard(directory, LinuxMounter())

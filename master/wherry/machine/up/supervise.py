@@ -1,0 +1,147 @@
+"""Runs the processes of a machine, and the tasks that keep its certificates and lists current."""
+
+import asyncio
+import os
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import replace
+from functools import partial
+
+from wherry.machine import preflight
+from wherry.machine.certificates.watch import Peers, keep_issued, why_not_valid
+from wherry.machine.disk import LatestWrite, is_accident, when_writable, why_unwritable
+from wherry.machine.last_start import write_last_start
+from wherry.machine.layout import Host
+from wherry.machine.lock import Holder, Lock
+from wherry.machine.masters.member import Member
+from wherry.machine.plan import (
+    Machine,
+    Planned,
+    agent_identity,
+    plan,
+)
+from wherry.machine.problems import Problems
+from wherry.machine.up.node import keep_node, why_not_certified
+from wherry.machine.up.prepare import prepare, remember_masters
+from wherry.pki.tls import TlsFiles, client_context
+from wherry.process.health import not_ready
+from wherry.process.run import Runtime
+from wherry.process.supervisor import Child, Supervisor
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
+
+
+async def supervise(
+    machine: Machine,
+    lock: Lock,
+    runtime: Runtime,
+    *,
+    name: str,
+    during: AbstractContextManager[None],
+    on_ready: Callable[[Machine], None],
+) -> None:
+    """Prepare the machine, and run its processes until cancelled.
+
+    Args:
+        machine: As the flags describe it.
+        lock: Of the data directory.
+        runtime: Of this process.
+        name: The value of `--name`, "" if the flag was not given.
+        during: Entered after the preparation, and left after the last process has ended.
+        on_ready: Called once all processes have been ready.
+    """
+    machine, cluster = await when_writable(
+        machine.directory, partial(prepare, machine, name, runtime.clock)
+    )
+    planned = plan(machine)
+    supervisor = Supervisor([child_of(machine, p, lock) for p in planned], rng=runtime.rng)
+    lists = LatestWrite()
+    stores = "master" in machine.roles and not machine.ephemeral
+    member = _member(machine, lists, runtime) if stores else None
+    identity = agent_identity(machine.host) if machine.is_worker else "scheduler"
+    peers = Peers(machine, _tls(machine, identity), runtime.clock)
+    ports = {each.name: each.health_port for each in planned}
+    roles, host = sorted(machine.roles), machine.host
+    holder = Holder("wherry up", os.getpid(), host.name, host.address, roles, ports)
+
+    def own_problems() -> dict[str, str]:
+        lists.retry()
+        clock = why_not_valid(machine, runtime.clock.now(), issues=cluster is not None)
+        found = {
+            "disk": why_unwritable(machine.directory),
+            "clock": clock,
+            "masters": None if clock else peers.problem,
+            "address": preflight.why_no_address(machine) or why_not_certified(machine),
+            "member": member.problem if member else None,
+            **supervisor.failures(),
+        }
+        standing = {name: why for name, why in found.items() if why}
+        lock.describe(replace(holder, problems=standing))
+        return standing
+
+    def record(*, ready: bool) -> None:
+        if not machine.ephemeral:
+            write_last_start(machine.directory, host, ready=ready)
+
+    lock.describe(holder)
+    record(ready=False)
+    problems = Problems(ports, own_problems)
+    with during:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(supervisor.run())
+            group.create_task(problems.run())
+            group.create_task(peers.run())
+            if cluster is not None:
+                group.create_task(keep_issued(cluster, runtime.clock))
+            if machine.is_worker:
+                group.create_task(keep_node(machine, lists, runtime))
+            if member is not None:
+                group.create_task(member.run())
+            await supervisor.ready(
+                unless_failing=[each.name for each in planned if each.dispensable]
+            )
+            await problems.look()
+            record(ready=True)
+            on_ready(machine)
+
+
+def _tls(machine: Machine, identity: str) -> TlsFiles:
+    pki = machine.pki
+    return TlsFiles(pki / f"{identity}.crt", pki / f"{identity}.key", pki / "ca.crt")
+
+
+def _member(machine: Machine, lists: LatestWrite, runtime: Runtime) -> Member:
+    """Return the task that makes this machine's store a voter and learns of other masters."""
+    tls = _tls(machine, "apiserver")
+
+    def connect(masters: Sequence[Host]) -> StoreClient:
+        others = replace(machine, masters=tuple(masters)).other_stores
+        network = Sockets(client_tls=client_context(tls))
+        return StoreClient(
+            [f"unix://{machine.directory}/store.sock", *others], network, runtime.rng
+        )
+
+    return Member(
+        machine.host,
+        machine.ports["peer"],
+        machine.masters,
+        connect=connect,
+        remember=lambda masters: lists.do(partial(remember_masters, machine, masters)),
+        new_disk=lambda: not any((machine.directory / "store").glob("*.wal")),
+        rng=runtime.rng,
+    )
+
+
+def child_of(machine: Machine, planned: Planned, lock: Lock) -> Child:
+    """Return a planned process as the supervisor takes it."""
+    return Child(
+        planned.name,
+        [sys.executable, "-m", planned.module, *planned.arguments],
+        machine.directory / "logs" / f"{planned.name}.log",
+        partial(not_ready, planned.health_port),
+        planned.after,
+        planned.uses,
+        retried=lambda said: planned.dispensable or is_accident(said),
+        inherits=(lock.descriptor,),
+    )

@@ -1,0 +1,44 @@
+"""Runs controllers in a process of one's own: caches, a driver for each, and their Events."""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from random import Random
+
+from wherry.api.clock import Clock
+from wherry.api.kinds import Kind
+from wherry.api.objects import View
+from wherry.client.api import Api
+from wherry.client.events import EventRecorder
+from wherry.control.caches import InformerSet
+from wherry.control.driver import Driver
+from wherry.control.framework import Controller
+
+
+async def run_controllers(
+    api: Api,
+    controllers: Iterable[Controller],
+    *,
+    clock: Clock,
+    rng: Random,
+    views: Mapping[Kind, type[View]] | None = None,
+) -> None:
+    """Run controllers on shared caches until cancelled.
+
+    Args:
+        api: Where the objects are read and written.
+        controllers: They start once every kind of their sources has been listed.
+        clock: Dates and measured time.
+        rng: Jitter of retries, and names of Events.
+        views: The view in which each kind is cached; every other kind is cached as `Meta`.
+    """
+    caches = InformerSet(api, rng, views)
+    async with asyncio.TaskGroup() as group:
+        drivers = []
+        for controller in controllers:
+            events = EventRecorder(api, clock, controller.name, rng=rng)
+            group.create_task(events.run(), name="events")
+            drivers.append(Driver(controller, api, caches, clock=clock, rng=rng, events=events))
+        group.create_task(caches.run(), name="informers")
+        await caches.wait_synced()
+        for driver in drivers:
+            group.create_task(driver.run())
