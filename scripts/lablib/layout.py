@@ -8,6 +8,7 @@ from typing import Final
 from lablib import ranges
 from lablib.errors import LabError
 from lablib.names import Host, Role, Runtime, hosts
+from wherry.machine.layout import addon_identity
 from wherry.machine.ranges import Ranges
 
 RUN: Final = Path("/run/wherry")
@@ -36,6 +37,8 @@ class Layout:
     nodes: int
     runtime: Runtime
     cidrs: Ranges = DEFAULT_RANGES
+    addons: tuple[str, ...] = ()
+    """The enabled add-ons that have a process on the masters."""
 
     @property
     def hosts(self) -> tuple[Host, ...]:
@@ -58,13 +61,18 @@ class Layout:
         known = " ".join(host.name for host in self.hosts)
         raise LabError(f"lab {self.lab!r} has no host {name!r}", f"its hosts: {known}")
 
+    def processes(self, host: Host) -> tuple[str, ...]:
+        """The processes that belong on `host`, those of add-ons included."""
+        addons = self.addons if host.role is Role.MASTER else ()
+        return (*host.processes(self.runtime), *map(addon_identity, addons))
+
     def check_process(self, host: Host, process: str) -> None:
         """Make sure that `process` belongs on `host`.
 
         Raises:
             LabError: it does not.
         """
-        known = host.processes(self.runtime)
+        known = self.processes(host)
         if process not in known:
             raise LabError(
                 f"{host.name} runs no process {process!r}", f"its processes: {' '.join(known)}"

@@ -43,12 +43,15 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     phase: Phase
     boot: str
     cidrs: Ranges = DEFAULT_RANGES
+    addons: tuple[str, ...] = ()
 
     @property
     def layout(self) -> Layout:
         """The lab's layout."""
         network = IPv4Network(self.network)
-        return Layout(self.lab, network, self.masters, self.nodes, self.runtime, self.cidrs)
+        return Layout(
+            self.lab, network, self.masters, self.nodes, self.runtime, self.cidrs, self.addons
+        )
 
 
 def path(lab: str) -> Path:
@@ -72,6 +75,7 @@ def write(layout: Layout, phase: Phase) -> None:
         phase=phase,
         boot=boot_id(),
         cidrs=layout.cidrs,
+        addons=layout.addons,
     )
     file = path(layout.lab)
     file.parent.mkdir(parents=True, exist_ok=True)

@@ -23,7 +23,7 @@ def rows(layout: Layout) -> Iterator[Row]:
     processes = Processes(layout)
     for host in layout.hosts:
         cut = " (host is cut)" if network.is_cut(layout, host) else ""
-        for process in host.processes(layout.runtime):
+        for process in layout.processes(host):
             pid, state = processes.state(host, process)
             yield Row(host.name, process, pid, f"{state}{cut}")
 

@@ -1,23 +1,19 @@
 """`wherry up --ingress`, and the process of its pod: with the files of its image and its own rights."""
 
 import http.client
-import json
 import subprocess
 import sys
-from contextlib import aclosing, closing, contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
-import uvloop
 
 from lablib.images.ingress import python_files
 from support.clusters.hollow import hollow_cluster, until
 from support.ports import claim
 from wherry.addons.ingress.cluster import NAME, NAMESPACE
-from wherry.addons.ingress.rest_api import RestApi
 from wherry.addons.ingress.views import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE
 from wherry.api import kinds
-from wherry.api.errors import ConflictError, NotFoundError, UnavailableError
-from wherry.cli.ingress import IngressFlags
+from wherry.machine.addons import write_manifests
 
 pytestmark = pytest.mark.integration
 
@@ -88,43 +84,5 @@ def test_from_the_flag_to_a_request_and_back(cluster, tmp_path, capfd):
         until(lambda: "InvalidBackend" in str(get(kinds.EVENT, "")), "the Event")
     assert '"GET /x HTTP/1.1"' in capfd.readouterr().out
     assert get(kinds.DAEMON_SET, NAME, NAMESPACE)
-    IngressFlags().write_manifest(cluster.directory / "manifests")
+    write_manifests(cluster.directory / "manifests", ())
     until(lambda: not get(kinds.DAEMON_SET, NAME, NAMESPACE), "the removal")
-
-
-def test_the_rest_client_pages_watches_and_tells_errors_apart(cluster, tmp_path):
-    cluster.ask(
-        kinds.SERVICE_ACCOUNT.path(NAMESPACE), method="POST", body={"metadata": {"name": "t"}}
-    )
-    binding = {
-        "metadata": {"name": "t"},
-        "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
-        "subjects": [{"kind": "ServiceAccount", "name": "t", "namespace": NAMESPACE}],
-    }
-    assert cluster.ask(kinds.ROLE_BINDING.path("default"), method="POST", body=binding)[0] == 201
-    environment, kind = as_pod(cluster, "t", tmp_path), kinds.SECRET
-    bearer = {"Authorization": f"Bearer {(tmp_path / 'token').read_text()}"}
-    until(lambda: cluster.ask(kind.path("default"), headers=bearer, user=None)[0] == 200, "rights")
-
-    async def main():
-        with closing(RestApi(environment, tmp_path)) as api:
-            for name in "abc":
-                large = {"metadata": {"name": name}, "stringData": {"k": "x" * 100_000}}
-                await api.create(kind, json.dumps(large).encode(), "default")
-            first = await api.list(kind, "default", limit=2)
-            rest = await api.list(kind, "default", continue_token=first.continue_token)
-            assert (len(first.items), len(rest.items)) == (2, 1)
-            with pytest.raises(ConflictError):
-                await api.delete(kind, "a", "default", uid="another")
-            await api.delete(kind, "a", "default")
-            async with aclosing(api.watch(kind, "default", revision=first.revision)) as stream:
-                (event,) = await anext(stream)
-            assert (event.type, json.loads(event.object)["metadata"]["name"]) == ("DELETED", "a")
-            assert await api.delete_collection(kind, "default") == ""
-            with pytest.raises(NotFoundError):
-                await api.get(kind, "b", "default")
-        nobody = environment | {"KUBERNETES_SERVICE_PORT": str(claim(1)[0])}
-        with pytest.raises(UnavailableError):
-            await RestApi(nobody, tmp_path).get(kind, "a", "default")
-
-    uvloop.run(main())

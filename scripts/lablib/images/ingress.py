@@ -14,7 +14,6 @@ from typing import Final
 from lablib.errors import LabError
 from lablib.images.recipes import PATH, Recipe
 from lablib.images.rootfs import Rootfs
-from wherry.cli.ingress import REPOSITORY
 
 PACKAGES: Final = ("api", "client", "control", "http", "addons.ingress", "pki", "process")
 DISTRIBUTIONS: Final = (
@@ -65,7 +64,7 @@ def _finish(tree: Rootfs) -> None:
 
 
 RECIPE: Final = Recipe(
-    repository=REPOSITORY,
+    repository="wherry/ingress",
     packages=("haproxy", "libpython3.11-stdlib", "python3.11-minimal"),
     version_of="",
     finish=_finish,

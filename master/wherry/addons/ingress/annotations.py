@@ -13,7 +13,7 @@ from wherry.api.objects import ObjectMeta
 
 PREFIX: Final = "nginx.ingress.kubernetes.io/"
 _PROTECTING: Final = re.compile(r"auth-.*|.*-snippet|.*modsecurity.*|proxy-ssl-.*|ssl-passthrough")
-"""To ignore one of these could expose what its author wanted to protect."""
+"""To ignore one of these could expose a backend that was meant to be protected."""
 _CORS: Final = {
     "allow-methods": "GET, PUT, POST, DELETE, PATCH, OPTIONS",
     "allow-headers": "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,"
@@ -22,7 +22,7 @@ _CORS: Final = {
     "expose-headers": "",
     "max-age": "1728000",
 }
-"""Defaults, by what follows both `cors-` and `Access-Control-`."""
+"""Defaults, by the suffix that follows both `cors-` and `Access-Control-`."""
 T = TypeVar("T")
 
 
@@ -37,7 +37,7 @@ class Canary:
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What the annotations of one Ingress say; `ignored` names those without an effect."""
+    """The parsed annotations of one Ingress; `ignored` names those without an effect."""
 
     action: Action
     regex: bool = False

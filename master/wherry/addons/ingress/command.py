@@ -6,10 +6,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated
 
+from wherry.addons.ingress.cluster import NAME
 from wherry.addons.ingress.controller import Controller
 from wherry.addons.ingress.haproxy import DRAIN_S, Haproxy, HaproxyConfig
-from wherry.addons.ingress.rest_api import RestApi
 from wherry.addons.ingress.table import HTTP, HTTPS
+from wherry.client import kubeconfig
+from wherry.client.rest import RestApi
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 from wherry.process.command import process_command
@@ -19,7 +21,7 @@ from wherry.process.run import ProcessOptions, Runtime, run
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What the command line says."""
+    """The flags of `wherry ingress`."""
 
     bind_address: Annotated[
         tuple[str, ...], "Where HAProxy listens.  [default: all addresses]"
@@ -41,11 +43,11 @@ class Flags:
 @process_command("ingress")
 @with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
-    """Serve Ingresses and Gateways with HAProxy; 'wherry up --ingress' runs this in pods."""
+    """Serve Ingresses and Gateways with HAProxy; 'wherry up --enable ingress' runs this in pods."""
 
     async def main(runtime: Runtime) -> None:
         state = flags.state_dir.absolute()
-        api = RestApi(os.environ, flags.service_account_dir)
+        api = RestApi(kubeconfig.in_pod(os.environ, flags.service_account_dir), user_agent=NAME)
         everywhere = ["0.0.0.0", *(["::"] if socket.has_dualstack_ipv6() else [])]  # noqa: S104
         haproxy = Haproxy(
             HaproxyConfig(
@@ -66,10 +68,8 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             clock=runtime.clock,
             rng=runtime.rng,
         )
-        try:
+        async with api:
             await controller.run()
-        finally:
-            api.close()
 
     run(main, replace(process, drain_s=DRAIN_S + 5))
 

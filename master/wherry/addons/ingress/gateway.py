@@ -23,7 +23,7 @@ class Problem:
 
 @dataclass(slots=True)
 class ListenerState:
-    """A listener, what is wrong with it, and the keys of the routes that are attached."""
+    """A listener, its problems, and the keys of the routes that are attached."""
 
     spec: Listener
     unaccepted: Problem | None = None
@@ -33,7 +33,7 @@ class ListenerState:
 
     @property
     def port(self) -> Port:
-        """Return the port that it needs."""
+        """Return the port that the listener needs."""
         return Port(self.spec.port, self.spec.protocol == "HTTPS")
 
     @property
@@ -45,7 +45,7 @@ class ListenerState:
 
     @property
     def serves(self) -> bool:
-        """Tell whether it goes into the table."""
+        """Tell whether the listener goes into the table."""
         return self.unaccepted is None and (bool(self.certificates) or not self.port.tls)
 
 

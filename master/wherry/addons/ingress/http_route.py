@@ -49,7 +49,7 @@ MOST_RULES: Final = 2000
 
 @dataclass(slots=True)
 class RouteState:
-    """What has become of one HTTPRoute.
+    """The translation of one HTTPRoute.
 
     Attributes:
         parents: Those that are this controller's, and why each did not accept it.

@@ -35,7 +35,7 @@ _TO_HTTPS: Final = Action(redirect=Redirect(code=308))
 
 @dataclass(slots=True)
 class Translated:
-    """What has become of one Ingress; `warnings` are reason and message of Events."""
+    """The translation of one Ingress; `warnings` are reason and message of Events."""
 
     ingress: Ingress
     rules: list[Rule] = field(default_factory=list)

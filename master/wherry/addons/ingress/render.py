@@ -105,7 +105,7 @@ class Bound:
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """What the files need besides the table; `status` are the sockets of /healthz and /metrics."""
+    """HAProxy's sockets and default certificate; `status` are the sockets of /healthz and /metrics."""
 
     ports: Mapping[int, Bound]
     status: Sequence[int]

@@ -1,4 +1,4 @@
-"""What text of users must look like before it enters the table. Pure.
+"""Checks the syntax of users' text before it enters the table. Pure.
 
 Escaping keeps text from becoming HAProxy's configuration (`render.py`); these checks keep it from
 becoming HTTP's syntax, as a line break in a header would. Each returns its text or raises ValueError.

@@ -78,7 +78,7 @@ class HeaderChange(Struct, frozen=True):
 
 
 class Cors(Struct, frozen=True):
-    """Origins that may read answers, as a regular expression ("": all), and what they are told."""
+    """Origins that may read answers, as a regular expression ("": all), and the CORS headers."""
 
     origins: str
     headers: tuple[HeaderChange, ...]
@@ -92,7 +92,7 @@ class BasicAuth(Struct, frozen=True):
 
 
 class Action(Struct, frozen=True, kw_only=True):
-    """What happens to a request, in the order of the fields; 0 and "" leave a step out."""
+    """The steps that a request passes, in the order of the fields; 0 and "" leave a step out."""
 
     allow: tuple[str, ...] = ()
     deny: tuple[str, ...] = ()
@@ -130,7 +130,7 @@ class Certificate(Struct, frozen=True, tag=True):
 
 
 class Rule(Struct, frozen=True, tag=True):
-    """`owner` is the object that it comes from, as `Ingress/shop/web`."""
+    """`owner` is the source of the rule, as `Ingress/shop/web`."""
 
     owner: str
     port: int
@@ -162,7 +162,7 @@ def by_precedence(rules: Iterable[Rule]) -> list[Rule]:
 
 
 def specificity(host: str) -> tuple[bool, int]:
-    """Return what orders hosts: "" is less than `*.com`, `*.example.com` and `a.com`."""
+    """Return the sort key of a host: "" is less than `*.com`, `*.example.com` and `a.com`."""
     return host[:1] not in ("", "*"), len(host)
 
 

@@ -5,32 +5,28 @@ from typing import Final
 
 import click
 
-from lablib import components
 from lablib.images import ingress as image
 from lablib.images import on_demand
 from lablib.kubectl import Kubectl, has_condition
 from lablib.layout import Layout
-from lablib.names import Role
 from lablib.shell import run
 from lablib.steps import Steps
 from lablib.waiting import until
 from wherry.addons.ingress.cluster import NAME, NAMESPACE
-from wherry.cli.ingress import IngressFlags, default_image
+from wherry.machine.addons import default_image
 
 READY_S: Final = 300.0
 
 
-def install_ingress(layout: Layout, steps: Steps) -> None:
-    """Build the image, give the masters the manifest, and wait until the controller serves.
-
-    Raises:
-        LabError: a step failed.
-    """
+def prepare(layout: Layout, steps: Steps) -> None:
+    """Put the image into the lab's registry."""
     with steps.step("image of the ingress controller, from Debian's HAProxy and Python"):
         on_demand.ensure(layout, image.RECIPE, image.content())
+
+
+def wait(layout: Layout, steps: Steps) -> None:
+    """Wait until the controller serves on every node."""
     with steps.step("ingress controller on every node"):
-        for host in layout.of(Role.MASTER):
-            IngressFlags(ingress=True).write_manifest(components.machine(layout, host).manifests)
         addresses = until(
             lambda: _addresses(Kubectl.of(layout), layout.nodes),
             "the start of the ingress controller",
@@ -56,6 +52,6 @@ def _addresses(kubectl: Kubectl, nodes: int) -> list[str]:
 def ingress_image(file: Path) -> None:
     """Write the ingress controller's image as an OCI archive; needs no lab."""
     with on_demand.built(image.RECIPE, image.content()) as (directory, (tag,)):
-        target = f"oci-archive:{file}:{default_image()}"
+        target = f"oci-archive:{file}:{default_image('ingress')}"
         run(["skopeo", "copy", "--quiet", "--insecure-policy", f"oci:{directory}:{tag}", target])
     click.echo(f"give it to the nodes: wherry image load {file}")
