@@ -10,12 +10,13 @@ import click
 
 from lablib import access, bringup, mounts, network, state, status, teardown
 from lablib import demo as demo_of
+from lablib.addons import enable as addons
+from lablib.addons.ingress import ingress_image
 from lablib.chaos.cli import chaos
 from lablib.errors import LabError
 from lablib.etcdctl import etcdctl_command
 from lablib.images import on_demand
 from lablib.images.applications import APPLICATIONS
-from lablib.ingress import ingress_image, install_ingress
 from lablib.kubectl import Kubectl
 from lablib.layout import Layout
 from lablib.names import Host, Role, Runtime, validate_lab
@@ -86,7 +87,8 @@ cli.add_command(ingress_image)
 @click.option("--agent-arg", multiple=True, metavar="--FLAG=VALUE", help="A flag for every agent.")
 @click.option("--cluster-cidr", default=CLUSTER_CIDR, show_default=True, help=CLUSTER_HELP)
 @click.option("--service-cidr", default=SERVICE_CIDR, show_default=True, help=SERVICE_HELP)
-@click.option("--ingress", is_flag=True, help="Run the controller for Ingress and Gateway API.")
+@click.option("--enable", multiple=True, metavar="NAME", help="Add-ons, with commas or repeated.")
+@click.option("--ingress", is_flag=True, help="The same as --enable ingress.")
 def up(
     lab: str,
     masters: int,
@@ -94,6 +96,7 @@ def up(
     runtime: str,
     *,
     demo: bool,
+    enable: tuple[str, ...],
     ingress: bool,
     cluster_cidr: str,
     service_cidr: str,
@@ -109,11 +112,9 @@ def up(
         cidrs = Ranges.parse(cluster_cidr, service_cidr)
     except ConfigError as error:
         raise LabError(str(error)) from error
-    if ingress and (not nodes or runtime != Runtime.CRI):
-        raise LabError("--ingress needs a node that runs containers")
+    names = addons.choose([*enable, "ingress" if ingress else ""], nodes, Runtime(runtime))
     layout = bringup.up(lab, masters, nodes, Runtime(runtime), steps, options=options, cidrs=cidrs)
-    if ingress:
-        install_ingress(layout, steps)
+    layout = addons.enable(layout, names, steps)
     steps.note(f"ready after {steps.elapsed_s:.1f} s")
     if demo and nodes and layout.runtime is Runtime.CRI:
         demo_of.run(layout, steps)

@@ -12,6 +12,7 @@ from typing import Final
 from lablib import containerd, mounts
 from lablib.layout import REGISTRY_PORT, Layout
 from lablib.names import Host, Role, Runtime
+from wherry.machine import addons
 from wherry.machine.layout import Host as ClusterHost
 from wherry.machine.plan import PORTS, Machine, Planned, plan
 
@@ -25,7 +26,7 @@ def command(layout: Layout, host: Host, process: str) -> list[str]:
     if process == "containerd":
         return containerd.command(layout, host)
     wanted = planned(layout, host)[process]
-    return [PYTHON, "-m", "wherry.cli", *wanted.arguments, *_extra(layout, host, process)]
+    return [PYTHON, "-m", wanted.module, *wanted.arguments, *_extra(layout, host, process)]
 
 
 def planned(layout: Layout, host: Host) -> dict[str, Planned]:
@@ -47,6 +48,7 @@ def machine(layout: Layout, host: Host) -> Machine:
         service_cidr=layout.cidrs.services,
         ipv6_address=layout.ipv6_address(host),
         front_proxy=os.access(layout.pki / "front-proxy-client.crt", os.R_OK),
+        addons=addons.find(layout.addons),
     )
 
 

@@ -1,6 +1,6 @@
 """All controllers, a row each, and which of them `--controllers` chooses.
 
-A new controller is a file with its class, and a row here (docs/new-controller.md).
+A new controller needs a row here, a role, and often a view (docs/new-controller.md).
 """
 
 from collections.abc import Callable, Iterable, Sequence

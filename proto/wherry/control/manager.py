@@ -1,8 +1,9 @@
 """Runs controllers in a process of one's own: caches, a driver for each, and their Events."""
 
 import asyncio
+import time
 from collections.abc import Iterable, Mapping
-from random import Random
+from random import Random, SystemRandom
 
 from wherry.api.clock import Clock
 from wherry.api.kinds import Kind
@@ -14,12 +15,17 @@ from wherry.control.driver import Driver
 from wherry.control.framework import Controller
 
 
+class _Clock:
+    now = staticmethod(time.time)  # noqa: TID251  # `wherry.process.clock` is not public
+    monotonic = staticmethod(time.monotonic)  # noqa: TID251
+
+
 async def run_controllers(
     api: Api,
     controllers: Iterable[Controller],
     *,
-    clock: Clock,
-    rng: Random,
+    clock: Clock | None = None,
+    rng: Random | None = None,
     views: Mapping[Kind, type[View]] | None = None,
 ) -> None:
     """Run controllers on shared caches until cancelled.
@@ -27,10 +33,11 @@ async def run_controllers(
     Args:
         api: Where the objects are read and written.
         controllers: They start once every kind of their sources has been listed.
-        clock: Dates and measured time.
+        clock: Dates and measured time; by default the machine's.
         rng: Jitter of retries, and names of Events.
         views: The view in which each kind is cached; every other kind is cached as `Meta`.
     """
+    clock, rng = clock or _Clock(), rng or SystemRandom()
     caches = InformerSet(api, rng, views)
     async with asyncio.TaskGroup() as group:
         drivers = []

@@ -25,7 +25,6 @@ from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.api.objects import EndpointSlice, Service, View
-from wherry.api.times import format_time
 from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.events import EventRecorder
@@ -144,7 +143,7 @@ class Controller:
             self._table = planned.table
         refused = await self._haproxy.serve(planned.table)
         if self._elector.leading:
-            for key in self._publisher.take(Outcome(planned, refused, format_time(env.now))):
+            for key in self._publisher.take(Outcome(planned, refused, env.now)):
                 self._writing.queue.add(key)
 
 

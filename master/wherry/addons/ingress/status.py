@@ -20,6 +20,7 @@ from wherry.addons.ingress.views import (
     Json,
     Object,
 )
+from wherry.api.conditions import transition_time
 from wherry.api.kinds import INGRESS, SERVICE, Kind
 from wherry.api.objects.service import ServicePort
 from wherry.api.objects.view import null_free
@@ -39,7 +40,7 @@ class Outcome:
 
     plan: Plan
     refused: Mapping[Entry, str]
-    now: str
+    now: float
 
     def warnings(self) -> Iterator[Emit]:
         """Yield Events about Ingresses, which have no conditions."""
@@ -182,14 +183,13 @@ class Outcome:
                 found.pop(kind, None)
                 continue
             status = str(problem is None or kind in (*_TRUE_IF_WRONG, true_anyway))
-            same = kind in found and found[kind]["status"] == status
             found[kind] = {
                 "type": kind,
                 "status": status,
                 "reason": problem.reason if problem else kind,
                 "message": problem.message if problem else "",
                 "observedGeneration": of.metadata.generation,
-                "lastTransitionTime": found[kind]["lastTransitionTime"] if same else self.now,
+                "lastTransitionTime": transition_time(found.get(kind), status, self.now),
             }
         return list(found.values())
 

@@ -130,7 +130,7 @@ class Certificate(Struct, frozen=True, tag=True):
 
 
 class Rule(Struct, frozen=True, tag=True):
-    """`owner` is the source of the rule, as `Ingress/shop/web`."""
+    """`owner` is the object that has the rule, as `Ingress/shop/web`."""
 
     owner: str
     port: int

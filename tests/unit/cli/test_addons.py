@@ -1,0 +1,106 @@
+"""`wherry up --enable`: names, manifests, processes and certificates of add-ons."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from wherry.api.errors import ConfigError
+from wherry.cli.up import command
+from wherry.controllers.manifests.file import parse
+from wherry.machine import addons
+from wherry.machine.init import Cluster, initialise
+from wherry.machine.layout import Host
+from wherry.machine.plan import PORTS, Machine, plan, ports_from
+
+HOST = Host("m", "127.0.0.1")
+
+
+@pytest.fixture(autouse=True)
+def two_more(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Install the add-ons `plain` and `tiny`; importing `tiny` fails."""
+    for name in ("plain", "tiny"):
+        folder = tmp_path / "path/wherry/addons" / name
+        (folder / "manifests").mkdir(parents=True)
+        for part in "ba":
+            text = f"{{apiVersion: v1, kind: ConfigMap, metadata: {{name: {name}-{part}}}}}"
+            (folder / f"manifests/{part}.yaml").write_text(text)
+    for file in ("__init__.py", "master.py"):
+        (tmp_path / "path/wherry/addons/tiny" / file).write_text("raise AssertionError")
+    monkeypatch.syspath_prepend(tmp_path / "path")
+
+
+def named(path: Path) -> list[str]:
+    return [each.identity.name for each in parse(path.read_bytes())]
+
+
+def test_enable_is_repeatable_and_takes_commas(tmp_path: Path) -> None:
+    def enabled(*arguments: str) -> tuple[str, ...]:
+        return command.make_context("up", ["--data-dir", str(tmp_path), *arguments]).params[
+            "enable"
+        ]
+
+    assert enabled() == ()
+    assert enabled("--enable=tiny, plain", "--enable=ingress,tiny") == ("ingress", "plain", "tiny")
+    for written in ("[tiny, plain]", "tiny,plain"):
+        (tmp_path / "machine.yaml").write_text(f"enable: {written}\n")
+        assert enabled() == ("plain", "tiny")
+    assert enabled("--enable=") == ()
+
+
+@pytest.mark.parametrize("name", ["mesh2", "../machine", "Ingress"])
+def test_an_unknown_name_is_refused_with_the_known_ones(name: str, tmp_path: Path) -> None:
+    result = CliRunner().invoke(command, ["--data-dir", str(tmp_path), "--enable", name])
+    assert result.exit_code == 2
+    assert f"there is no add-on {name!r}; the add-ons are: " in result.output
+    assert {"ingress", "plain", "tiny"} <= set(result.output.replace(",", "").split())
+
+
+@pytest.mark.parametrize("flag", ["--ingress", "--enable=plain"])
+def test_a_node_refuses_add_ons(flag: str, tmp_path: Path) -> None:
+    arguments = ["--data-dir", str(tmp_path), "--name=n", "--role=node", flag]
+    assert "is a flag of the masters" in str(CliRunner().invoke(command, arguments).exception)
+
+
+def test_a_start_without_a_name_empties_only_the_file_that_was_written_for_it(
+    tmp_path: Path,
+) -> None:
+    directory = tmp_path / "manifests"
+    addons.write_manifests(directory, addons.find(["plain"]))
+    (written,) = directory.iterdir()
+    assert (written.name, named(written)) == ("wherry-plain.yaml", ["plain-a", "plain-b"])
+    text = written.read_text()
+    body = text.partition("\n")[2]
+    (directory / "wherry-copy.yaml").write_text(text)
+    (directory / "wherry-tiny.yaml").write_text(body)
+    of_8e0634af = "# `wherry up --ingress` writes this file at each start.\n"
+    (directory / "wherry-ingress.yaml").write_text(of_8e0634af + body)
+    addons.write_manifests(directory, ())
+    assert {path.stem: len(named(path)) for path in directory.iterdir()} == {
+        "wherry-plain": 0,
+        "wherry-ingress": 0,
+        "wherry-copy": 2,
+        "wherry-tiny": 2,
+    }
+
+
+@pytest.mark.parametrize(
+    ("given", "image"), [("", "localhost/wherry/ingress:"), ("r/i:1", "r/i:1")]
+)
+def test_the_image_of_ingress_can_be_replaced(given: str, image: str) -> None:
+    (ingress,) = addons.find(["ingress"], {"ingress": given})
+    assert f'image: "{image}' in addons.manifest(ingress)
+
+
+def test_only_an_enabled_add_on_with_a_master_py_gets_a_process(tmp_path: Path) -> None:
+    off = Machine(HOST, tmp_path, dict(PORTS), frozenset({"master"}), masters=(HOST,))
+    assert plan(replace(off, addons=addons.find(["ingress", "plain"]))) == plan(off)
+    on = replace(off, addons=addons.find(["plain", "tiny"]))
+    *others, tiny = plan(on)
+    assert (others, tiny.name, tiny.dispensable) == (plan(off), "addon-tiny", True)
+    assert plan(replace(on, ports=ports_from(7000)))[-1].health_port == 7000 + len(PORTS)
+    with pytest.raises(ConfigError, match=r"addon-tiny\.crt is missing; run 'wherry init'"):
+        addons.check_certificates(on)
+    initialise(Cluster(tmp_path, (HOST,), ()), now_s=1.8e9)
+    addons.check_certificates(on)
