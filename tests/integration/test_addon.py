@@ -12,7 +12,6 @@ import pytest
 from support.clusters.hollow import hollow_cluster, until
 from wherry.api.kinds import CONFIG_MAP, LEASE
 from wherry.machine.addons import write_manifests
-from wherry.machine.last_start import read_last_start
 from wherry.pki.certificates import identity
 
 pytestmark = pytest.mark.integration
@@ -57,7 +56,6 @@ def test_an_add_on_is_supervised_and_has_only_its_own_rights(cluster):
     assert str(certificate) in Path(f"/proc/{first}/cmdline").read_text().split("\0")
     assert identity(certificate.read_bytes())[0] == "system:addon:expiry"
     assert (may_list("configmaps"), may_list("secrets")) == (True, False)
-    assert read_last_start(cluster.directory).flags["enable"] == ["expiry"]
 
     os.kill(first, signal.SIGTERM)
     until(lambda: not Path(f"/proc/{first}").exists(), "the end of the process")

@@ -10,7 +10,11 @@ from wherry.api.errors import ConfigError
 from wherry.cli.up import command
 from wherry.controllers.manifests.file import parse
 from wherry.machine import addons
+from wherry.machine.backup.contents import Contents
+from wherry.machine.backup.files import Collection
+from wherry.machine.backup.restore_plan import restored
 from wherry.machine.init import Cluster, initialise
+from wherry.machine.last_start import known_start, write_last_start
 from wherry.machine.layout import Host
 from wherry.machine.plan import PORTS, Machine, plan, ports_from
 
@@ -104,3 +108,23 @@ def test_only_an_enabled_add_on_with_a_master_py_gets_a_process(tmp_path: Path) 
         addons.check_certificates(on)
     initialise(Cluster(tmp_path, (HOST,), ()), now_s=1.8e9)
     addons.check_certificates(on)
+
+
+def test_a_backup_and_its_restore_keep_the_names(tmp_path: Path) -> None:
+    with command.make_context("up", ["--data-dir", str(tmp_path), "--enable=tiny,plain"]):
+        write_last_start(tmp_path, HOST, ready=True)
+    saved = Contents(
+        release="",
+        saved_at=0,
+        name=HOST.name,
+        address=HOST.address,
+        directory=str(tmp_path),
+        flags=Collection(tmp_path, known_start(tmp_path)).flags,
+        all_flags=True,
+        named={},
+        referring=(),
+    )
+    files = restored(saved, {}, HOST, tmp_path, in_place=True).files
+    (tmp_path / "machine.yaml").write_bytes(files["machine.yaml"])
+    again = command.make_context("up", ["--data-dir", str(tmp_path)])
+    assert again.params["enable"] == ("plain", "tiny")
