@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from wherry.api.selectors import format_selector
 from wherry.api.times import parse_time
 
 Obj = dict[str, Any]
@@ -133,19 +134,7 @@ def labels_text(labels: Mapping[str, str] | None) -> str:
 
 def selector_text(selector: Obj | None) -> str:
     """Return a label selector as kubectl's -l would take it."""
-    if selector is None:
-        return NONE
-    parts = [(key, f"{key}={value}") for key, value in (selector.get("matchLabels") or {}).items()]
-    for requirement in selector.get("matchExpressions") or ():
-        key, operator = requirement.get("key", ""), requirement.get("operator")
-        values = ",".join(sorted(requirement.get("values") or ()))
-        texts = {
-            "In": f"{key} in ({values})",
-            "NotIn": f"{key} notin ({values})",
-            "DoesNotExist": f"!{key}",
-        }
-        parts.append((key, texts.get(str(operator), key)))
-    return ",".join(text for _, text in sorted(parts)) or NONE
+    return format_selector(selector or {}) or NONE
 
 
 def shortened(parts: list[str], most: int = 3) -> str:

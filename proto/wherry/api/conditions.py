@@ -3,7 +3,7 @@
 Pure.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -15,11 +15,6 @@ from wherry.api.times import format_time
 def find(conditions: Sequence[Condition], type_: str) -> Condition | None:
     """Return the condition of that type."""
     return next((c for c in conditions if c.type == type_), None)
-
-
-def find_json(conditions: Iterable[Mapping[str, Any]], type_: str) -> Mapping[str, Any]:
-    """Return the condition of that type from decoded JSON; an empty mapping if there is none."""
-    return next((c for c in conditions if c.get("type") == type_), {})
 
 
 def transition_time(old: Condition | Mapping[str, Any] | None, status: str, now: float) -> str:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from wherry.api.conditions import find_json, transition_time
+from wherry.api.conditions import transition_time
 from wherry.api.objects import Condition
 
 THEN, NOW = "1970-01-01T00:00:01Z", "1970-01-01T00:01:00Z"
@@ -23,8 +23,3 @@ THEN, NOW = "1970-01-01T00:00:01Z", "1970-01-01T00:01:00Z"
 )
 def test_the_date_is_kept_while_the_status_is_the_same(old, date):
     assert transition_time(old, "True", 60) == date
-
-
-def test_a_condition_is_found_by_its_type():
-    conditions = [{"type": "Ready", "status": "True"}]
-    assert (find_json(conditions, "Ready"), find_json(conditions, "Other")) == (conditions[0], {})

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from wherry.api.conditions import transition_time
 from wherry.api.objects import EndpointSlice, Service
-from wherry.api.times import format_time
 from wherry.apiserver.tunnel.proxy.target import of_slices
 
 Object = dict[str, Any]
@@ -51,11 +51,10 @@ def with_condition(api_service: Object, found: Availability, now: float) -> Obje
     conditions = list(api_service.get("status", {}).get("conditions", ()))
     types = [each.get("type") for each in conditions]
     old = conditions.pop(types.index("Available")) if "Available" in types else {}
-    since = old.get("lastTransitionTime") if old.get("status") == str(found.available) else None
     new = {
         "type": "Available",
         "status": str(found.available),
-        "lastTransitionTime": since or format_time(now),
+        "lastTransitionTime": transition_time(old, str(found.available), now),
         "reason": found.reason,
         "message": found.message,
     }

@@ -15,6 +15,7 @@ from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.tunnel.outbound import API_SERVER
 from wherry.client.api import Api
+from wherry.client.backoff import Backoff
 
 log = logging.getLogger(__name__)
 _NAMESPACE: Final = "kube-system"
@@ -24,16 +25,17 @@ _AGAIN_S: Final = 10.0
 
 async def keep_published(registry: Registry, own: Mapping[str, str], clock: Clock) -> None:
     """Run until cancelled; often at first, while the namespace may still be missing."""
-    api, pause_s = LocalApi(registry, API_SERVER), _FIRST_S
+    api, published = LocalApi(registry, API_SERVER), False
+    backoff = Backoff(None, first_s=_FIRST_S, most_s=_AGAIN_S)
     while True:
+        pause_s = _AGAIN_S if published else backoff.next_s()
         await asyncio.sleep(pause_s)
         try:
             await _publish(api, own, clock.now())
-            pause_s = _AGAIN_S
+            published = True
         except StatusError as error:
             level = logging.WARNING if pause_s == _AGAIN_S else logging.DEBUG
             log.log(level, "cannot write ConfigMap %s: %s", CONFIG_MAP, error)
-            pause_s = min(2 * pause_s, _AGAIN_S)
 
 
 async def _publish(api: Api, own: Mapping[str, str], now_s: float) -> None:

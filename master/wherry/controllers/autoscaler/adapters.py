@@ -10,10 +10,10 @@ import msgspec
 
 from wherry.api.errors import InvalidQuantityError, StatusError, UnavailableError
 from wherry.api.kinds import NAMESPACE, Kind
+from wherry.api.selectors import format_selector
 from wherry.control.framework import Environment
 from wherry.controllers.autoscaler.replica_calculator import thousandths
 from wherry.controllers.autoscaler.views import Metric, MetricValue, OtherMetric
-from wherry.kinds.columns import selector_text
 from wherry.kinds.metrics import CUSTOM_GROUP, EXTERNAL_GROUP
 
 Reading = Sequence[tuple[str, int]] | str
@@ -53,8 +53,7 @@ async def read(
 
 
 def _selector(metric: OtherMetric) -> str:
-    selector = metric.metric.selector or {}
-    return selector_text(selector) if any(selector.values()) else ""
+    return format_selector(metric.metric.selector or {})
 
 
 async def _fetch(

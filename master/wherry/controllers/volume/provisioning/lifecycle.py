@@ -22,6 +22,7 @@ from wherry.api.objects.storage import (
     expansion_status,
     storage_bytes,
 )
+from wherry.api.quantity import format_bytes
 from wherry.api.times import format_time
 from wherry.control.framework import (
     NOTHING,
@@ -163,8 +164,7 @@ def _capacity(claim: PersistentVolumeClaim, size_bytes: int) -> Json:
     """Return a size as the claim writes it; one that the backend has rounded, in binary units."""
     if size_bytes == claim.requested_bytes:
         return {"storage": claim.spec.resources.requests["storage"]}
-    units = (("Gi", 1 << 30), ("Mi", 1 << 20), ("", 1))
-    return {"storage": next(f"{size_bytes // n}{unit}" for unit, n in units if size_bytes % n == 0)}
+    return {"storage": format_bytes(size_bytes)}
 
 
 class Deleter:
