@@ -14,7 +14,7 @@ SIGNING_S: Final = 365 * 86_400.0
 
 @dataclass(frozen=True, slots=True)
 class ControllerManagerConfig:
-    """See the module.
+    """The settings of the controller manager.
 
     Attributes:
         identity: Unique for this incarnation of the process.

@@ -56,7 +56,7 @@ class Definition(View, frozen=True):
     status: _Status = _Status()
 
     def served(self, preferred: str = "") -> Kind | None:
-        """Return its kind, if that is served; by default as it is stored, which needs no webhook."""
+        """Return the defined kind if it is served; by default the storage version, without a webhook."""
         spec, conditions = self.spec, self.status.conditions
         versions = [each for each in spec.versions if each.served]
         established = any((c.type, c.status) == ("Established", "True") for c in conditions)
@@ -80,12 +80,12 @@ def group_kind_index(definition: Definition) -> Iterable[str]:
 
 
 def custom_kinds(caches: Caches) -> list[Kind]:
-    """Return all that are served."""
+    """Return all custom kinds that are served."""
     return [kind for each in caches[CUSTOM_RESOURCE_DEFINITION].values() if (kind := each.served())]
 
 
 def custom_kind(caches: Caches, name: str, version: str = "") -> Kind | None:
-    """Return the kind of a `group_kind`; without a version, in that of its cache."""
+    """Return the kind of a `group_kind`; without a version, in the version of its cache."""
     found: Iterable[Definition] = caches[CUSTOM_RESOURCE_DEFINITION].by_index(GROUP_KIND, name)
     return next((each.served(version) for each in found), None)
 

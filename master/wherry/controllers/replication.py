@@ -49,7 +49,7 @@ BURST_REPLICAS: Final = 500
 
 _NEW_S: Final = 2.0
 _COALESCE_S: Final = 0.01
-"""Pod changes of this long become one pass: a status write costs the store a log entry."""
+"""Pod changes within this time share one pass: a status write costs the store a log entry."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -275,7 +275,7 @@ class SecretData(View, frozen=True):
 
 
 class Secret(View, frozen=True):
-    """A Secret, without its secrets."""
+    """A Secret, without its secret data."""
 
     metadata: ObjectMeta = ObjectMeta()
     type: str = ""
@@ -394,7 +394,7 @@ class Endpoints(View, frozen=True):
 
 
 class SliceConditions(View, frozen=True):
-    """Of one endpoint in a slice."""
+    """The conditions of one endpoint in an EndpointSlice."""
 
     ready: bool | None = None
     serving: bool | None = None
@@ -402,7 +402,7 @@ class SliceConditions(View, frozen=True):
 
 
 class SliceTarget(View, frozen=True):
-    """What an endpoint stands for."""
+    """The `targetRef` of an endpoint."""
 
     kind: str = ""
     namespace: str = ""

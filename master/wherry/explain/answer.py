@@ -22,7 +22,7 @@ class Table:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Why one object is as it is.
+    """The explanation of one object's state.
 
     Attributes:
         subject: The object, such as `pod/web`.

@@ -86,7 +86,7 @@ MOST_OWNERS: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """A kind that the cluster serves, and how it may be called."""
+    """A kind that the cluster serves, with its short names."""
 
     kind: Kind
     names: frozenset[str]
@@ -120,7 +120,7 @@ def find_kind(word: str, served: Iterable[Served]) -> Kind:
 def ask(
     kind: Kind, name: str, namespace: str, reader: CachedReader, *, depth: int = MOST_OWNERS
 ) -> Answer:
-    """Explain one object, and what holds it up, `depth` owned objects deep.
+    """Explain one object, following the objects that it owns `depth` levels deep.
 
     Raises:
         NotFoundError: there is none of that name.
@@ -135,7 +135,7 @@ def ask(
 
 
 def _held(kind: Kind, meta: ObjectMeta, reader: CachedReader, depth: int) -> Answer:
-    """Say what holds an object, down to what its dependents wait for."""
+    """Explain why an object is not deleted yet, down to its dependents."""
     answer = held_by(kind, meta, reader)
     for other, below in dependents(kind, meta, reader)[:1] if depth else ():
         with suppress(NotFoundError):

@@ -32,7 +32,7 @@ _KILLED: Final = 137
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """What is wrong with a container, and what helps."""
+    """A container's problem, and the remedy."""
 
     cause: str
     helps: str = ""
@@ -42,7 +42,7 @@ class Trouble:
 def trouble(
     pod: Pod, status: ContainerStatus, events: tuple[Event, ...], *, init: bool = False
 ) -> Trouble | None:
-    """Return what is wrong with a container, None if nothing is."""
+    """Return a container's problem, None if it has none."""
     name = f"{'init ' if init else ''}container {status.name}"
     state, node = status.state, pod.spec.node_name
     if state.waiting is not None:
@@ -154,7 +154,7 @@ def _ended(end: Terminated, limit: str) -> str:
 
 
 def _after_end(pod: Pod, status: ContainerStatus, events: tuple[Event, ...]) -> str:
-    """Return what helps a container that has ended, by how it did."""
+    """Return the remedy for a container that has ended, by the way that it ended."""
     looping = status.last_state.terminated is not None and status.state.terminated is None
     end = status.state.terminated or status.last_state.terminated or Terminated()
     probe = _last(events, "Unhealthy", "Liveness probe failed")

@@ -74,7 +74,7 @@ class _Cache:
 
 
 class _Caches:
-    """`framework.Caches` over what was read."""
+    """`framework.Caches` over the objects that `wherry why` reads."""
 
     def __init__(self, controller: Controller, namespace: str, reader: CachedReader) -> None:
         self._controller = controller
@@ -96,7 +96,7 @@ class _Caches:
 
 @dataclass(frozen=True, slots=True)
 class _Pass:
-    """`framework.Environment` that reads only what was read."""
+    """A `framework.Environment` that answers from the objects that `wherry why` reads."""
 
     caches: _Caches
     now: float
@@ -129,7 +129,7 @@ class _Pass:
 
 
 def decide(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Result:
-    """Return what the kind's controller would do now."""
+    """Return the actions that the kind's controller would take now."""
     controller = CONTROLLERS[kind]()
     env = _Pass(_Caches(controller, meta.namespace, reader), reader.now, reader)
     run = controller.reconcile(meta.key, env)
@@ -144,7 +144,7 @@ def decide(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Result:
 def next_step(
     kind: Kind, meta: ObjectMeta, reader: CachedReader, waits_for: str, later: str
 ) -> str:
-    """Return who acts next about an object, and on what it waits if there is nothing to do now.
+    """Say which component acts next on an object, or which event it waits for.
 
     Args:
         kind: The kind.
@@ -167,7 +167,7 @@ def next_step(
 
 
 def _steps(actions: Sequence[Action]) -> Iterator[str]:
-    """Tell the actions that are more than bookkeeping."""
+    """Describe the actions that are more than bookkeeping."""
     for action in actions:
         match action:
             case Create():

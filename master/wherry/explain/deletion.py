@@ -30,7 +30,7 @@ _BUILT_IN: Final = {
     "kubernetes.io/vac-protection": "it goes when no volume or claim names it",
     "resource.kubernetes.io/delete-protection": "it goes when no pod uses its devices",
 }
-"""Finalizers of Kubernetes' own controllers, and what they wait for."""
+"""The finalizers of Kubernetes' own controllers, each with the event that it waits for."""
 _OWNED: Final = (
     POD,
     REPLICA_SET,
@@ -41,7 +41,7 @@ _OWNED: Final = (
     CRON_JOB,
     PERSISTENT_VOLUME_CLAIM,
 )
-"""Kinds that are looked through for what an object owns."""
+"""The kinds that are searched for an object's dependents."""
 MOST_NAMED: Final = 3
 
 
@@ -87,7 +87,7 @@ def _set_by(kind: Kind, meta: ObjectMeta, finalizer: str, reader: CachedReader) 
 def dependents(
     kind: Kind, owner: ObjectMeta, reader: CachedReader
 ) -> list[tuple[Kind, ObjectMeta]]:
-    """Return what an owner that is deleted in the foreground still waits for."""
+    """Return the dependents that an owner in foreground deletion still waits for."""
     if _FOREGROUND not in owner.finalizers or not kind.namespaced:
         return []
     return [

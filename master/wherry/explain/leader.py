@@ -13,7 +13,7 @@ CONTROLLERS: Final = "kube-controller-manager"
 
 
 def absent(name: str, reader: CachedReader) -> str:
-    """Return a sentence if no process leads, and "" if one does or nobody may know."""
+    """Return a sentence if the component has no leader; "" if it has one, or if that is unknown."""
     try:
         lease = reader.one(LEASE, Lease, name, "kube-system")
     except ForbiddenError:

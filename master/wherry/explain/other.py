@@ -36,7 +36,7 @@ _GOOD_WHEN_FALSE: Final = (
 
 
 def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
-    """Say what conditions, events and finalizers tell of an object."""
+    """Explain an object of any kind from its conditions, Events and finalizers."""
     meta = obj.metadata
     subject = f"{kind.kind.lower()}/{meta.name}"
     if meta.deleting:
@@ -110,7 +110,7 @@ def explain_node(node: Node, reader: CachedReader) -> Answer:
 
 
 def explain_namespace(namespace: Namespace, reader: CachedReader) -> Answer:
-    """Say what holds a namespace that is being deleted."""
+    """Explain why a terminating namespace is not deleted yet."""
     meta = namespace.metadata
     subject, conditions = f"namespace/{meta.name}", namespace.status.conditions
     details = condition_table(conditions)
@@ -157,7 +157,7 @@ def explain_budget(budget: DisruptionBudget, reader: CachedReader) -> Answer:
 
 
 def explain_quota(quota: ResourceQuota, _sight: CachedReader) -> Answer:
-    """Say what a ResourceQuota has left."""
+    """Say how much of a ResourceQuota is left."""
     hard: Mapping[str, str] = quota.status.get("hard") or quota.spec.get("hard") or {}
     used: Mapping[str, str] = quota.status.get("used") or {}
     rows = [(name, used.get(name, "0"), most) for name, most in sorted(hard.items())]

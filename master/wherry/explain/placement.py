@@ -93,7 +93,7 @@ def _read(pod: Pod, reader: CachedReader) -> tuple[PodInfo, Cache]:
 
 
 def _as_told(pod: Pod, error: ForbiddenError) -> Answer:
-    """Repeat what the scheduler said, for who may not see nodes and pods."""
+    """Repeat the scheduler's message, for a user who may not list nodes and pods."""
     return Answer(
         f"pod/{pod.metadata.name}",
         f"has no node yet. {_said(pod) or 'The scheduler has not said why'}",
@@ -102,7 +102,7 @@ def _as_told(pod: Pod, error: ForbiddenError) -> Answer:
 
 
 def _said(pod: Pod) -> str:
-    """Return what the scheduler wrote into the pod when it found no node."""
+    """Return the message that the scheduler wrote into the pod when it found no node."""
     found = (c for c in pod.status.conditions if c.type == "PodScheduled" and c.status == "False")
     return next((condition.message for condition in found), "")
 
@@ -161,7 +161,7 @@ def _provisioning(info: PodInfo, cache: Cache) -> str:
 def _obstacles(
     verdicts: Sequence[Verdict], info: PodInfo, cache: Cache
 ) -> Mapping[str, Sequence[Obstacle]]:
-    """Return what is in the way on each node that does not fit."""
+    """Return the obstacles on each node that does not fit."""
     found = {}
     for verdict in verdicts:
         node = cache.node(verdict.node)
@@ -198,7 +198,7 @@ def _distance(each: Sequence[Obstacle]) -> tuple[int, float]:
 
 
 def _counted(what: str, on: Mapping[str, Obstacle], total: int) -> str:
-    """Tell one reason: `insufficient cpu on all (n3: requests 64, 31.8 of 32 free)`."""
+    """Format one reason: `insufficient cpu on all (n3: requests 64, 31.8 of 32 free)`."""
     node, nearest = next(iter(on.items()))
     where = f" on {len(on)}"
     if len(on) == total:
@@ -217,7 +217,7 @@ def _help(
     pod: Pod,
     reader: CachedReader,
 ) -> str:
-    """Tell the smallest change, and where or how to make it."""
+    """Describe the smallest change that helps, and where or how to make it."""
     if not proposals:
         reasons = [obstacle.what for each in found.values() for obstacle in each]
         return next((text for word, text in _CLAIMS if any(word in r for r in reasons)), "")
@@ -246,7 +246,7 @@ _CLAIMS: Final = (
     (NO_DEVICES, "compare its claims with the free devices (kubectl get resourceslices -o yaml)"),
     (volume_restrictions.IN_USE, "delete the pod that has the claim (kubectl describe pvc)"),
 )
-"""What helps against a reason that holds these words."""
+"""The remedy for a reason that contains these words."""
 
 
 def maker(pod: Pod, reader: CachedReader) -> str:

@@ -18,7 +18,7 @@ MOST_EVENTS: Final = 10
 
 
 def explain_pod(pod: Pod, reader: CachedReader) -> Answer:
-    """Say why a pod is as it is."""
+    """Explain a pod's state."""
     events = tuple(reader.events(pod.metadata))
     if pod.metadata.deleting:
         answer = _deleting(pod, reader)
@@ -121,7 +121,7 @@ def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answe
 
 
 def _first_trouble(pod: Pod, events: tuple[Event, ...]) -> Trouble | None:
-    """Return what holds the pod up: init containers run one by one, before the others."""
+    """Return the pod's first problem: init containers run one by one, before the others."""
     status = pod.status
     for each in status.init_container_statuses:
         found = trouble(pod, each, events, init=True)

@@ -25,7 +25,7 @@ class Responsible:
 
 
 def responsible(name: str, reader: CachedReader) -> Responsible | None:
-    """Return who schedules pods with this `spec.schedulerName`, None if nobody says so."""
+    """Return the scheduler of this `spec.schedulerName`, None if no Lease publishes it."""
     for lease in _leases(reader):
         for profile in _told(lease):
             if profile.name == name:

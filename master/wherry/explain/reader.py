@@ -31,7 +31,7 @@ class Reader(Protocol):
 
 
 class CachedReader:
-    """See the module. `thorough` asks for all details, also of what is as it should be."""
+    """Decodes and caches a `Reader`'s answers. `thorough` asks for details of healthy objects, too."""
 
     def __init__(self, reader: Reader, *, thorough: bool = False) -> None:
         self._reader = reader

@@ -67,7 +67,7 @@ _NODE_PORT: Final = (
 
 
 def _waits_for_address(service: Service) -> str:
-    """Return what a Service of type LoadBalancer waits for, "" if it has all."""
+    """Say why a LoadBalancer Service waits for its address; return "" if it does not wait."""
     if service.spec.type != "LoadBalancer" or service.status.load_balancer.ingress:
         return ""
     if refusal := condition_of(service):

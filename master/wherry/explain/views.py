@@ -34,7 +34,7 @@ class Terminated(View, frozen=True):
 
 
 class ContainerState(View, frozen=True):
-    """One of the three."""
+    """A container's state: waiting, running or terminated."""
 
     waiting: Waiting | None = None
     running: Running | None = None
@@ -98,12 +98,12 @@ class Event(View, frozen=True):
 
     @property
     def date(self) -> str:
-        """Return when it was seen last."""
+        """Return when the Event was last seen."""
         return self.last_timestamp or self.event_time or self.metadata.creation_timestamp or ""
 
 
 class AnyObject(View, frozen=True):
-    """An object of any kind. Its status is what its authors made it, mostly as Kubernetes' own."""
+    """An object of any kind; its status has any shape, mostly that of Kubernetes' own kinds."""
 
     metadata: ObjectMeta = ObjectMeta()
     status: Any = None
@@ -133,12 +133,12 @@ class ManagedFields(View, frozen=True):
 
 
 class ManagedMeta(View, frozen=True):
-    """`.metadata`, as far as it says who wrote what."""
+    """`.metadata`, with only the managed fields."""
 
     managed_fields: list[ManagedFields] = []
 
 
 class Managed(View, frozen=True):
-    """Any object, only who wrote its fields."""
+    """An object of any kind, with only its managed fields."""
 
     metadata: ManagedMeta = ManagedMeta()

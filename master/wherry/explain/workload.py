@@ -118,14 +118,14 @@ def _refusal(
     cause: str,
     refusal: str,
 ) -> Answer:
-    """Answer for a controller that the API server refuses pods."""
+    """Explain a controller whose pods the API server refuses to create."""
     answer = _answer(kind, meta, reader, pods, cause, _allow(refusal, meta.namespace))
     tries = f"the {kind.kind} controller tries again by itself, less and less often"
     return replace(answer, next=leader.absent(leader.CONTROLLERS, reader) or tries)
 
 
 def _allow(refusal: str, namespace: str) -> str:
-    """Return what helps against a refusal of the API server."""
+    """Return the remedy for a refusal of the API server."""
     quota = re.search(r"exceeded quota: ([^,]+)", refusal)
     if quota:
         return (
@@ -136,7 +136,7 @@ def _allow(refusal: str, namespace: str) -> str:
 
 
 def explain_deployment(d: Deployment, reader: CachedReader) -> Answer:
-    """Say how far a rollout is, and what holds it up."""
+    """Say how far a rollout is, and why it does not proceed."""
     meta, status, wanted = d.metadata, d.status, d.replicas
     namespace = meta.namespace
     sets = [

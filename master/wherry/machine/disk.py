@@ -28,7 +28,7 @@ def is_accident(message: str) -> bool:
 
 
 def why_unwritable(directory: Path) -> str | None:
-    """Return why nothing can be written into a directory, None if it can; leaves no file."""
+    """Return why a directory cannot be written, None if it can; the test leaves no file."""
     try:
         with tempfile.TemporaryFile(dir=directory) as probe:
             probe.write(bytes(_PROBE_BYTES))

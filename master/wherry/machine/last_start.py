@@ -41,7 +41,7 @@ def write_last_start(directory: Path, host: Host, *, ready: bool) -> None:
 
 
 def read_last_start(directory: Path) -> LastStart | None:
-    """Return the record; None if there is no readable one, as after an earlier release."""
+    """Read `last-start.json`; None if it is missing or damaged, as after an earlier release."""
     try:
         return msgspec.json.decode((directory / LAST_START).read_bytes(), type=LastStart)
     except (OSError, msgspec.MsgspecError):

@@ -32,7 +32,7 @@ _LOOK_S: Final = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """The process that holds a data directory; `pid` is 0 where DIR/lock does not tell.
+    """The process that holds a data directory; `pid` is 0 if DIR/lock does not name it.
 
     Attributes:
         command: As `wherry up`.
@@ -66,7 +66,7 @@ class Lock:
         self._file: int | None = None
 
     def describe(self, own: Holder) -> None:
-        """Write DIR/lock, unless it says this already or the disk takes no write."""
+        """Write DIR/lock, unless it has this content already or the disk refuses the write."""
         data = json.dumps(asdict(own)).encode() + b"\n"
         with suppress(OSError):
             if self._file is None:
@@ -77,7 +77,7 @@ class Lock:
                 os.ftruncate(self._file, len(data))
 
     def close(self) -> None:
-        """Release it; children that inherited it keep others out until they end."""
+        """Release the lock; children that inherited it hold it until they end."""
         if self._file is not None:
             os.close(self._file)
         os.close(self.descriptor)
@@ -127,7 +127,7 @@ def holder(directory: Path) -> Holder | None:
 
 
 def in_use(directory: Path, other: Holder) -> str:
-    """Return the refusal of a command that needs a directory which `other` has."""
+    """Return the error message of a command that needs a directory which `other` holds."""
     find = "" if other.pid else f" ('fuser -v {directory} {directory}/store.sock' lists it)"
     return f"{directory} is in use by {other}{find}: stop that first, or choose another --data-dir"
 

@@ -39,7 +39,7 @@ class JoinedMachine:
 
 
 def format_machine(machine: JoinedMachine) -> bytes:
-    """Write the file."""
+    """Return the content of `machine.yaml`."""
     values: dict[str, Any] = {
         "role": list(machine.roles),
         "runtime": "cri",
@@ -57,7 +57,7 @@ def with_flag(data: bytes, flag: str, value: str) -> bytes:
 
 
 def parse_machine(data: bytes) -> JoinedMachine | None:
-    """Read the file; None where it is not there (b"") or is not ours."""
+    """Parse `machine.yaml`; return None if it is empty or was not written by Wherry."""
     try:
         values = _values(data)
     except ValueError as error:
@@ -81,7 +81,7 @@ def _values(data: bytes) -> dict[str, Any]:
 
 
 def doors(addresses: Sequence[str], port: int, *, first: str) -> tuple[str, ...]:
-    """Return the gRPC doors of the masters at `addresses`, that at `first` leading.
+    """Return the gRPC endpoints of the masters at `addresses`, beginning with `first`.
 
     Where no addresses are published (a master on loopback) `first` is all there is.
     """

@@ -47,7 +47,7 @@ def check(machine: Machine) -> None:
 
 
 def check_master_files(machine: Machine) -> None:
-    """Refuse to make anew what a master shares with others: it would begin a cluster of its own.
+    """Refuse to create the files that masters share: new ones would begin another cluster.
 
     Raises:
         ConfigError: names the file and where to get it.

@@ -36,7 +36,7 @@ def _without_figures(sentence: str) -> str:
 
 
 class Problems:
-    """See the module.
+    """Prints the problems that this machine's processes report, and when each has ended.
 
     Args:
         health_ports: Of the processes, by name.
@@ -58,7 +58,7 @@ class Problems:
             await asyncio.sleep(LOOK_S)
 
     async def look(self) -> None:
-        """Print what has changed; a process that does not answer keeps the problems that it had."""
+        """Print new and ended problems; a process that does not answer keeps its problems."""
         answers = await asyncio.gather(*map(health.problems, self._health_ports.values()))
         for process, found in zip(self._health_ports, answers, strict=True):
             if found is not None:

@@ -53,7 +53,7 @@ class Wish(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PodTerms:
-    """What one pod asks of the pods around it.
+    """A pod's compiled terms of inter-pod affinity and anti-affinity.
 
     Attributes:
         near: Required affinity: all must hold.
@@ -93,7 +93,7 @@ def terms_of(affinity: Affinity | None, namespace: str) -> PodTerms:
 
 
 def _compiled(term: PodAffinityTerm, namespace: str) -> AffinityTerm:
-    """Compile one term; without any namespace it is about the pod's own."""
+    """Compile one term; a term without namespaces applies to the pod's own namespace."""
     own = not term.namespaces and term.namespace_selector is None
     return AffinityTerm(
         term.topology_key,

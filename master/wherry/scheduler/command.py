@@ -25,7 +25,7 @@ _GIVEN: Final = "wherry.scheduler.config.configuration"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What the command line says."""
+    """The flags of `wherry scheduler`."""
 
     client: ClientFlags
     election: ElectionFlags

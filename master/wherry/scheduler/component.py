@@ -40,7 +40,7 @@ T = TypeVar("T", bound=HasMetadata)
 
 @dataclass(frozen=True, slots=True)
 class SchedulerConfig:
-    """What the flags say.
+    """The scheduler's settings, from its flags.
 
     Attributes:
         identity: Unique for this incarnation of the process.
@@ -68,7 +68,7 @@ class SchedulerConfig:
 
 
 class Scheduler:
-    """See the module.
+    """Watches the cluster, stands for election, and runs the scheduling loop while it leads.
 
     Args:
         config: What the flags say.
@@ -120,7 +120,7 @@ class Scheduler:
         return informer
 
     def not_ready(self) -> str | None:
-        """Say what is missing before this process can act, None if nothing (readiness check)."""
+        """Return why this process is not ready, None if it is ready."""
         synced = all(informer.synced.is_set() for informer, _ in self._informers)
         return None if synced else "caches are not synced"
 
@@ -177,7 +177,7 @@ class Scheduler:
             await asyncio.sleep(_CATCH_UP_S)
 
     async def _lead(self, events: Mapping[str, EventRecorder]) -> None:
-        """Start from what the API server has: what a former term assumed may not have happened."""
+        """Run a new loop from the informers' state: earlier assumed bindings may not have happened."""
         config = self._config
         await self._catch_up()
         self._loop = loop = SchedulingLoop(

@@ -214,7 +214,7 @@ def _unschedulable(
 
 
 def prepare(pod: PodInfo, cluster: Cluster, profile: Profile) -> list[NodeFilter] | Rejection:
-    """Prepare the filters of the plugins that have something to say."""
+    """Return the filters of the plugins that apply to this pod."""
     filters = []
     for plugin in profile.filters:
         prepared = plugin.pre_filter(pod, cluster)

@@ -24,7 +24,7 @@ _MOST_CLASSES: Final = 100
 
 
 class EquivalenceClass:
-    """What local plugins say about a class of pods.
+    """The cached results of the local plugins for a class of equivalent pods.
 
     Attributes:
         judged: The nodes that have not changed since the plugins saw them.
@@ -48,7 +48,7 @@ class EquivalenceClass:
         self._revision = cluster.revision
 
     def renew(self, nodes: NodeSet, sums: Partition[int]) -> None:
-        """Take over new results for `nodes`; the pods do not fit on those without a sum."""
+        """Store new results for `nodes`; a node without a sum does not fit the pods."""
         others = ~nodes
         self.judged |= nodes
         self.fitting &= others
@@ -75,7 +75,7 @@ class EquivalenceCache:
 
 
 def _demands(pod: PodInfo) -> bytes:
-    """Return all that local plugins read of a pod."""
+    """Return the fields of a pod that the local plugins read."""
     spec = pod.pod.spec
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None
     return msgspec.json.encode(

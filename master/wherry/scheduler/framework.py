@@ -44,7 +44,7 @@ class ClusterEvent(Flag):
 
 
 NOWHERE_ELSE: Final = ClusterEvent(0)
-"""`wakes` of plugins that judge a node by itself."""
+"""The `wakes` of a plugin whose verdict on a node depends on that node alone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +94,7 @@ class Cluster(Protocol):
         ...
 
     def changed_since(self, revision: int) -> NodeSet:
-        """Return the nodes that have changed since."""
+        """Return the nodes that have changed since `revision`."""
         ...
 
     @property
@@ -238,11 +238,11 @@ class ReservePlugin(Protocol):
     """Reserves resources for a pod from the decision until the binding."""
 
     def reserve(self, pod: PodInfo, node: Node, cluster: Cluster) -> Writes | None:
-        """Assume what the pod gets on a node that fits; return what makes it true."""
+        """Assume the pod's volumes or devices on a node; return the writes that reserve them."""
         ...
 
     def unreserve(self, pod: PodInfo, cluster: Cluster) -> Writes | None:
-        """Return what gives back the reservations of a pod that now fits nowhere."""
+        """Return the writes that release the reservations of a pod that now fits nowhere."""
         ...
 
 
@@ -271,7 +271,7 @@ PREEMPTION: Final = DefaultPreemption()
 
 @dataclass(frozen=True)
 class Profile:
-    """How the pods are scheduled that name it in `spec.schedulerName`.
+    """The plugins and weights for the pods that name this profile in `spec.schedulerName`.
 
     Attributes:
         filters: Filter plugins, in order.

@@ -25,7 +25,7 @@ def takers(
     profile_of: Callable[[PodInfo], Profile],
     nominated: Collection[str] = (),
 ) -> tuple[list[PodInfo], list[PodInfo], dict[str, ClusterEvent]]:
-    """Return the pods that fit a changed node, those that may evict there, and others' events.
+    """Return the pods that fit a changed node, those that may preempt there, and others' events.
 
     The node may now reject a pod for a new reason, such as its affinity where it lacked room.
     The pod then waits for that plugin's events too; the last result has them by uid.
@@ -76,7 +76,7 @@ def claimants(waiting: Iterable[Queued], kind: Kind, old: Any, new: Any) -> list
 
 
 def related(pod: PodInfo, other: PodInfo, cluster: Cluster, profile: Profile) -> bool:
-    """Tell whether a rule of one pod is about the other, so that its coming or going may help."""
+    """Tell whether a scheduling rule of `pod` concerns `other`, whose change may then help."""
     if not set(pod.claims).isdisjoint(other.claims):
         return True
     mine = (*pod.terms.near, *pod.terms.apart)

@@ -41,7 +41,7 @@ log = logging.getLogger(__name__)
 MOST_CALLS: Final = 128
 """Bindings and reports under way at once."""
 _TURN: Final = 32
-"""Decisions until the watches and bindings get their turn; these bindings share a call."""
+"""Decisions in a row before the loop yields to watches and bindings; these share one call."""
 
 _ATTEMPTS: Final = Counter("scheduler_schedule_attempts", "Attempts to schedule a pod", ["result"])
 _PREEMPTIONS: Final = Counter("scheduler_preemption_attempts", "Attempts to make room for a pod")
@@ -49,7 +49,7 @@ _PENDING: Final = Gauge("scheduler_pending_pods", "Pods that wait for a node", [
 
 
 class SchedulingLoop:
-    """See the module.
+    """Takes pods from the queue, decides on them one by one, and binds them in parallel.
 
     Args:
         api: Where conditions of pending pods are written.
@@ -120,7 +120,7 @@ class SchedulingLoop:
         return self._profiles[info.pod.spec.scheduler_name]
 
     def _placed(self, old: Pod | None, new: Pod) -> None:
-        """Take over a pod that is bound, and tell those whom it concerns."""
+        """Add a bound pod to the cache, and wake the waiting pods that it concerns."""
         uid, node = new.metadata.uid, new.spec.node_name
         self.queue.remove(uid)
         self._end_nomination(uid)
@@ -192,7 +192,7 @@ class SchedulingLoop:
             self.cache.set_namespace(old.metadata.name, None)
 
     def claimable_changed(self, old: Any, new: Any, *, kind: Kind) -> None:
-        """Take over a change of a volume, a device, or a claim or class of them."""
+        """Handle a change of a volume, a device, or one of their claims or classes."""
         key = (new or old).metadata.key
         self.cache.claimable.caches[kind].set(key, new)
         self._pre_binder.changed(kind, key)
@@ -219,7 +219,7 @@ class SchedulingLoop:
         self._wake.set()
 
     def _offer_room(self) -> None:
-        """Wake the pods that nodes can take which have changed since the last decision."""
+        """Wake the waiting pods that fit a node which has changed since the last decision."""
         while self._changed_nodes:
             name = self._changed_nodes.pop()
             info, waiting = self.cache.node(name), self.queue.parked_alike
@@ -297,7 +297,7 @@ class SchedulingLoop:
                 return Pending(decision.message, room)
 
     def _schedule(self, info: PodInfo) -> Decision:
-        """Decide as if pods that wait for their victims' end ran already; do not rely on them."""
+        """Decide as if nominated pods already ran on their nodes, without relying on them."""
         profile = self._profile(info)
         ahead = self._nominations.ahead_of(info)
         without = prepare(info, self.cache, profile.relative) if ahead else ()
@@ -314,7 +314,7 @@ class SchedulingLoop:
             )
 
     def _make_room(self, info: PodInfo, no: Unschedulable) -> Preemption | str:
-        """Choose pods to evict and keep the node for the pod; or return why that does not help."""
+        """Choose victims and nominate the pod to their node; or return why preemption cannot help."""
         profile = self._profile(info)
         if profile.preemption is None:
             return ""

@@ -44,7 +44,7 @@ Likeness = tuple[Group, bytes]
 
 @dataclass(slots=True)
 class Queued:
-    """A pod and what has happened to it in the queue.
+    """A pending pod, with its attempts and its place in the queue.
 
     Attributes:
         info: The pod.
@@ -68,12 +68,12 @@ class Queued:
 
 
 def _asked(info: PodInfo) -> tuple[object, ...]:
-    """Return what a pod asks for; claims from templates differ between pods of equal specs."""
+    """Return a pod's demands; claims from templates differ between pods of equal specs."""
     return info.pod.spec, info.claims, info.pod.status.resource_claim_statuses
 
 
 class SchedulingQueue:
-    """See the module. Entries are known by the pod's uid.
+    """The pending pods by uid; each is active, backing off or parked.
 
     Args:
         first_backoff_s: How long a pod waits that was tried once in vain.
@@ -97,11 +97,11 @@ class SchedulingQueue:
         return len(self._entries)
 
     def count(self, place: Place) -> int:
-        """Return how many pods wait there."""
+        """Return how many pods wait in this part of the queue."""
         return sum(entry.place is place for entry in self._entries.values())
 
     def add(self, info: PodInfo) -> None:
-        """Queue a new pod, or take over a change of one that waits."""
+        """Queue a new pod, or update a pod that waits."""
         entry = self._entries.get(info.uid)
         if entry is None:
             self._serial += 1
@@ -117,7 +117,7 @@ class SchedulingQueue:
             self._back_off(entry)
 
     def remove(self, uid: str) -> Queued | None:
-        """Forget a pod, because it is gone or bound, and return what was known of it."""
+        """Remove a pod that is deleted or bound, and return its entry."""
         entry = self._entries.pop(uid, None)
         if entry is not None:
             self._unpark(entry)
@@ -175,12 +175,12 @@ class SchedulingQueue:
 
     @property
     def listening(self) -> Sequence[Queued]:
-        """Those of them that an event may help on any node: few, most wait for room."""
+        """The parked pods that an event may help on any node: few, since most wait for room."""
         return list(self._listening.values())
 
     @property
     def parked_alike(self) -> Sequence[Sequence[PodInfo]]:
-        """The same pods, those that are alike together, in the order of arrival."""
+        """The parked pods in groups of equivalent pods, in the order of arrival."""
         return [[entry.info for entry in alike.values()] for alike in self._alike.values()]
 
     def wake(self, uids: Iterable[str], *, offered: str = "") -> None:
@@ -229,7 +229,7 @@ class SchedulingQueue:
         return entry.tried_s + min(wait_s, self._most_backoff_s)
 
     def check_invariants(self) -> None:
-        """Check that every entry can be found where it says that it is."""
+        """Check that every entry is in the part of the queue that it names."""
         active = {(serial, uid) for _, serial, uid in self._active}
         backoff = {(serial, uid) for _, serial, uid in self._backoff}
         for uid, entry in self._entries.items():

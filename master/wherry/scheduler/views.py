@@ -11,7 +11,7 @@ from wherry.api.objects import LabelSelector, ObjectMeta, View, pod
 
 
 class PodAffinityTerm(View, frozen=True, kw_only=True):
-    """Pods, and the label of nodes that says what "together" means."""
+    """A selector of pods, and the node label that defines their topology domain."""
 
     topology_key: str = ""
     label_selector: LabelSelector | None = None

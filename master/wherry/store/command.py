@@ -44,7 +44,7 @@ _TIDY_AT_MOST: Final = 5  # of these it waits for the end of a sweep
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What the command line says, under etcd's names."""
+    """The flags of `wherry store`, under etcd's names."""
 
     name: Annotated[str, "This member; one of --initial-cluster."] = "master-1"
     data_dir: Annotated[Path, DIRECTORY, "Log and snapshots."] = Path("/var/lib/wherry/store")
@@ -207,7 +207,7 @@ async def _settle(replica: Replica) -> None:
 
 
 async def _tidy(replica: Replica) -> None:
-    """Give back what compaction freed, and what left the log: it lies between what stays.
+    """Return memory to the system that compaction and the log have freed.
 
     Only once it is swept, for nothing may follow: memory would stay until the next compaction.
     """
@@ -233,7 +233,7 @@ def _tls_files(ca: Path | None, cert: Path | None, key: Path | None) -> TlsFiles
 
 
 def _networks(tls: TlsFiles | None, clock: Clock) -> tuple[Sockets, Sockets]:
-    """Return how clients are served, and how members reach each other.
+    """Return the network for clients, and the network between members.
 
     A member's certificate must name the member, whatever address it is reached at: the link
     checks that, so the host name is not checked below it.

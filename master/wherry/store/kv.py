@@ -57,7 +57,7 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False):
 
 
 class Target(StrEnum):
-    """What a comparison looks at. An absent key has version, create and mod revision 0."""
+    """The field that a comparison reads. An absent key has version, create and mod revision 0."""
 
     VERSION = "version"
     CREATE = "create"
@@ -80,7 +80,7 @@ class Compare(msgspec.Struct, frozen=True, gc=False):
 
 
 class Put(msgspec.Struct, frozen=True, gc=False):
-    """Write a key; `lease` 0 is none. `ignore_value` and `ignore_lease` keep what an existing key has."""
+    """Write a key; `lease` 0 is none. `ignore_value` and `ignore_lease` keep the key's own."""
 
     key: bytes
     value: bytes
@@ -108,7 +108,7 @@ class Range(msgspec.Struct, frozen=True, gc=False):
 
 
 class Nested(msgspec.Struct, frozen=True):
-    """A transaction inside of one.
+    """A transaction inside another transaction.
 
     Its comparisons look at what was there before the outer one wrote anything; its writes are
     part of the same revision.
@@ -132,13 +132,13 @@ class RangeResult(msgspec.Struct, frozen=True):
 
 
 class PutResult(msgspec.Struct, frozen=True):
-    """`prev` is what the key held before."""
+    """The result of a put; `prev` is the key's previous value."""
 
     prev: KeyValue | None = None
 
 
 class DeleteResult(msgspec.Struct, frozen=True):
-    """What was deleted."""
+    """The keys that a deletion removed."""
 
     deleted: Sequence[KeyValue] = ()
 
@@ -240,7 +240,7 @@ class Store(Protocol):
         ...
 
     async def compact(self, revision: int) -> None:
-        """Forget what is older than `revision`; raises `CompactedError`, `FutureRevisionError`."""
+        """Discard revisions before `revision`; raises `CompactedError`, `FutureRevisionError`."""
         ...
 
     async def close(self) -> None:

@@ -72,6 +72,6 @@ async def pages(
 
 
 def _rest(request: Range, first: RangeResult, last: RangeResult, limit: int) -> Range:
-    """Return the request for what follows the page `last`, at the revision of the page `first`."""
+    """Return the request for the page after `last`, at the revision of the page `first`."""
     after = last.kvs[-1].key + b"\0"
     return replace(request, key=after, limit=limit, revision=request.revision or first.revision)

@@ -24,7 +24,7 @@ _ANSWER_S: Final = 10.0
 
 
 async def purge(replica: Replica) -> None:
-    """Replace all files of this member; see the module.
+    """Replace this member's log segments and snapshots, so that no compacted value is left.
 
     Raises:
         UnavailableError: there is no leader.

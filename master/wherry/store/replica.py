@@ -166,7 +166,7 @@ class Replica:
         self._members.change(change, reply)
 
     def move_leader(self, member_id: int, reply: MovedReply) -> None:
-        """Have that member lead; only the leader is asked. `reply` gets None when it does."""
+        """Transfer leadership to a member, on the leader only; `reply` gets None on success."""
         self._members.move_leader(member_id, reply)
 
     @property
@@ -175,7 +175,7 @@ class Replica:
         return self.node.ready
 
     def why_not_ready(self) -> str | None:
-        """Return what `/readyz` shows; None when ready."""
+        """Return the reason that `/readyz` shows; None when ready."""
         if self.ready:
             return None
         if self.node.leader is None and self.node.fresh:
@@ -217,7 +217,7 @@ class Replica:
         self._forwarder.ask(lambda number: messages.Propose(number, command), answered)
 
     def _refused(self, command: Command, reply: OutcomeReply) -> bool:
-        """Answer a command for which there is no space; return whether it is one."""
+        """Refuse a command for which there is no space; return whether it was refused."""
         if self.shortage.refusing:
             self.look_at_space()  # the next write after there is room succeeds
         if not (isinstance(command, Txn | Transact) and self.shortage.refuses(command)):
@@ -233,7 +233,7 @@ class Replica:
         return True
 
     def read_index(self, reply: IndexReply) -> None:
-        """Call `reply` when the state here holds everything acknowledged before this call."""
+        """Call `reply` when this replica has applied every write acknowledged before this call."""
         if self.node.is_leader:
             self.node.read_index(reply)
             return
@@ -249,7 +249,7 @@ class Replica:
         )
 
     def lease(self, lease: int, reply: LeaseReply, *, renew: bool) -> None:
-        """Look at a lease, or renew it; `reply` gets None when there is no such lease.
+        """Read or renew a lease; `reply` gets None when there is no such lease.
 
         The leader first confirms that it still leads: a renewal that a deposed leader accepted
         would have no effect.
@@ -448,7 +448,7 @@ class Replica:
         self.shortage = shortage(self.quota, space, self.shortage)
 
     def _may_snapshot(self) -> bool:
-        """A member that the cluster needs takes no snapshot that would fail, and so stop it."""
+        """Tell whether to snapshot: a member that the quorum needs avoids a failure on a full disk."""
         needed = snapshot_room_bytes(self.state.size_bytes)
         return self.free_bytes is None or self.free_bytes() > needed or self.node.spare
 

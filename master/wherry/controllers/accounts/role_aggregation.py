@@ -28,7 +28,7 @@ def _encoded(rule: dict[str, Any]) -> bytes:
 
 
 class ClusterRoleAggregationController:
-    """See the module."""
+    """Copies into an aggregated ClusterRole the rules of the ClusterRoles that it selects."""
 
     name = "clusterrole-aggregation-controller"
     indices = (Index(CLUSTER_ROLE, _AGGREGATED, _index),)

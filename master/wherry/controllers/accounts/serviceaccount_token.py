@@ -45,7 +45,7 @@ def _its_secrets(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class ServiceAccountTokenController:
-    """See the module.
+    """Fills Secrets of the type service-account-token with a token.
 
     Args:
         key: The API servers' EC P-256 key for ServiceAccount tokens, PEM.

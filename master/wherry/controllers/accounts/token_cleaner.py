@@ -36,14 +36,14 @@ def expires_s(secret: Secret) -> float | None:
 
 
 class TokenCleaner:
-    """See the module."""
+    """Deletes the Secrets of bootstrap tokens that have expired."""
 
     name = "token-cleaner-controller"
     indices: tuple[Index, ...] = ()
     sources = (Source(SECRET, own_key),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Delete the token when its time is over; `key` is its namespace and name."""
+        """Delete the token if it has expired; `key` is its Secret's namespace and name."""
         secret: Secret | None = env.caches[SECRET].get(key)
         until_s = None if secret is None else expires_s(secret)
         if secret is None or until_s is None:

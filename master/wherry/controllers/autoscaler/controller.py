@@ -75,7 +75,7 @@ _ABLE, _ACTIVE, _LIMITED = "AbleToScale", "ScalingActive", "ScalingLimited"
 
 @dataclass(frozen=True, slots=True)
 class AutoscalerConfig:
-    """What the flags `--horizontal-pod-autoscaler-...` say; times in seconds."""
+    """The flags `--horizontal-pod-autoscaler-...`; times are in seconds."""
 
     sync_period_s: float = 15.0
     downscale_stabilization_s: float = 300.0
@@ -85,13 +85,13 @@ class AutoscalerConfig:
 
 @dataclass(slots=True)
 class Memory:
-    """What the controller knows of an autoscaler's past."""
+    """An autoscaler's recent recommendations and changes of replicas."""
 
     recent: list[Recommendation] = field(default_factory=list)
     changes: list[Change] = field(default_factory=list)
 
     def begin(self, replicas: int, now: float) -> None:
-        """Begin a pass: forget what is old, and begin with the present `replicas` if nothing is left."""
+        """Begin a pass: drop old recommendations, and start from `replicas` if none is left."""
         self.recent = [r for r in self.recent if r.at >= now - _REMEMBERED_S]
         self.changes = [c for c in self.changes if c.at >= now - _REMEMBERED_S]
         if not self.recent:
@@ -100,7 +100,7 @@ class Memory:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """What a pass has read about the workload.
+    """The facts that a pass has read about the scaled workload.
 
     Attributes:
         scale: Its scale, or why that cannot be read.
@@ -177,7 +177,7 @@ def reconcile(
 
 
 def _status(current: int, desired: int | None, metrics: Sequence[Json] = ()) -> Json:
-    """Return what changes in the status: null removes; without `desired` that stays."""
+    """Return the patch of the status: null removes a field; without `desired` that field stays."""
     status: Json = {"currentReplicas": current or None, "currentMetrics": list(metrics) or None}
     return status if desired is None else status | {"desiredReplicas": desired}
 
@@ -225,7 +225,7 @@ class _Pass:
             )
 
     def result(self, status: Json) -> Result:
-        """Return what to do: the status is written if it changes."""
+        """Return the pass's actions; the status is written only if it changes."""
         old = self.hpa.status
         new = status | {"conditions": self._conditions}
         if any(old.get(name) != value for name, value in new.items()):
@@ -254,7 +254,7 @@ class _Unknown:
 def _by_metrics(
     this: _Pass, target: Target, scale: Scale, memory: Memory
 ) -> tuple[int, str, Sequence[Json]] | _Unknown:
-    """Return how many replicas there should be, why, and what the metrics are."""
+    """Return the desired number of replicas, the reason, and the current metrics."""
     selector, spec, now = scale.status.selector, this.hpa.spec, this.now
     current = scale.spec.replicas
     if wrong := _wrong_selector(selector, target.autoscalers):
@@ -313,7 +313,7 @@ def _by_metrics(
 
 
 def _wrong_selector(selector: str, autoscalers: Sequence[str]) -> tuple[str, str, str] | None:
-    """Return reason of the condition, reason of the event and message of what is wrong, if anything."""
+    """Return the condition's reason, the event's reason and the message for a bad selector."""
     if not selector:
         return "InvalidSelector", "SelectorRequired", "selector is required"
     try:
@@ -368,7 +368,7 @@ class HorizontalPodAutoscalerController:
         old: HorizontalPodAutoscaler | None,
         new: HorizontalPodAutoscaler | None,
     ) -> Iterable[str]:
-        """Remember the change of replicas that a status tells of, and wake the autoscaler."""
+        """Record the change of replicas that a status reports, and wake the autoscaler."""
         if old is not None and (new is None or new.metadata.uid != old.metadata.uid):
             self._memories.pop(old.metadata.key, None)
         if new is None:

@@ -32,12 +32,12 @@ Propose = Callable[[ResourceMetric, dict[str, Sample]], Proposal | str]
 ProposeTotal = Callable[[MetricTarget, int], Proposal | str]
 """`replica_calculator.propose_total`, likewise."""
 Answer = tuple[Proposal, str, Json]
-"""With the metric's name for messages, and its entry in `.status.currentMetrics`."""
+"""A proposal, with the metric's name for messages and its entry in `.status.currentMetrics`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """Why a metric says nothing: a reason with its message, and the longer text of a summary."""
+    """Why a metric gives no proposal: a reason with its message, and a longer summary."""
 
     reason: str
     message: str
@@ -46,7 +46,7 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """What all metrics together ask for.
+    """The combined proposal of all metrics.
 
     Attributes:
         replicas: The largest proposal; None where nothing may be done.
@@ -62,7 +62,7 @@ class Asked:
 
     @property
     def summary(self) -> str:
-        """Return what is wrong with the metrics."""
+        """Return the message about the metrics that failed."""
         count = f"{len(self.failures)} invalid out of {len(self.statuses)}"
         return f"invalid metrics ({count}), first error is: {self.failures[0].summary}"
 
@@ -77,7 +77,7 @@ def ask(
     current: int,
     namespace: str,
 ) -> Asked:
-    """Ask every metric.
+    """Compute each metric's proposal, and combine the proposals.
 
     Args:
         metrics: The autoscaler's.

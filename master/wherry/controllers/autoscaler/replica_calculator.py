@@ -109,7 +109,7 @@ def propose(
     start_up: StartUp,
     now: float,
 ) -> Proposal | str:
-    """Return what a metric asks for, or why that cannot be said.
+    """Return the replicas that a metric asks for, or why they cannot be computed.
 
     Args:
         metric: It, with its target.
@@ -158,7 +158,7 @@ def propose_total(
     existing: int,
     tolerance: Tolerance,
 ) -> Proposal | str:
-    """Return what one value for the whole workload asks for, such as the length of a queue.
+    """Return the replicas for a metric of the whole workload, such as the length of a queue.
 
     90 messages with `averageValue: 30` ask for 3 replicas; with `value: 30`, for three times the pods
     that are ready. `current` and `existing` are the replicas of the scale's spec and status.
@@ -203,7 +203,7 @@ def _sorted_out(
 
 
 def _starts(pod: Pod, sample: Sample, start_up: StartUp, now: float) -> bool:
-    """Tell whether the CPU usage of a pod is still that of its start."""
+    """Tell whether a pod's CPU usage still reflects its start-up."""
     ready = find(pod.status.conditions, "Ready")
     if ready is None or pod.status.start_time is None:
         return True
@@ -215,7 +215,7 @@ def _starts(pod: Pod, sample: Sample, start_up: StartUp, now: float) -> bool:
 
 
 class _Usage(NamedTuple):
-    """Usage divided by the target, and what a `Proposal` says of it."""
+    """The ratio of usage to target, with the values that a `Proposal` reports."""
 
     ratio: float
     average: int
@@ -230,7 +230,7 @@ class _Target:
     requests: Amounts | None = None
 
     def compare(self, used: Amounts) -> _Usage:
-        """Compare pods that do not all request nothing."""
+        """Compare the pods' usage with the target; at least one pod must have a request."""
         total = sum(used.values())
         average = total // len(used)
         if self.requests is None:
@@ -239,7 +239,7 @@ class _Target:
         return _Usage(percent / self.target, average, percent)
 
     def full(self, pod: str) -> int:
-        """Return the usage of a pod that is as busy as it should be, or as it asked to be."""
+        """Return the usage of a pod that is at its target, or at its request."""
         if self.requests is None:
             return self.target
         return self.requests[pod] * max(100, self.target) // 100
@@ -259,7 +259,7 @@ def _target_of(metric: ResourceMetric, pods: Sequence[Pod]) -> _Target | str:
 
 
 def _request(pod: Pod, metric: ResourceMetric) -> int | str:
-    """Return what a pod, or the metric's container in it, requests; or what is missing."""
+    """Return the request of a pod, or of the metric's container; or a message if it has none."""
     resource, name = metric.name, pod.metadata.name
     of_pod = pod.spec.resources.requests if pod.spec.resources is not None else {}
     if of_pod and not metric.container:

@@ -25,7 +25,7 @@ _AT_LEAST: Final = 4
 
 
 class Recommendation(NamedTuple):
-    """What the metrics asked for at a time, before any rule."""
+    """The replicas that the metrics asked for at one time, before the scaling rules."""
 
     replicas: int
     at: float

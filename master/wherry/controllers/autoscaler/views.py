@@ -19,7 +19,7 @@ class TargetRef(View, frozen=True):
 
 
 class MetricTarget(View, frozen=True):
-    """What a metric should be: percent of the request, or a quantity."""
+    """A metric's target: a percentage of the request, or a quantity."""
 
     type: str = ""
     average_utilization: int | None = None
@@ -122,7 +122,7 @@ class ScaleStatus(View, frozen=True):
 
 
 class Scale(View, frozen=True):
-    """What the `scale` subresource shows of a workload."""
+    """The `scale` subresource of a workload."""
 
     spec: ScaleSpec = ScaleSpec()
     status: ScaleStatus = ScaleStatus()

@@ -89,7 +89,7 @@ def add_condition(csr: SigningRequest, new: Condition, subresource: str) -> Patc
 
 
 class CSRApprovingController:
-    """See the module."""
+    """Approves or denies the nodes' requests for certificates."""
 
     name = "certificatesigningrequest-approving-controller"
     indices: tuple[Index, ...] = ()

@@ -34,14 +34,14 @@ def until(csr: SigningRequest) -> float:
 
 
 class CSRCleanerController:
-    """See the module."""
+    """Deletes old CertificateSigningRequests."""
 
     name = "certificatesigningrequest-cleaner-controller"
     indices: tuple[Index, ...] = ()
     sources = (Source(CERTIFICATE_SIGNING_REQUEST, own_key),)
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Delete the request when its time is over; `key` is its name."""
+        """Delete the request if it is old enough; `key` is its name."""
         csr: SigningRequest | None = env.caches[CERTIFICATE_SIGNING_REQUEST].get(key)
         if csr is None:
             return NOTHING

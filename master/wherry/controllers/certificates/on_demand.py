@@ -31,7 +31,7 @@ CSR_SOURCES = (
     Source(SERVICE, nobody),
     Source(ENDPOINTS, nobody),
 )
-"""What all of them look at."""
+"""The kinds that the controllers of certificate requests watch."""
 
 
 class OnDemand:
@@ -52,7 +52,7 @@ class OnDemand:
         self._made: Controller | None = None
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """See the controller itself."""
+        """Build the controller at the first call, and pass the call on to it."""
         if self._made is None:
             self._made = self._make(importlib.import_module(self._module))
         return await self._made.reconcile(key, env)

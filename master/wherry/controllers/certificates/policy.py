@@ -112,7 +112,7 @@ def judge(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()
 
 
 def why_not(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str]) -> str:
-    """Say why a request cannot be signed by its signer, whoever asks and approves; "" if it can."""
+    """Return why a request's signer cannot sign it, regardless of approval; "" if it can."""
     try:
         request = parse_request(csr.spec.request)
     except ValueError as error:
@@ -131,7 +131,7 @@ def why_not(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str]) -
 
 
 def order(csr: SigningRequest, reserved: frozenset[str], own: Sequence[str] = ()) -> Order | str:
-    """Return what to issue for an approved request, or why nothing can be."""
+    """Return the certificate to issue for an approved request, or the reason for a refusal."""
     why = why_not(csr, reserved, own)
     if why:
         return why

@@ -45,7 +45,7 @@ _SIGNERS: Final = (SIGNER, API_CLIENT)
 
 
 class CSRSigningController:
-    """See the module.
+    """Issues the certificates of approved CertificateSigningRequests.
 
     Args:
         ca: The cluster's authority.

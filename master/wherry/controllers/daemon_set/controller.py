@@ -69,7 +69,7 @@ BURST: Final = 250
 FIRST_WAIT_S: Final = 1.0
 LONGEST_WAIT_S: Final = 900.0
 _COALESCE_S: Final = 0.1
-"""Changes of this long become one pass: with 1000 nodes a pass takes 20 ms."""
+"""Changes within this time share one pass: with 1000 nodes a pass takes 20 ms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,14 +176,14 @@ def reconcile(
 
 
 def hash_of(revision: ControllerRevision) -> str:
-    """Return what pods of a revision carry as `controller-revision-hash`."""
+    """Return a revision's value of the pod label `controller-revision-hash`."""
     return revision.metadata.labels.get(POD_REVISION, revision.metadata.name)
 
 
 def _look(
     ds: DaemonSet, pods: Sequence[Pod], nodes: Iterable[Node], history: History, now: float
 ) -> tuple[_Cluster, float | None]:
-    """Return what is there, and when the next pod will have been ready for long enough."""
+    """Return the DaemonSet's pods by node, and when the next pod becomes available."""
     by_node: defaultdict[str, list[Pod]] = defaultdict(list)
     for pod in sorted(pods, key=_by_age):
         if not (pod.finished and pod.metadata.deleting):  # a finalizer may keep it for long
@@ -273,7 +273,7 @@ def _surplus_on_node(cluster: _Cluster, running: Sequence[Pod]) -> Sequence[Pod]
 
 
 def _roll(cluster: _Cluster, plan: _Plan) -> None:
-    """Take one step from old pods to new ones.
+    """Take one step of a rolling update.
 
     Only nodes that should have a pod count and are touched. A silent node is none of them:
     it does not use up `maxUnavailable`, and its pod is replaced when it is back.

@@ -90,7 +90,7 @@ class Fit:
 
 
 def fitting(template: Mapping[str, Any]) -> Callable[[Node], Fit]:
-    """Read a pod template, and return what tells of a node whether its daemon belongs there.
+    """Compile a pod template into a function that tells whether its daemon fits a node.
 
     A taint that the pods do not tolerate keeps new ones away; only one of effect NoExecute
     takes those away that run already.

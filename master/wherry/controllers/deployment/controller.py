@@ -68,7 +68,7 @@ _FIRST_PODS_S: Final = 0.05
 
 @dataclass(slots=True)
 class _Pass:
-    """One pass: the ReplicaSets as they should be, and what else is to be done."""
+    """One pass: the desired ReplicaSets, and the other actions."""
 
     d: Deployment
     new: ReplicaSet | None
@@ -98,7 +98,7 @@ class _Pass:
         return rs if size == rs.replicas and fresh else _with(rs, size, annotations)
 
     def patches(self, before: Sequence[ReplicaSet]) -> list[Action]:
-        """Return one patch for each ReplicaSet that is not as it was."""
+        """Return one patch for each ReplicaSet that the pass has changed."""
         was = {rs.metadata.uid: rs for rs in before}
         pairs = ((was[rs.metadata.uid], rs) for rs in reversed(self.sets))
         return [_patch(self.d, old, new) for old, new in pairs if old is not new]
@@ -113,7 +113,7 @@ def _with(rs: ReplicaSet, size: int, annotations: dict[str, str]) -> ReplicaSet:
 
 
 def _patch(d: Deployment, old: ReplicaSet, new: ReplicaSet) -> Patch:
-    """Change a ReplicaSet, only at the revision that was decided on, and tell of a new size."""
+    """Patch a ReplicaSet at the revision that was read, with an Event if its size changes."""
     meta = old.metadata
     body = {
         "metadata": {"annotations": new.metadata.annotations},

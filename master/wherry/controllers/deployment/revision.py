@@ -77,7 +77,7 @@ def annotations_for(d: Deployment, rs: ReplicaSet | None, revision: int) -> dict
 
 
 def replica_annotations(d: Deployment, max_surge: int) -> dict[str, str]:
-    """Return what proportional scaling needs to know later: the size that was aimed at."""
+    """Return the annotations that record the desired size, for later proportional scaling."""
     return {DESIRED_REPLICAS: str(d.replicas), MAX_REPLICAS: str(d.replicas + max_surge)}
 
 

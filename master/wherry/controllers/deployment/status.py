@@ -30,7 +30,7 @@ TIMED_OUT = "ProgressDeadlineExceeded"
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """What the ReplicaSets report, summed up."""
+    """The sums of the ReplicaSets' status counters."""
 
     replicas: int
     updated: int
@@ -66,7 +66,7 @@ class Observed:
         return self.updated == self.replicas == self.available == d.replicas
 
     def moved(self, since: DeploymentStatus) -> bool:
-        """Tell whether anything got better since that status."""
+        """Tell whether the rollout has progressed since the status `since`."""
         return (
             self.updated > since.updated_replicas
             or self.replicas - self.updated < since.replicas - since.updated_replicas
@@ -171,7 +171,7 @@ def _touched(conditions: list[Condition], new: Condition) -> list[Condition]:
 
 
 def _paused(conditions: list[Condition], d: Deployment, reason: str, now: float) -> list[Condition]:
-    """While a Deployment is paused its deadline does not run."""
+    """Update the conditions for a pause, during which the progress deadline does not run."""
     if reason == TIMED_OUT:
         return conditions
     if d.spec.paused:
@@ -184,7 +184,7 @@ def _paused(conditions: list[Condition], d: Deployment, reason: str, now: float)
 
 
 def _deadline(d: Deployment, current: Condition | None) -> float | None:
-    """Return the date by which something must have moved, None where there is no such date."""
+    """Return the progress deadline as a date, None if there is none."""
     limit_s = d.spec.progress_deadline_seconds
     if (
         limit_s is None

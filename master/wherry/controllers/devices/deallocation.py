@@ -41,7 +41,7 @@ def _claims_of_ended(_caches: Caches, old: Pod | None, new: Pod | None) -> Itera
 
 
 class DeallocationController:
-    """See the module."""
+    """Frees the devices of ResourceClaims that no pod uses any more."""
 
     name = "resourceclaim-deallocation"
     indices = ()

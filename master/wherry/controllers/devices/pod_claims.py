@@ -55,7 +55,7 @@ def _naming(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class PodClaimsController:
-    """See the module."""
+    """Creates a pod's ResourceClaims from their templates."""
 
     name = "resourceclaim-controller"
     indices = (_BY_NAMED, _BY_OWNER)

@@ -44,7 +44,7 @@ def _claims_in_pool(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class DeviceTaintEvictionController:
-    """See the module."""
+    """Evicts pods whose devices have a NoExecute taint that their claim does not tolerate."""
 
     name = "device-taint-eviction-controller"
     indices = (
@@ -61,7 +61,7 @@ class DeviceTaintEvictionController:
         self._first_seen: dict[str, dict[TaintId, float]] = {}
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Evict the pods of the claim `key` when their time is over."""
+        """Evict the pods of the claim `key` when its tolerations have run out."""
         claim: ResourceClaim = env.caches[CLAIM].get(key) or ResourceClaim()
         tainted = [
             (each, taints) for each in claim.results if (taints := _taints(each, env.caches))

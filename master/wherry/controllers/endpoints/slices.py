@@ -56,7 +56,7 @@ MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
 MANAGER: Final = "endpointslice-controller.k8s.io"
 HEADLESS: Final = "service.kubernetes.io/headless"
 BATCH_S: Final = 0.01
-"""Pod changes of this long become one pass: a roll-out must not rewrite slices per pod."""
+"""Pod changes within this time share one pass: a rollout must not rewrite slices for each pod."""
 
 PortSet = tuple[tuple[str, str, int, str], ...]
 """(name, protocol, port, appProtocol) of each port; endpoints in a slice share them."""
@@ -270,7 +270,7 @@ def _endpoint(service: Service, pod: Pod, address: str) -> Json:
 def _place(
     wanted: dict[tuple[str, PortSet], dict[str, Json]], slices: Sequence[EndpointSlice]
 ) -> list[_Slice]:
-    """Assign endpoints to slices: those placed already stay, new ones fill what has room.
+    """Assign endpoints to slices: placed endpoints stay, new ones fill the slices with room.
 
     Slices that change anyway are filled first, so that the fewest are written.
     """
@@ -357,7 +357,7 @@ def _create(service: Service, item: _Slice) -> Create:
 
 
 def _patch(service: Service, item: _Slice, old: EndpointSlice) -> Patch:
-    """Replace the endpoints, only at the revision that was read: nobody else's may be undone."""
+    """Replace a slice's endpoints at the revision that was read, so that no other write is lost."""
     body = {
         "metadata": {"labels": {**dict.fromkeys(old.metadata.labels), **_labels(service)}},
         "endpoints": item.endpoints,
@@ -390,7 +390,7 @@ def pod_service_keys(caches: Caches, old: Pod | None, new: Pod | None) -> set[st
 
 
 def _looks(pod: Pod) -> tuple[Any, ...]:
-    """Return what endpoints are made from."""
+    """Return the fields of a pod from which its endpoints are computed."""
     return (
         pod.metadata.uid,
         pod.metadata.labels,

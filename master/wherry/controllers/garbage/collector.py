@@ -58,7 +58,7 @@ _REMEMBERED: Final = 500
 
 
 class OwnerState(Enum):
-    """What has become of an owner."""
+    """The state of an owner, as the API server reports it."""
 
     SOLID = "solid"
     WAITING = "waiting for its dependents to be deleted"
@@ -68,7 +68,7 @@ class OwnerState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Dependent:
-    """An object that names the one in question as its owner.
+    """An object that names the reconciled object as its owner.
 
     `blocks`: the owner has to wait for it, unless both are part of a circle that waits.
     """
@@ -217,7 +217,7 @@ class GarbageCollector:
         )
 
     def _keys(self, kind: Kind) -> Keys:
-        """Wake what a change may concern: the object, those it owns, and those it may hold back."""
+        """Return the keys to wake after a change: the object, its dependents and its waiting owners."""
 
         def keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
             if new is not None and not self._concerns(old, new):
@@ -303,7 +303,7 @@ class GarbageCollector:
         return Result(result.actions, again_s=result.again_s or _UNSEEN_S) if unseen else result
 
     def _is_unseen(self, caches: Caches, meta: ObjectMeta, ref: OwnerReference) -> bool:
-        """Tell whether the cache of an owner's kind lacks it.
+        """Tell whether an owner is missing from the cache of its kind.
 
         An owner may come and go between two lists of its informer; no event then wakes its dependents.
         """
@@ -344,7 +344,7 @@ class GarbageCollector:
         return [ref for ref, kind in found if kind is not None and kind.namespaced]
 
     async def _state(self, env: Environment, meta: ObjectMeta, ref: OwnerReference) -> OwnerState:
-        """Ask the server what has become of an owner."""
+        """Ask the API server for the state of an owner."""
         kind = self._graph.kind_of(env.caches, ref)
         if kind is None:
             return OwnerState.ABSENT if ref.uid in self._graph.deleted else OwnerState.SOLID

@@ -41,7 +41,7 @@ from wherry.kinds.catalogue import KINDS
 
 FINALIZER: Final = "kubernetes"
 AGAIN_S: Final = 5.0
-"""When to look again at content that goes in its own time; a deletion wakes it sooner."""
+"""When to check content that is slow to be deleted again; a deletion wakes the pass sooner."""
 _WAKE_S: Final = 0.05
 _RETRIED: Final = 64
 """Deletions of each kind that are tried after a refusal: a dead webhook would refuse thousands."""
@@ -109,7 +109,7 @@ def reconcile(
 def _told(
     namespace: Namespace, remaining: Mapping[Kind, Sequence[Meta]], failure: str, now: float
 ) -> list[Action]:
-    """Return the change of the status to what is true, if it differs."""
+    """Return the patch that brings the namespace's status up to date, if it differs."""
     status = namespace.status
     conditions = _conditions(status.conditions, remaining, failure, now)
     if conditions == status.conditions and status.phase == "Terminating":

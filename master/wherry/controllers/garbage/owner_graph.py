@@ -27,7 +27,7 @@ def owner_uids(obj: Any) -> set[str]:
 
 
 class OwnerGraph:
-    """Of these built-in kinds, and all custom ones."""
+    """The owners and dependents among these built-in kinds and all custom kinds."""
 
     def __init__(self, kinds: Iterable[Kind]) -> None:
         self._by_name = {kind.qualified: kind for kind in kinds}

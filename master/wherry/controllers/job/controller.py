@@ -66,7 +66,7 @@ FIRST_BACKOFF_S: Final = 10.0
 MOST_BACKOFF_S: Final = 600.0
 """A failed pod is replaced after 10 s, the next in a row after 20 s, and so on up to this."""
 _COALESCE_S: Final = 0.05
-"""Pod changes of this long become one pass."""
+"""Pod changes within this time share one pass."""
 
 Ending = tuple[str, str, str]
 """Type, reason and message of the condition that announces how a Job ends."""
@@ -108,7 +108,7 @@ def reconcile(job: Job, pods: Sequence[Pod], *, now: float) -> Result:
 
 
 def _ending(job: Job, pods: Sequence[Pod], count: Tally, now: float) -> Ending | None:
-    """Return how the Job ends; what was announced once stays."""
+    """Return how the Job ends; an ending that a condition has announced does not change."""
     held = job.true("SuccessCriteriaMet") or job.true("FailureTarget")
     if held is not None:
         return held.type, held.reason, held.message
@@ -188,7 +188,7 @@ def _end(
 
 
 def _stop(job: Job, active: Sequence[Pod], ending: Ending) -> list[Action]:
-    """Delete what still runs: it counts as failed, unless the others were enough."""
+    """Delete the active pods; they count as failed, unless the Job has succeeded without them."""
     if ending[0] == "SuccessCriteriaMet":
         return _remove(job, active)
     return [_delete(job, pod) for pod in active]
@@ -214,7 +214,7 @@ def _progress(job: Job, status: JobStatus, now: float, told: list[Action]) -> Jo
 
 
 def _started(job: Job, status: JobStatus, now: float) -> JobStatus:
-    """Give the Job a start; also one that ends while suspended needs it, unless it had no work."""
+    """Set the Job's start time; a Job that ends while suspended needs one, unless it had no work."""
     if status.start_time is not None or (job.spec.suspend and job.spec.completions == 0):
         return status
     return replace(status, start_time=format_time(now))
@@ -223,7 +223,7 @@ def _started(job: Job, status: JobStatus, now: float) -> JobStatus:
 def _scale(
     job: Job, active: Sequence[Pod], pods: Sequence[Pod], count: Tally, now: float
 ) -> tuple[list[Action], float | None]:
-    """Delete pods that are too many, else create those that are missing and may be."""
+    """Delete surplus pods, or else create the missing pods that the back-off allows."""
     if job.metadata.deleting:
         return [], None
     wanted = 0 if job.spec.suspend else _wanted(job, len(active), count)
@@ -351,7 +351,7 @@ def _delete(job: Job, pod: Pod) -> Delete:
 
 
 def _remove(job: Job, pods: Iterable[Pod]) -> list[Action]:
-    """Delete pods that are to count as nothing: without the finalizer nobody counts them."""
+    """Delete pods without counting them, by removing their tracking finalizer."""
     pods = list(pods)
     released = [release(pod) for pod in pods if is_tracked(pod)]
     return [*released, *(_delete(job, pod) for pod in pods)]
@@ -447,7 +447,7 @@ class JobController:
 
 
 def _tracking(claims: Iterable[Action], pods: Iterable[Pod]) -> list[Action]:
-    """Let a pod get the finalizer with its owner, and lose it with him."""
+    """Add the tracking finalizer to adopted pods, and remove it from released pods."""
     by_uid = {pod.metadata.uid: pod for pod in pods}
     found: list[Action] = []
     for action in claims:

@@ -44,7 +44,7 @@ from wherry.kinds.cron import Schedule, ScheduleError, parse_schedule, zone_in
 SCHEDULED: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 """Annotation of a Job with the time that it was due at."""
 MANY: Final = 100
-"""Missed times that are worth a warning."""
+"""The number of missed start times that causes a warning."""
 
 
 def reconcile(cron: CronJob, jobs: Sequence[Job], *, now: float) -> Result:
@@ -132,7 +132,7 @@ def _started(job: Job) -> tuple[str, str]:
 
 
 def _history(cron: CronJob, jobs: Sequence[Job]) -> list[Action]:
-    """Delete the oldest ended Jobs that are more than shall be kept."""
+    """Delete the oldest finished Jobs beyond the history limits."""
     actions: list[Action] = []
     for condition, limit in (
         ("Complete", cron.spec.successful_jobs_history_limit),
@@ -197,7 +197,7 @@ def _due(
 
 
 def latest(schedule: Schedule, zone: tzinfo, first: float, now: float) -> float:
-    """Return the last time of the schedule up to `now`; `first` is one.
+    """Return the schedule's last time up to `now`; `first` is one of its times.
 
     It looks back twice as far each time: after a year the times of each minute are too many to
     go through.
@@ -217,7 +217,7 @@ def latest(schedule: Schedule, zone: tzinfo, first: float, now: float) -> float:
 def _start(
     cron: CronJob, status: CronJobStatus, jobs: Iterable[Job], due: float, zone: tzinfo
 ) -> list[Action]:
-    """Create the Job that is due, as far as those that still run allow it."""
+    """Create the Job that is due, as far as the concurrency policy allows."""
     meta = cron.metadata
     name = f"{meta.name}-{int(due) // 60}"
     done: Json = {"lastScheduleTime": format_time(due)}
@@ -243,7 +243,7 @@ def _start(
 
 
 def new_job(cron: CronJob, name: str, due: float, zone: tzinfo) -> Json:
-    """Build the Job of one time."""
+    """Build the Job for the scheduled time `due`."""
     template = cron.spec.job_template
     date = datetime.fromtimestamp(due, zone).isoformat().replace("+00:00", "Z")
     return {

@@ -16,7 +16,7 @@ _ANY: Final = 1 << 31
 
 @dataclass(frozen=True, slots=True)
 class Indexes:
-    """A set of indexes; see the module."""
+    """A set of completion indexes, kept as intervals."""
 
     intervals: tuple[tuple[int, int], ...] = ()
 
@@ -70,7 +70,7 @@ def indexes(numbers: Iterable[int]) -> Indexes:
 
 
 def _join(intervals: Iterable[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
-    """Order intervals, and make one of those that touch."""
+    """Sort intervals, and merge adjacent ones."""
     joined: list[tuple[int, int]] = []
     for first, last in sorted(intervals):
         if joined and first <= joined[-1][1] + 1:

@@ -29,7 +29,7 @@ def _job_of(caches: Caches, pod: Pod) -> Job | None:
 
 
 def is_abandoned(pod: Pod, job: Job | None) -> bool:
-    """Tell whether nobody will count the pod.
+    """Tell whether no Job is left that would count the pod.
 
     Args:
         pod: A pod.

@@ -17,7 +17,7 @@ IGNORE: Final = "Ignore"
 
 
 def action_for(job: Job, pod: Pod) -> str:
-    """Return what the pod failure policy says about a failed pod; where nothing fits, Count."""
+    """Return the pod failure policy's action for a failed pod; Count if no rule matches."""
     return _judge(job, pod)[0]
 
 
@@ -39,7 +39,7 @@ def _judge(job: Job, pod: Pod) -> tuple[str, str]:
 
 
 def _fits(rule: FailureRule, pod: Pod) -> str:
-    """Return what it is about the pod that fits the rule, "" if nothing does."""
+    """Describe how the pod matches the rule; return "" if it does not match."""
     meta, status = pod.metadata, pod.status
     if rule.on_exit_codes is not None:
         for container in (*status.container_statuses, *status.init_container_statuses):

@@ -35,13 +35,13 @@ MOST_UNCOUNTED: Final = 500
 
 
 class Verdict(Enum):
-    """What a pod that still has its finalizer counts as."""
+    """How a pod that still has its tracking finalizer is counted."""
 
     RUNNING = auto()
     SUCCEEDED = auto()
     FAILED = auto()
     DROPPED = auto()
-    """Nothing: its Job does not want it, so it is let go."""
+    """Not counted: the Job does not want the pod, and only removes its finalizer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ def replaces_only_failed(job: Job) -> bool:
 
 
 def has_failed(job: Job, pod: Pod) -> bool:
-    """Tell whether a pod failed; one that is being deleted did, unless its end is waited for."""
+    """Tell whether a pod has failed; a terminating pod has, unless the Job waits for its end."""
     if pod.status.phase == "Failed":
         return True
     going = pod.metadata.deleting and pod.status.phase != "Succeeded"
@@ -91,7 +91,7 @@ def valid_index(job: Job, pod: Pod) -> int | None:
 
 
 def judge(job: Job, pod: Pod) -> Verdict:
-    """Return what a pod with finalizer counts as."""
+    """Return how a pod with the tracking finalizer is counted."""
     if pod.active:
         return Verdict.DROPPED if job.metadata.deleting else Verdict.RUNNING
     if job.indexed and valid_index(job, pod) is None:
@@ -140,7 +140,7 @@ def tally(job: Job, pods: Sequence[Pod]) -> Tally:
 
 
 def _moved(job: Job, tracked: Sequence[Pod]) -> JobStatus:
-    """Add the uids to the counters whose pods have lost their finalizer, or are gone."""
+    """Move the uids of pods that are gone or have lost their finalizer into the counters."""
     held = {pod.metadata.uid for pod in tracked}
     old = job.status.uncounted_terminated_pods
     succeeded = [uid for uid in old.succeeded if uid in held]
@@ -156,7 +156,7 @@ def _moved(job: Job, tracked: Sequence[Pod]) -> JobStatus:
 def _name(
     status: JobStatus, release: Sequence[Pod], won: Sequence[Pod], failed: Sequence[Pod]
 ) -> JobStatus:
-    """Add the uids of those that are to be released."""
+    """Add the uids of the pods that are to be released to `uncountedTerminatedPods`."""
     going = {pod.metadata.uid for pod in release}
     old = status.uncounted_terminated_pods
     new = [[p.metadata.uid for p in pods if p.metadata.uid in going] for pods in (won, failed)]

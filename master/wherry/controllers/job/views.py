@@ -5,7 +5,7 @@ from typing import Any, Final
 from wherry.api.objects import Condition, LabelSelector, ObjectMeta, ObjectReference, View
 
 JOB_CONTROLLER: Final = "kubernetes.io/job-controller"
-"""Value of `.spec.managedBy` that means the controller here, as does none."""
+"""The value of `.spec.managedBy` that names this controller; so does an empty value."""
 
 
 class ExitCodes(View, frozen=True):
@@ -102,12 +102,12 @@ class Job(View, frozen=True):
 
     @property
     def indexed(self) -> bool:
-        """Tell whether each of its pods has an index of its own."""
+        """Tell whether the Job's completion mode is Indexed."""
         return self.spec.completion_mode == "Indexed"
 
     @property
     def ours(self) -> bool:
-        """Tell whether no other controller than the built-in one is asked for."""
+        """Tell whether the built-in controller manages this Job."""
         return self.spec.managed_by in (None, JOB_CONTROLLER)
 
     @property

@@ -20,7 +20,7 @@ from wherry.api.objects import Node, Service
 from wherry.controllers.load_balancer.settings import CONFIG_MAP_KEY, Settings
 
 MOST_NODES: Final = 16
-"""In one status: each address costs rules on every node."""
+"""The most node addresses in one status: each address costs rules on every node."""
 HOST_PORTS: Final = {
     "TCP": frozenset({22, *range(2379, 2383), *range(6443, 6446), *range(10248, 10260)}),
     "UDP": frozenset({68, 546, 4789, 8472, 51820, 51821}),
@@ -40,7 +40,7 @@ class Decision:
     addresses: Sequence[str] = ()
     obstacle: str = ""
     refused: Mapping[Port, str] = field(default_factory=dict)
-    """Ports that the addresses do not have, and why."""
+    """The ports that the addresses cannot serve, each with the reason."""
 
 
 class Allocator:

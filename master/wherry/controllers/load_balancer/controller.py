@@ -86,7 +86,7 @@ def _slice_keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class LoadBalancerController:
-    """See the module; `reserved_ports` adds to those of the ConfigMap."""
+    """Assigns addresses to LoadBalancer Services; `reserved_ports` adds to the ConfigMap's."""
 
     name = "service-lb-controller"
     sources = (

@@ -22,7 +22,7 @@ class Settings:
 
 
 def parse_settings(data: Mapping[str, str]) -> Settings:
-    """Read `.data`.
+    """Parse the `.data` of the load balancer's ConfigMap.
 
     Raises:
         ValueError: it is invalid; the message names the key.
@@ -47,7 +47,7 @@ def parse_settings(data: Mapping[str, str]) -> Settings:
 
 
 def _addresses(text: str) -> Iterator[str]:
-    """Yield those of `A`, `A-B` or a CIDR, which loses its network and broadcast address."""
+    """Yield the addresses of `A`, `A-B`, or a CIDR without its network and broadcast address."""
     try:
         if "-" in text:
             first, last = (int(IPv4Address(end)) for end in text.split("-"))

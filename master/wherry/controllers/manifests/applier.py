@@ -86,20 +86,20 @@ class _File:
 
     stamp: Stamp
     named: frozenset[Identity] | None = None
-    """Its objects; None while they are unknown."""
+    """The file's objects; None while they are unknown."""
     accepted: set[int] = field(default_factory=set)
     """The positions of the objects that the API server has accepted."""
     applied: dict[Identity, str] = field(default_factory=dict)
-    """The objects of its record, with their uids."""
+    """The objects in the file's record, with their uids."""
     record: Json | None = None
-    """The reference of its record, for events."""
+    """The reference of the file's record, for Events."""
     done: bool = False
     retry_s: float = 0.0
     told: set[str] = field(default_factory=set)
 
 
 class Manifests:
-    """See the module.
+    """Applies the files in the manifests directory, and applies each again when it changes.
 
     Args:
         directory: Where the files are; it may be missing.
@@ -189,13 +189,13 @@ class Manifests:
                 return found
 
     def _is_newly_served(self, file: _File) -> bool:
-        """Tell whether a kind that a file waits for has come."""
+        """Tell whether a kind that a file waits for is now served."""
         waiting = {each.kind for each in file.named or () if not each.kind.plural}
         found = ((kind, self._custom(kind.api_version, kind.kind)) for kind in waiting)
         return any(now is not None and now.version == kind.version for kind, now in found)
 
     async def _deploy(self, name: str, file: _File) -> bool:
-        """Apply one file; tell whether nothing is left to do before it changes."""
+        """Apply one file; return whether nothing is left to do until the file changes."""
         path = self._directory / name
         try:
             recorded, file.record = await self._record(name)
@@ -227,7 +227,7 @@ class Manifests:
         return True
 
     async def _apply(self, manifests: Sequence[Manifest], file: _File) -> list[str]:
-        """Apply the objects of a file that are not yet accepted, and return what was refused."""
+        """Apply a file's objects that are not yet accepted, and return the refusals."""
         failures = []
         for position, each in enumerate(manifests):
             if position in file.accepted:
@@ -246,7 +246,7 @@ class Manifests:
         return failures
 
     async def _prune(self) -> None:
-        """Delete what was applied from a file that no longer names it, if no other file does."""
+        """Delete the objects that a file no longer names, unless another file names them."""
         unknown = [*self._listing.unreadable]
         unknown += (name for name, file in self._files.items() if file.named is None)
         for name, file in self._files.items():
@@ -285,7 +285,7 @@ class Manifests:
             log.info("pruned", extra={"manifest": self._directory / name, "object": str(of)})
 
     async def _record(self, name: str) -> tuple[dict[Identity, str], Json]:
-        """Return what was applied from a file, and the reference of the ConfigMap that says so."""
+        """Return the objects applied from a file, and the reference of the ConfigMap that lists them."""
         try:
             raw = await self._api.get(CONFIG_MAP, record_name(name), NAMESPACE)
         except NotFoundError:
@@ -304,7 +304,7 @@ class Manifests:
         return await self._api.apply(CONFIG_MAP, record_name(name), body, NAMESPACE, manager=NAME)
 
     def _warn(self, name: str, reason: str, why: str) -> None:
-        """Tell what is wrong with a file; once for each version, however often it is tried."""
+        """Report a file's problem, once for each version of the file."""
         file = self._files[name]
         if why in file.told or file.record is None:
             return
@@ -323,7 +323,7 @@ def record_name(name: str) -> str:
 
 
 def _source(raw: bytes) -> str:
-    """Return the file that a ConfigMap is the record of; "" if it is no record."""
+    """Return the name of the file that a ConfigMap records; "" if the ConfigMap is no record."""
     data = orjson.loads(raw).get("data") or {}
     name: str = data.get("source", "")
     is_record = data.keys() == {"source", "objects"}

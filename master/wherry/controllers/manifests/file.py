@@ -31,7 +31,7 @@ CustomKinds = Callable[[str, str], Kind | None]
 
 
 def no_custom_kinds(_api_version: str, _kind: str) -> None:
-    """Find none."""
+    """Find no custom kind: the `CustomKinds` of a cluster without definitions."""
 
 
 class ManifestError(ValueError):
@@ -40,7 +40,7 @@ class ManifestError(ValueError):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Identity:
-    """Which object, in whichever version. A custom kind that is not served has no plural."""
+    """Identifies an object across API versions. A custom kind that is not served has no plural."""
 
     kind: Kind
     namespace: str
@@ -52,7 +52,7 @@ class Identity:
 
     @property
     def holds_data(self) -> bool:
-        """Tell whether deleting it takes along what no file can bring back."""
+        """Tell whether deleting the object destroys data that no manifest can restore."""
         return (self.kind.group, self.kind.kind) in _HOLD_DATA
 
     def __eq__(self, other: object) -> bool:
@@ -161,7 +161,7 @@ def to_text(applied: Mapping[Identity, str]) -> str:
 
 
 def from_text(text: str, custom: CustomKinds) -> dict[Identity, str]:
-    """Read what `to_text` wrote; lines that make no sense are left out."""
+    """Parse the output of `to_text`, skipping malformed lines."""
     found = {}
     for line in text.splitlines():
         version, kind_name, rest = [*line.split(" ", 2), "", ""][:3]

@@ -55,7 +55,7 @@ GRACE_S: Final = 50.0
 STARTUP_GRACE_S: Final = 60.0
 """`--node-startup-grace-period`."""
 PROBE_S: Final = 5.0
-"""How long without news until the API server is asked whether it is there."""
+"""How long without a heartbeat until the controller probes the API server."""
 BLIND_S: Final = 15.0
 """After the API server was unreachable for this long, grace periods begin anew."""
 SURVEY_S: Final = 1.0
@@ -158,7 +158,7 @@ def reconcile(
 
 
 def _unknown(node: Node, now: float) -> list[Condition]:
-    """Set what only the node itself can know to Unknown."""
+    """Set the conditions that only the node's agent reports to Unknown."""
     date = format_time(now)
     conditions = list(node.status.conditions)
     for type_ in _HEARTBEAT_CONDITIONS:
@@ -186,7 +186,7 @@ def _unknown(node: Node, now: float) -> list[Condition]:
 
 
 def _mark(node: Node, conditions: list[Condition]) -> list[Action]:
-    """Write the conditions, unless the node has spoken since: its own word wins."""
+    """Write the conditions, unless the node's agent has updated its status meanwhile."""
     meta = node.metadata
     body = {"status": {"conditions": [to_json(c) for c in conditions]}}
     patch = Patch(
@@ -211,7 +211,7 @@ def _evicting(node: Node) -> bool:
 
 
 def awaits_eviction(node: Node, *, silent: bool) -> bool:
-    """Tell whether a node should get a taint that evicts; it then needs a turn."""
+    """Tell whether a node should get a NoExecute taint, which its zone's rate limit may delay."""
     ready = find(node.status.conditions, "Ready")
     lost = silent or (ready is not None and ready.status != "True")
     return lost and not _evicting(node)
@@ -388,7 +388,7 @@ class NodeLifecycleController:
     async def _heartbeat(
         self, node: Node, lease: Lease | None, env: Environment, grace_s: float
     ) -> Heartbeat:
-        """Return the last sign of life; before it is believed to be too old, ask the server."""
+        """Return a node's last heartbeat; one that seems too old is checked with the API server."""
         name, now_s = node.metadata.name, self._monotonic()
         heartbeat = observe(self._heartbeats.get(name), node, lease, now_s)
         if lease is not None and now_s - heartbeat.seen_s >= grace_s:

@@ -35,7 +35,7 @@ _FEWEST: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class EvictionRates:
-    """The flags.
+    """The flags that limit how fast the nodes of a zone are evicted.
 
     Attributes:
         normal: Nodes a second, in zones that are well or wholly lost.

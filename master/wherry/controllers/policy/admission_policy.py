@@ -30,7 +30,7 @@ _MOST_KINDS: Final = 10
 
 
 class PolicyStatusController:
-    """See the module."""
+    """Type-checks ValidatingAdmissionPolicies, and writes the warnings into their status."""
 
     name = "validatingadmissionpolicy-status-controller"
     indices: tuple[Index, ...] = ()

@@ -56,13 +56,13 @@ _SCALED: Final = (REPLICA_SET, REPLICATION_CONTROLLER, DEPLOYMENT, STATEFUL_SET)
 """Kinds with a scale subresource."""
 _Sized = Deployment | ReplicaSet | ReplicationController | StatefulSet
 DELETION_TIMEOUT_S: Final = 120.0
-"""A pod whose eviction was allowed and that is not deleted by then stays, it seems."""
+"""A pod that is not deleted this long after its eviction was allowed counts as staying."""
 ALLOWED: Final = "DisruptionAllowed"
 
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """How many pods one controller wants; `uid` tells it from others."""
+    """How many pods one controller wants, with the controller's uid."""
 
     uid: str
     replicas: int
@@ -83,7 +83,7 @@ class UnknownControllerError(Exception):
 def expected(
     budget: DisruptionBudget, pods: Sequence[Pod], scales: Mapping[str, Scale]
 ) -> Expected:
-    """Return what the budget expects of its pods.
+    """Return how many pods the budget expects, and how many of them must be healthy.
 
     Args:
         budget: The budget.
@@ -104,7 +104,7 @@ def expected(
 
 
 def _scale(pods: Iterable[Pod], scales: Mapping[str, Scale]) -> int:
-    """Add up what the controllers of the pods want; pods without one do not count."""
+    """Sum the desired replicas of the pods' controllers; pods without a controller do not count."""
     wanted: dict[str, int] = {}
     for pod in pods:
         owner = pod.metadata.controller
@@ -131,7 +131,7 @@ def _unscaled(owner: OwnerReference, pod: Pod) -> str:
 def reconcile(
     budget: DisruptionBudget, pods: Sequence[Pod], scales: Mapping[str, Scale], now: float
 ) -> Result:
-    """Decide what the budget's status should be.
+    """Compute the budget's status.
 
     Args:
         budget: The budget.
@@ -199,7 +199,7 @@ def _disrupted(
 
 
 def _overdue(budget: DisruptionBudget, pods: Iterable[Pod], now: float) -> Iterable[Emit]:
-    """Tell of pods that should be gone and are not; they count again from now on."""
+    """Emit an Event for each evicted pod that was not deleted in time, and so counts again."""
     meta = budget.metadata
     for pod in pods:
         since = budget.status.disrupted_pods.get(pod.metadata.name)

@@ -83,7 +83,7 @@ def reconcile(
 
 
 def _uncounted(_caches: Caches, old: Any, new: ResourceQuota | None) -> Iterable[str]:
-    """Wake a quota at first sight, or if its status is not about its spec; a charge is no reason."""
+    """Wake a new quota, or one whose status does not match its spec; a charge wakes none."""
     if new is None or (old is not None and new.status.get("hard") == new.spec.get("hard", {})):
         return ()
     return (new.metadata.key,)

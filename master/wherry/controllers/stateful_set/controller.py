@@ -76,7 +76,7 @@ _COALESCE_S: Final = 0.01
 
 @dataclass(slots=True)
 class _Pass:
-    """One pass: what is there, and what is to be done, in the order in which it happens."""
+    """One pass: the StatefulSet's actual state, and the actions in their order."""
 
     sts: StatefulSet
     pods: Mapping[int, Pod]
@@ -196,7 +196,7 @@ def _look(
     update: ControllerRevision,
     now: float,
 ) -> tuple[_Pass, float | None]:
-    """Return what is there, and when the next pod will have been ready for long enough."""
+    """Return the StatefulSet's actual state, and when the next pod becomes available."""
     by_ordinal = {n: pod for pod in pods if (n := ordinal_of(sts, pod)) is not None}
     running = {n: pod for n, pod in by_ordinal.items() if pod.status.phase == "Running"}
     counted = {
@@ -313,7 +313,7 @@ def _shrink(this: _Pass) -> bool:
 
 
 def _roll(this: _Pass) -> None:
-    """Take one step of a rolling update: first pods that serve nobody, then working ones.
+    """Take one step of a rolling update: replace unavailable pods first, then available ones.
 
     A pod that is not ready still has its state: a database without a quorum has no ready member. So
     these too are replaced only `maxUnavailable` at a time, and the next waits for the successor.
@@ -437,7 +437,7 @@ class StatefulSetController:
 
 
 def _claims(sts: StatefulSet, pods: Iterable[Pod], caches: Caches) -> dict[str, ObjectMeta]:
-    """Return the metadata of the claims that there are, of pods that there are or should be."""
+    """Return the metadata of the existing claims of all actual and desired pods."""
     if not sts.spec.volume_claim_templates:
         return {}
     start = sts.spec.ordinals.start

@@ -93,7 +93,7 @@ class _Use(NamedTuple):
 
 
 class AttachDetachController:
-    """See the module."""
+    """Creates and deletes VolumeAttachments as pods need volumes on their nodes."""
 
     name = "persistentvolume-attach-detach-controller"
     indices = (_BY_DISK, _BY_VOLUME, VOLUMES_BY_CLAIM, PODS_BY_CLAIM)
@@ -182,7 +182,7 @@ def _age(pod: Pod) -> tuple[str, str]:
 
 
 def _held(pod: Pod, holders: Sequence[Pod]) -> str:
-    """Say who has the volume; pods of other namespaces are only counted."""
+    """Name the pods that hold the volume; pods of other namespaces are only counted."""
     if not holders:
         return "already exclusively attached to one node and can't be attached to another"
     near = [p.metadata.name for p in holders if p.metadata.namespace == pod.metadata.namespace]

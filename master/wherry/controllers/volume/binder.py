@@ -74,7 +74,7 @@ def _claims_of_class(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class ClaimBinder:
-    """See the module."""
+    """Binds each PersistentVolumeClaim to a volume, or hands it to a provisioner."""
 
     name = "persistentvolume-binder-controller"
     indices = (_BY_VOLUME, VOLUMES_BY_CLAIM, PODS_BY_CLAIM)
@@ -119,7 +119,7 @@ def _bind(claim: PersistentVolumeClaim, volume: PersistentVolume) -> list[Action
 
 
 def _bound_status(claim: PersistentVolumeClaim, volume: PersistentVolume) -> Json:
-    """Return what the status lacks. Once it is Bound, capacity and attributes are the resizer's."""
+    """Return the missing fields of a claim's status; once Bound, the resizer sets the capacity."""
     status: Json = {}
     if claim.status.access_modes != volume.spec.access_modes:
         status["accessModes"] = volume.spec.access_modes

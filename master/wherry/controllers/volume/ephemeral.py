@@ -37,7 +37,7 @@ def _pods_of_deleted(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class EphemeralVolumeController:
-    """See the module."""
+    """Creates the claims of a pod's generic ephemeral volumes."""
 
     name = "ephemeral-volume-controller"
     indices = (PODS_BY_CLAIM,)

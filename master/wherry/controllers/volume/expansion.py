@@ -16,7 +16,7 @@ def _grown(_caches: Caches, old: Claim | None, new: Claim | None) -> Iterable[st
 
 
 class ExpansionController:
-    """See the module."""
+    """Records an Event on a claim that waits for an external resizer."""
 
     name = "persistentvolume-expander-controller"
     indices = ()

@@ -55,7 +55,7 @@ def _volumes_of_claim(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class VolumeReclaimer:
-    """See the module."""
+    """Keeps each PersistentVolume's phase current, and reclaims the volume when its claim is gone."""
 
     name = "persistentvolume-reclaimer"
     indices = (VOLUMES_BY_CLAIM, PODS_BY_CLAIM, Index(POD, CONTROLLER_UID, controller_uid_index))

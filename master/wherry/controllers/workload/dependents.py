@@ -34,7 +34,7 @@ async def dependents_of(
     *,
     adoptable: Callable[[Pod], bool] = lambda _pod: True,
 ) -> Dependents | Result:
-    """Return what the owner controls, or the result of a pass that must adopt or release first.
+    """Return the owner's pods and revisions, or a result that first adopts or releases some.
 
     Args:
         kind: Kind of the owner.

@@ -23,7 +23,7 @@ from wherry.controllers.views import ControllerRevision
 from wherry.controllers.workload.template import normalized, template_hash
 
 POD_REVISION: Final = "controller-revision-hash"
-"""The label of a pod that says which revision it was made from."""
+"""The pod label that names the revision from which the pod was made."""
 _LONGEST_PREFIX: Final = 223
 _NOT_COPIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 

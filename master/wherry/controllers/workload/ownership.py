@@ -93,7 +93,7 @@ def _release(kind: Kind, meta: ObjectMeta, owner: ObjectMeta) -> Patch:
 
 
 def set_owners(kind: Kind, meta: ObjectMeta, owners: list[dict[str, Any]]) -> Patch:
-    """Replace the whole list, and only at the revision that it was read at."""
+    """Replace an object's ownerReferences, only at the revision that was read."""
     return Patch(
         kind,
         meta.namespace,

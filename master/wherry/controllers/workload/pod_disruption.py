@@ -20,7 +20,7 @@ STALE_S: Final = 120.0
 
 
 def mark(pod: Pod, why: tuple[str, str] | None, now: float, *, failed: bool = False) -> Patch:
-    """Write the condition.
+    """Return the patch that sets a pod's DisruptionTarget condition.
 
     Args:
         pod: A pod that is about to be deleted.

@@ -29,7 +29,7 @@ class LastStart(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Contents(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """What a backup says about itself.
+    """The table of contents of a backup.
 
     Attributes:
         release: Of the Wherry that wrote it.

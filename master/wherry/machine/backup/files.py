@@ -32,11 +32,11 @@ _INPUT: Final = re.compile(
 _REFERRING: Final = frozenset({"config", "admission-control-config-file", "private-registry"})
 """Flags whose files name further files."""
 _OPTIONAL: Final = frozenset({"manifests", "pod-manifest-path", "private-registry"})
-"""Flags whose process runs without what they name."""
+"""Flags whose process also runs when the named file is missing."""
 
 
 def names_input(key: str) -> bool:
-    """Tell whether a flag, or a key of a configuration file, names what a process only reads."""
+    """Tell whether a flag, or a key of a configuration file, names a file that is only read."""
     return _INPUT.fullmatch(re.sub(r"[-_]", "", key).lower()) is not None
 
 
@@ -70,7 +70,7 @@ class Collection:
         }
 
     def _argument(self, flag: str, text: str) -> str:
-        """Add what a FLAG=VALUE of a process names; return it with an absolute path."""
+        """Add the file that a process's FLAG=VALUE names; return the argument with an absolute path."""
         key, _, value = text.lstrip("-").partition("=")
         if not value or not names_input(key):
             return text

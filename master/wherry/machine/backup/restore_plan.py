@@ -28,7 +28,7 @@ _HEAD: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """The files by their name in the data directory, and what the administrator has to know."""
+    """The files to restore by their name in the data directory, and notes for the administrator."""
 
     files: Mapping[str, bytes]
     peer_port: int

@@ -42,7 +42,7 @@ class ClusterFile:
 
 
 def format_cluster(cluster: ClusterFile) -> bytes:
-    """Write the file."""
+    """Return the content of `cluster.yaml`."""
     masters = {master.name: master.address for master in cluster.masters}
     values = {"masters": masters, "flags": dict(cluster.flags)}
     return (_HEAD + yaml.safe_dump(values, sort_keys=False)).encode()
@@ -54,7 +54,7 @@ class _File(msgspec.Struct):
 
 
 def parse_cluster_file(data: bytes) -> ClusterFile | None:
-    """Read the file; None where it is not there (b"") or is not ours, which is logged."""
+    """Parse `cluster.yaml`; return None if it is empty or, with a log line, not Wherry's."""
     try:
         file = parse_config(data, _File, partial(log.warning, "%s: %s", FILE_NAME))
     except ValueError as error:

@@ -1,6 +1,6 @@
 """Keeps a master's store a member: adds it as a learner, then promotes it.
 
-    look at the members -> `masters.next_step` -> change them, or remember them -> look again
+    look at the members -> `membership.next_step` -> change them, or remember them -> look again
 
 What is remembered goes into `cluster.yaml` and into the list of API servers that the processes of
 this machine follow. The local store is asked first, which costs nothing while nothing changes.
@@ -42,7 +42,7 @@ class Store(Protocol):
 
 
 class Member:
-    """See the module.
+    """Makes this master's store a voting member, and follows the changes of the members.
 
     Args:
         host: This machine.
@@ -122,7 +122,7 @@ class Member:
         return self._backoff.next_s()
 
     async def _follow_address(self, store: Store, members: Sequence[MemberInfo]) -> None:
-        """Give a lone member its new address; among several that is the administrator's decision."""
+        """Update a lone member's address; among several members the administrator has to."""
         change = moved(members, self._host, self._peer_port)
         self.problem = None
         if change is not None and len(members) == 1:

@@ -15,9 +15,9 @@ from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 
 ANSWER_S: Final = 3.0
-"""A store that is up answers within this time, though it may not have a majority."""
+"""A running store answers within this time, even without a majority."""
 AGREE_S: Final = 10.0
-"""A cluster that has one elects a leader within this time."""
+"""A cluster with a majority elects a leader within this time."""
 
 
 class Stores(Protocol):

@@ -101,7 +101,7 @@ async def _metrics(port: int) -> Mapping[str, float]:
 
 
 def _certificates(pki: Path, name: str, start: LastStart) -> Iterator[Certificate]:
-    """Yield those that this machine uses: pki/ may hold other machines', or an earlier name's."""
+    """Yield the certificates that this machine uses; pki/ may also hold those of other names."""
     for path in sorted(pki.iterdir()):
         kind, _, owner = path.stem.partition("-")
         others = kind in ("store", "agent") and name not in ("", owner)

@@ -34,7 +34,7 @@ class Level(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A process of `wherry up`; `not_ready` is why, and empty if it is ready."""
+    """A process of `wherry up`; `not_ready` is the reason, empty if the process is ready."""
 
     name: str
     not_ready: str = ""
@@ -68,7 +68,7 @@ class Saved:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
-    """What was gathered.
+    """The facts that `wherry status` has gathered about a machine.
 
     Attributes:
         holder: Who has the directory, as `'wherry up' (pid 7)`; empty if nobody.
@@ -120,7 +120,7 @@ def worst(rows: Sequence[Row]) -> Level:
 
 
 def format_report(directory: str, rows: Sequence[Row]) -> str:
-    """Return the screen; monitoring systems show its first line."""
+    """Return the report as text; monitoring systems show its first line."""
     wrong = dict.fromkeys(row.topic for row in rows if row.level)
     head = f"{worst(rows).name}: {directory}" + (f": {', '.join(wrong)}" if wrong else "")
     level_width = len(Level.CRITICAL.name)  # the same columns whatever is wrong
@@ -168,7 +168,7 @@ def _processes(facts: Facts) -> Iterator[Row]:
 
 
 def _problems(facts: Facts, told: Collection[str]) -> Iterator[Row]:
-    """Yield what the processes report: each sentence once, and none whose topic is `told`."""
+    """Yield the processes' problems, each once, except those whose topic is in `told`."""
     said: set[str] = set()
     for process in (Process("wherry up", problems=facts.problems), *facts.processes):
         for name, text in process.problems.items():
@@ -247,7 +247,7 @@ def _certificates(facts: Facts) -> Iterator[Row]:
 
 
 def _ending(facts: Facts, certificates: Sequence[Certificate], helps: str) -> Iterator[Row]:
-    """Yield a row about the one that ends first."""
+    """Yield a row about the certificate that expires first."""
     dated = [(one.valid[1], one.valid[0], one.name) for one in certificates if one.valid]
     if not dated:
         return

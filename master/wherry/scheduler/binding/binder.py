@@ -22,7 +22,7 @@ class DefaultBinder:
         self._api = api
 
     async def bind(self, pod: PodInfo, node: str) -> None:
-        """Bind the pod, if it is still the same one.
+        """Bind the pod, unless it was replaced by a pod with another uid.
 
         Raises:
             StatusError: the server refused: it is gone, or bound already.
@@ -43,7 +43,7 @@ class DefaultBinder:
 async def set_unschedulable(
     api: Api, pod: PodInfo, message: str, now: float, *, nominated: str = ""
 ) -> None:
-    """Set condition PodScheduled=False and the nominated node, unless they say the same already."""
+    """Set condition PodScheduled=False and the nominated node, unless the pod has both already."""
     meta, status = pod.pod.metadata, pod.pod.status
     new = Condition(type="PodScheduled", status="False", reason="Unschedulable", message=message)
     conditions = _with(new, status.conditions, now)
@@ -101,7 +101,7 @@ async def evict(api: Api, victim: PodInfo, scheduler_name: str, now: float) -> N
 
 
 def _with(new: Condition, conditions: Sequence[Condition], now: float) -> list[Any] | None:
-    """Return the conditions with the new one, as JSON; None if it is there already."""
+    """Return the conditions including `new`, as JSON; None if the pod has `new` already."""
     old = find(conditions, new.type)
     if old is not None and (old.status, old.message) == (new.status, new.message):
         return None

@@ -24,7 +24,7 @@ _RETRY_S: Final = 1.0
 
 
 class PreBinder:
-    """See the module. `writers` are by the uid of the pods whose writes are under way."""
+    """Runs the writes that precede a binding. `writers` holds the running ones by pod uid."""
 
     def __init__(self, api: Api, clock: Clock, claimable: Claimable) -> None:
         self.clock = clock
@@ -35,12 +35,12 @@ class PreBinder:
         self._waiting: dict[tuple[Kind, str], list[asyncio.Event]] = {}
 
     def begin(self, uid: str, work: Sequence[Writes]) -> None:
-        """Note what `run` has to do for a pod."""
+        """Register the writes that `run` will do for a pod."""
         if work:
             self.writers[uid] = _Writer(self, work)
 
     async def run(self, uid: str) -> None:
-        """Do a pod's work, then drop what was assumed for it: the watches show it, or it failed.
+        """Do a pod's writes, then drop its assumed objects: the watches show them, or they failed.
 
         Raises:
             PreBindError: a plugin gave up, its time is over, or the API server refused.
@@ -60,7 +60,7 @@ class PreBinder:
             writer.wake.set()
 
     def changed(self, kind: Kind, key: str) -> None:
-        """Wake those who wait for an object."""
+        """Wake the writers that wait for a change of this object."""
         for wake in self._waiting.get((kind, key), ()):
             wake.set()
 

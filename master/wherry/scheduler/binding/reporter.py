@@ -23,7 +23,7 @@ _VICTIMS: Final = Counter("scheduler_preemption_victims", "Pods evicted for more
 
 @dataclass(frozen=True, slots=True)
 class Pending:
-    """A pod that fits nowhere, and what was done about it: a preemption, or why there is none."""
+    """A pod that fits nowhere, with its preemption or the reason why none helps."""
 
     message: str
     room: Preemption | str
@@ -36,7 +36,7 @@ class Pending:
 
 
 class Reporter:
-    """See the module; `events` are by `spec.schedulerName`."""
+    """Reports pending pods and evicts victims; `events` has a recorder for each scheduler name."""
 
     def __init__(
         self, api: Api, clock: Clock, events: Mapping[str, EventRecorder], nominations: Nominations
@@ -52,7 +52,7 @@ class Reporter:
         events.event(_reference(about), type_, reason, message)
 
     async def tell(self, info: PodInfo, pending: Pending) -> bool:
-        """Write why a pod has no node, and make room for it; False if an eviction failed."""
+        """Write why a pod has no node, and evict its victims; return False if an eviction failed."""
         message = pending.text
         self.event(info, "Warning", "FailedScheduling", message)
         nominated = self._nominations.node_of(info.uid)
@@ -65,7 +65,7 @@ class Reporter:
         return not isinstance(pending.room, Preemption) or await self._evict(info, pending.room)
 
     async def _evict(self, info: PodInfo, room: Preemption) -> bool:
-        """Evict the victims; where one could not be, the pod looks again."""
+        """Evict the victims; if an eviction fails, the pod is scheduled again."""
         name = info.pod.spec.scheduler_name
         try:
             waits = await still_waits(self._api, info)

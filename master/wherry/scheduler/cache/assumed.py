@@ -64,7 +64,7 @@ class AssumeCache(Generic[T]):
         self._keys.setdefault(pod_uid, []).append(key)
 
     def forget(self, pod_uid: str) -> None:
-        """Drop what was assumed for a pod."""
+        """Drop the objects that were assumed for a pod."""
         for key in dict.fromkeys(self._keys.pop(pod_uid, ())):
             self._derived.clear()
             del self._assumed[key][pod_uid]
@@ -73,7 +73,7 @@ class AssumeCache(Generic[T]):
 
 
 class Claimable:
-    """The caches of all such kinds. `claim_users` counts the pods on nodes that name each claim."""
+    """The caches of volumes, devices and their claims. `claim_users` counts bound pods by claim."""
 
     def __init__(self) -> None:
         self.caches: dict[Kind, AssumeCache[Any]] = {}

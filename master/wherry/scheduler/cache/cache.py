@@ -62,7 +62,7 @@ class Cache:
     # -- reading ------------------------------------------------------------------
 
     def changed_since(self, revision: int) -> NodeSet:
-        """Return the nodes that have changed since."""
+        """Return the nodes that have changed since `revision`."""
         nodes = 0
         for name, changed in reversed(self._revisions.items()):
             if changed <= revision:
@@ -108,7 +108,7 @@ class Cache:
         return self._by_label[key]
 
     def by_count(self, group: Group) -> Partition[int]:
-        """Return all nodes by how many pods they have of a group, which is one of `groups`."""
+        """Group all nodes by their number of pods of `group`, which is one of `groups`."""
         if group not in self._by_count:
             self._by_count[group] = self._by_number(self._groups[group.namespace][group])
         return self._by_count[group]
@@ -164,12 +164,12 @@ class Cache:
 
     @property
     def keeping_apart(self) -> Mapping[AffinityTerm, Mapping[str, int]]:
-        """Required anti-affinity of the pods on the nodes, and on which nodes they are."""
+        """The required anti-affinity terms of bound pods, with the nodes of those pods."""
         return self._apart
 
     @property
     def drawing(self) -> Mapping[Wish, Mapping[str, int]]:
-        """What the pods on the nodes wish of others, and on which nodes they are."""
+        """The affinity terms by which bound pods attract or repel others, with those pods' nodes."""
         return self._draws
 
     def image_sizes(self, image: str) -> Mapping[str, int]:
@@ -196,7 +196,7 @@ class Cache:
     # -- nodes ----------------------------------------------------------------------
 
     def set_node(self, node: Node) -> ClusterEvent:
-        """Take over a Node; return what changed that may matter to a pod."""
+        """Store a Node; return the cluster events that its change causes."""
         name = node.metadata.name
         info = self._infos.setdefault(name, NodeInfo(name))
         old = info.node
@@ -285,7 +285,7 @@ class Cache:
             self._services.pop(meta.namespace, None)
 
     def set_namespace(self, name: str, labels: Mapping[str, str] | None) -> None:
-        """Take over the labels of a namespace; None forgets it."""
+        """Store the labels of a namespace; None removes the namespace."""
         if labels is None:
             self._namespaces.pop(name, None)
         else:
@@ -294,7 +294,7 @@ class Cache:
     # -- pods -----------------------------------------------------------------------
 
     def set_pod(self, pod: PodInfo, node: str) -> None:
-        """Put a pod on a node: assumed by us, or bound as the watch says, whoever did it."""
+        """Put a pod on a node, either assumed by this scheduler or seen bound in the watch."""
         self.remove_pod(pod.uid)
         self._where[pod.uid] = node
         if node not in self._infos:
@@ -390,7 +390,7 @@ class Cache:
 
 
 def _tally(counts: Counts[K], key: K, node: str, sign: int) -> None:
-    """Count, and forget what is counted down to nothing."""
+    """Add `sign` to a count, and delete a count that reaches zero."""
     nodes = counts.setdefault(key, {})
     if count := nodes.get(node, 0) + sign:
         nodes[node] = count

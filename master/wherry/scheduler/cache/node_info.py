@@ -46,7 +46,7 @@ class HostPort(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PodInfo:
-    """A pod, and everything that plugins read of it again and again."""
+    """A pod, with the derived values that plugins read repeatedly."""
 
     pod: Pod
     uid: str
@@ -63,7 +63,7 @@ class PodInfo:
 
     @staticmethod
     def of(pod: Pod) -> "PodInfo":
-        """Read a pod."""
+        """Compute the derived values of a pod."""
         resized = while_resizing(pod) if pod.status.container_statuses else None
         meta, spec = pod.metadata, resized or pod.spec
         millicores, memory = scored_requests(spec)
@@ -90,7 +90,7 @@ class PodInfo:
 
 
 def counts_else(old: Pod, new: Pod) -> bool:
-    """Tell whether a bound or assumed pod's change concerns what is summed up."""
+    """Tell whether a change of a bound or assumed pod affects its node's totals."""
     return (
         old.metadata.deleting != new.metadata.deleting
         or old.metadata.labels != new.metadata.labels
@@ -151,7 +151,7 @@ class NodeInfo:
         self.scored_bytes = 0
 
     def set_node(self, node: Node | None) -> None:
-        """Take over what the Node object says."""
+        """Update the derived values from the Node object."""
         self.node = node
         taints = node.spec.taints if node is not None else []
         self.hard_taints = tuple(t for t in taints if t.effect in ("NoSchedule", "NoExecute"))
@@ -159,7 +159,7 @@ class NodeInfo:
         self.allocatable = resources_of(node.status.allocatable if node is not None else {})
 
     def requested(self, name: str) -> int:
-        """Return what the node's pods request of one resource."""
+        """Return the sum of the node's pods' requests for one resource."""
         match name:
             case "cpu":
                 return self.cpu_millicores

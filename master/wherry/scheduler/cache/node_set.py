@@ -29,7 +29,7 @@ def span(begin: int, end: int) -> NodeSet:
 
 
 def set_of(members: Iterable[int]) -> NodeSet:
-    """Return the nodes at these different positions."""
+    """Return the set of the nodes at these distinct positions."""
     return sum(1 << position for position in members)
 
 

@@ -23,7 +23,7 @@ class Nominations:
             self._victims[pod.uid] = known
 
     def remove(self, uid: str) -> None:
-        """Forget a pod: it is bound, gone, or has to look elsewhere."""
+        """Remove a pod's nomination: the pod is bound or deleted, or needs another node."""
         self._nodes.pop(uid, None)
         self._victims.pop(uid, None)
 
@@ -37,7 +37,7 @@ class Nominations:
         return self._nodes[uid][1] if uid in self._nodes else ""
 
     def on(self, node: str) -> Sequence[PodInfo]:
-        """Return the pods that a node is kept for."""
+        """Return the pods that are nominated to a node."""
         return [pod for pod, kept in self._nodes.values() if kept == node]
 
     def victims_of(self, uid: str) -> frozenset[str]:

@@ -24,7 +24,7 @@ _NATIVE: Final = frozenset((CPU, MEMORY, EPHEMERAL, PODS))
 
 DEFAULT_MILLICORES: Final = 100
 DEFAULT_MEMORY_BYTES: Final = 200 * 1024 * 1024
-"""What a container without requests counts for in *scores*, so that such pods spread too."""
+"""The request that *scores* assume for a container without one, so that such pods spread too."""
 
 Quantities = Mapping[str, str | int | float]
 
@@ -60,7 +60,7 @@ class Resources:
 
 @lru_cache(maxsize=4096)
 def amount(name: str, text: str) -> int:
-    """Return a quantity in the unit of its resource; manifests repeat a few values for ever."""
+    """Parse a quantity in its resource's unit; cached, because manifests repeat a few values."""
     return quantity.cpu_millicores(text) if name == CPU else quantity.whole(text)
 
 
@@ -112,7 +112,7 @@ def while_resizing(pod: Pod) -> PodSpec | None:
 
 
 def requests_of(spec: PodSpec) -> Resources:
-    """Return what a pod needs on a node: the most that runs at any one time, and its overhead.
+    """Return a pod's requests on a node: the peak of its containers' requests, plus overhead.
 
     Containers and sidecars (init containers that restart always) run together; each other
     init container runs with the sidecars that started before it. What the pod itself requests

@@ -34,7 +34,7 @@ GROUP: Final = "kubescheduler.config.k8s.io"
 KIND: Final = "KubeSchedulerConfiguration"
 NAMESPACE: Final = "kube-system"
 PUBLISHED: Final = "wherry.io/scheduler-configuration"
-"""The annotation of a scheduler's Lease from which `wherry why` knows how it decides."""
+"""The annotation of a scheduler's Lease in which `wherry why` finds its configuration."""
 T = TypeVar("T")
 _UNKNOWN: Final = re.compile(r"Object contains unknown field `(.*?)`(?: - at `\$\.?(.*)`)?")
 
@@ -116,7 +116,7 @@ class ClientConnection(Section, frozen=True, kw_only=True):
 
 
 class Document(Section, frozen=True, kw_only=True):
-    """The file."""
+    """A KubeSchedulerConfiguration file."""
 
     api_version: str
     kind: str
@@ -134,7 +134,7 @@ class Document(Section, frozen=True, kw_only=True):
 
 
 def published(found: Mapping[str, Any] | None, scheduler_name: str) -> str:
-    """Return what a scheduler tells of its configuration in its Lease, as `PUBLISHED`.
+    """Return the configuration that a scheduler writes into its Lease's annotation `PUBLISHED`.
 
     Args:
         found: The document of its file, None for none.
@@ -148,7 +148,7 @@ def published(found: Mapping[str, Any] | None, scheduler_name: str) -> str:
 
 
 def read_document(text: str, warn: config_file.Warn = log.warning) -> Any:
-    """Return what the YAML says if it is a KubeSchedulerConfiguration, else None.
+    """Parse YAML; return the document if it is a KubeSchedulerConfiguration, else None.
 
     Raises:
         ValueError: it is no YAML.
@@ -161,7 +161,7 @@ def read_document(text: str, warn: config_file.Warn = log.warning) -> Any:
 
 
 def decode(found: Any) -> Document:
-    """Check a document.
+    """Validate a parsed document, and return it as a `Document`.
 
     Raises:
         ValueError: what is wrong, one line for each mistake.

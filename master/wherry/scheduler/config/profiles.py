@@ -47,7 +47,7 @@ from wherry.scheduler.plugins.volume_zone import VolumeZone
 
 @dataclass(frozen=True, slots=True)
 class PluginFactory:
-    """A plugin: its extension points, its weight by default, and how it is made from its args."""
+    """How to build a plugin: its extension points, default weight, arguments and constructor."""
 
     points: tuple[str, ...]
     make: Callable[[Any], Any]

@@ -35,7 +35,7 @@ TOO_HARD: Final = "timed out trying to allocate devices"
 _NODE_STEPS: Final = 200
 """Devices that the search may try on each node."""
 _SPARE_STEPS: Final = 20_000
-"""More of them, for all nodes together."""
+"""Further steps, shared by all nodes."""
 _MOST_REMEMBERED: Final = 64
 
 InUse = Mapping[DeviceId, Sequence[DeviceResult]]

@@ -25,7 +25,7 @@ def exact(quantity: Quantity) -> Fraction:
 
 
 def share_of(request: ExactRequest, driver: str, device: Device) -> Share | None:
-    """Return what a request takes of a device; None if even the unused device is too small."""
+    """Return the capacity that a request takes of a device; None if the device is too small."""
     asked = {qualified(name, driver): exact(q) for name, q in request.capacity.requests.items()}
     share: Share = {}
     for name, capacity in device.capacity.items():

@@ -34,7 +34,7 @@ class Offer:
 
     @cached_property
     def consumes(self) -> Counters:
-        """What it takes of its pool's counters while it is allocated."""
+        """The amounts that the device takes of its pool's counters while it is allocated."""
         return {
             (each.counter_set, name): exact(counter.value)
             for each in self.device.consumes_counters
@@ -43,12 +43,12 @@ class Offer:
 
     @cached_property
     def attributes(self) -> dict[str, dict[str, Any]]:
-        """Its attributes by their full names."""
+        """The device's attributes by their full names."""
         return {qualified(k, self.id.driver): v for k, v in self.device.attributes.items()}
 
     @cached_property
     def reached_by(self) -> NodeTest:
-        """Its node selector, compiled."""
+        """The device's node selector, compiled."""
         return selected_by(self.node_selector)
 
 
@@ -85,7 +85,7 @@ class Pool:
 
 
 class Inventory:
-    """See the module."""
+    """The devices of all ResourceSlices, by pool and by node."""
 
     def __init__(self, slices: Iterable[ResourceSlice]) -> None:
         pools: dict[tuple[str, str], list[ResourceSlice]] = {}
@@ -97,7 +97,7 @@ class Inventory:
                 self._by_node.setdefault(offer.node_name, []).append(offer)
 
     def offers(self, node: Node) -> list[Offer]:
-        """Return the devices of a node: its own first, and those last that need to be attached."""
+        """Return the devices that a node can use: local devices first, devices to attach last."""
         own = self._by_node.get(node.metadata.name, ())
         shared = (offer for offer in self._by_node.get("", ()) if offer.reached_by(node))
         return sorted((*own, *shared), key=lambda offer: bool(offer.device.binding_conditions))

@@ -37,12 +37,12 @@ NODE_STATES: Final = {
     "node.kubernetes.io/disk-pressure": "has free disk space",
     "node.kubernetes.io/pid-pressure": "has free process IDs",
 }
-"""Taints that tell how a node is, and what ends them. To tolerate one helps nobody."""
+"""Taints that report a node's state, each with its remedy. Tolerating them does not help."""
 _CONTROL_PLANE: Final = frozenset(
     ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")
 )
 _OWNED_LABELS: Final = ("kubernetes.io", "k8s.io")
-"""Labels of these domains say what a node is: another value would be a lie."""
+"""Labels of these domains state facts about a node, so no proposal changes them."""
 
 
 def _same_pod(pod: Pod) -> Pod:
@@ -55,7 +55,7 @@ def _same_node(node: Node) -> Node:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One change.
+    """A change of a pod or a node, with its cost.
 
     Attributes:
         text: Such as `0.5 CPU less`.
@@ -73,7 +73,7 @@ class Change:
 
     @property
     def of_pod(self) -> bool:
-        """Tell whether it is the pod that changes."""
+        """Tell whether the change is to the pod rather than to a node."""
         return self.pod is not _same_pod
 
 
@@ -221,7 +221,7 @@ def uncordon(name: str) -> Change:
 
 
 def recover(name: str, taint: Taint) -> Change:
-    """Wait until a node is as it should be."""
+    """Wait until the node has recovered from the state that `taint` reports."""
 
     def change(node: Node) -> Node:
         taints = [other for other in node.spec.taints if other != taint]
@@ -231,7 +231,7 @@ def recover(name: str, taint: Taint) -> Change:
 
 
 def one_pod_fewer(name: str, pods: int) -> Change:
-    """Take a pod off a node that has as many as it may."""
+    """Take a pod off a node that has reached its limit of pods."""
 
     def change(node: Node) -> Node:
         allocatable = {**node.status.allocatable, "pods": str(pods + 1)}
@@ -241,7 +241,7 @@ def one_pod_fewer(name: str, pods: int) -> Change:
 
 
 def label(name: str, requirement: LabelSelectorRequirement) -> Change:
-    """Give a node the label that is required, or go without where that would be a lie."""
+    """Give a node the required label; for a label that states a fact, drop the requirement."""
     domain, _, _ = requirement.key.rpartition("/")
     if requirement.operator not in ("In", "Exists") or domain.endswith(_OWNED_LABELS):
         return unrequire(requirement)

@@ -24,9 +24,9 @@ from wherry.scheduler.plugins.pod_topology_spread import PodTopologySpread
 from wherry.scheduler.plugins.taint_toleration import untolerated
 
 MOST_VALUES: Final = 3
-"""So many values of a label are named, for whoever has misspelt one."""
+"""The most values of a label that are listed, to help with a misspelt value."""
 ELSEWHERE: Final = "pod is for another node"
-"""What is in the way of a DaemonSet's pod on all nodes but one."""
+"""The obstacle for a DaemonSet's pod on all nodes but its own."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class Obstacle:
 def obstacles(
     pod: PodInfo, info: NodeInfo, cluster: Cluster, rejection: Rejection
 ) -> Sequence[Obstacle]:
-    """Return what is behind a rejection; of a plugin that is not known here, its own reasons."""
+    """Return the obstacles behind a rejection; for an unknown plugin, the plugin's own reasons."""
     describe = _DESCRIBE.get(rejection.plugin)
     found = describe(pod, info, cluster, rejection) if describe is not None else ()
     return found or [Obstacle(rejection.plugin, reason) for reason in rejection.reasons]
@@ -158,7 +158,7 @@ def _unmet(
 
 
 def _values(key: str, cluster: Cluster) -> str:
-    """Say which values of a label there are."""
+    """List the values that a label has on the cluster's nodes."""
     values = sorted(set(cluster.domains(key).values()))
     if not values:
         return f"no node has the label {key}"

@@ -39,7 +39,7 @@ class Proposal:
 
     @property
     def text(self) -> str:
-        """Return it as a part of a sentence."""
+        """Return the proposal as a part of a sentence."""
         return " and ".join(change.text for change in self.changes)
 
     @property
@@ -113,7 +113,7 @@ def _another_node(pod: PodInfo, cache: Cache, profile: Profile) -> list[Proposal
 
 
 def _fresh(node: Node) -> Node:
-    """Return a node as this one was when it was new: another name, Ready and open."""
+    """Return a new copy of a node: with another name, Ready, and not cordoned."""
     labels = {**node.metadata.labels, HOSTNAME: _ANOTHER}
     taints = [t for t in node.spec.taints if t.key not in (CORDONED, *NODE_STATES)]
     return replace(

@@ -13,7 +13,7 @@ from wherry.scheduler.framework import Cluster, NodeFilter, Profile, Rejection
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What the plugins say about one node for one pod.
+    """The plugins' rejections or scores of one node for one pod.
 
     Attributes:
         node: The node's name.
@@ -37,7 +37,7 @@ class Verdict:
 
 
 def explain(pod: PodInfo, cluster: Cluster, profile: Profile) -> list[Verdict]:
-    """Return what the plugins say about each node, the best node first, then the rejected ones."""
+    """Return the verdict on each node: the best node first, the rejected nodes last."""
     filters, everywhere = _filters(pod, cluster, profile)
     fitting: list[NodeInfo] = []
     rejected: list[Verdict] = []

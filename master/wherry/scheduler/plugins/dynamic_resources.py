@@ -34,7 +34,7 @@ _MOST_ALTERNATIVES: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class DynamicResources:
-    """See the module. As in Kubernetes, no pod is preempted for its devices."""
+    """Filters, scores and reserves the devices of ResourceClaims. No pod is preempted for them."""
 
     name: str = "DynamicResources"
     wakes: ClusterEvent = ClusterEvent.DEVICE
@@ -93,7 +93,7 @@ class DynamicResources:
         return Writes(self.name, writes.reserve)
 
     def unreserve(self, pod: PodInfo, cluster: Cluster) -> Writes | None:
-        """Give back what an earlier attempt has reserved on a node that no longer takes the pod."""
+        """Release the claims that an earlier attempt reserved on a node that no longer fits."""
         known = cluster.claimable
         held = [claim for claim in _claims(pod.pod, known) if claim.is_reserved_for(pod.uid)]
         writes = ClaimWrites(pod.pod.metadata, held, known.resource_claims)

@@ -83,7 +83,7 @@ class InterPodAffinity:
     def score(
         self, pod: PodInfo, nodes: Iterable[NodeInfo], cluster: Cluster
     ) -> Sequence[int] | None:
-        """Add the weights of all wishes that a node meets, the pod's own and those about it."""
+        """Sum the weights of the preferred terms that a node meets: the pod's and other pods'."""
         if not pod.terms.wishes and (self.ignore_preferred or not cluster.drawing):
             return None
         sums: dict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))

@@ -63,7 +63,7 @@ class NodeAffinity:
 
 
 def required_by(pod: PodInfo) -> NodeTest | None:
-    """Return whether a node has what the pod requires; None where every node has."""
+    """Return a test of whether a node meets the pod's requirements; None if every node does."""
     spec = pod.pod.spec
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None
     required = affinity.required if affinity is not None else None

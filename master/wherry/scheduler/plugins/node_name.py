@@ -29,7 +29,7 @@ class NodeName:
 
 @dataclass(frozen=True, slots=True)
 class NodeUnschedulable:
-    """Filter on `kubectl cordon`; who tolerates its taint may come all the same."""
+    """Filter on `kubectl cordon`; a pod that tolerates the node's taint still fits."""
 
     name: str = "NodeUnschedulable"
     wakes: ClusterEvent = NOWHERE_ELSE

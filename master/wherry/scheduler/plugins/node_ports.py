@@ -29,7 +29,7 @@ class NodePorts:
 
 
 def _conflicts(port: HostPort, info: NodeInfo) -> bool:
-    """Tell whether the port is taken at its address; every address conflicts with each one."""
+    """Tell whether the host port is taken; the wildcard address conflicts with every address."""
     if port.address:
         return port in info.ports or port._replace(address="") in info.ports
     return any((p.protocol, p.port) == (port.protocol, port.port) for p in info.ports)

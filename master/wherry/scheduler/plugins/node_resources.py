@@ -21,7 +21,7 @@ from wherry.scheduler.framework import (
 
 @dataclass(frozen=True, slots=True)
 class NodeResourcesFit:
-    """Filter on what pods request; score nodes by what would be allocated.
+    """Filter on the pods' requests; score nodes by the share that would be allocated.
 
     Attributes:
         name: See `FilterPlugin`.
@@ -39,7 +39,7 @@ class NodeResourcesFit:
     wakes: ClusterEvent = NOWHERE_ELSE
 
     def pre_filter(self, pod: PodInfo, cluster: Cluster) -> NodeFilter | None:  # noqa: ARG002
-        """Reject a node that lacks any of what the pod requests, naming all that it lacks."""
+        """Reject a node that lacks room for any of the pod's requests, naming each such resource."""
         asked = pod.requests
         cpu, memory = asked.cpu_millicores, asked.memory_bytes
 
@@ -58,7 +58,7 @@ class NodeResourcesFit:
         return fits
 
     def _lacking(self, pod: PodInfo, info: NodeInfo) -> Rejection | None:
-        """Name all that the node lacks; if it never had as much, preemption cannot help."""
+        """Name each lacking resource; if a request exceeds allocatable, preemption cannot help."""
         full = len(info.pods) >= info.allocatable.pods
         lacks = ["Too many pods"] if full else []
         resolvable = True

@@ -20,7 +20,7 @@ class _Disk(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class NodeVolumeLimits:
-    """See the module."""
+    """Filter on the number of volumes that a CSI driver can attach to a node."""
 
     name: str = "NodeVolumeLimits"
     wakes: ClusterEvent = ClusterEvent.STORAGE

@@ -48,7 +48,7 @@ _SPREADING_OWNERS: Final = frozenset(("ReplicaSet", "ReplicationController", "St
 
 
 class Constraint(msgspec.Struct):
-    """A constraint with what it means for one pod.
+    """A topology spread constraint, resolved for one pod.
 
     Attributes:
         key: The topology key.
@@ -272,7 +272,7 @@ def _selecting(constraint: TopologySpreadConstraint) -> Callable[[Group], bool]:
 def _deduced(
     defaults: Sequence[TopologySpreadConstraint], pod: PodInfo, cluster: Cluster
 ) -> list[Constraint]:
-    """Return default constraints for a pod: spread what has its controller and Services."""
+    """Return a pod's default constraints, which spread the pods of its controller and Services."""
     controller = pod.pod.metadata.controller
     owner = (
         controller.uid if controller is not None and controller.kind in _SPREADING_OWNERS else ""

@@ -40,7 +40,7 @@ VOLUME_GONE: Final = "node(s) unavailable due to one or more pvc(s) bound to non
 
 
 class _Choice(NamedTuple):
-    """What an unbound claim gets on a node; without a volume, one is provisioned."""
+    """The volume that an unbound claim gets on a node; None means that one is provisioned."""
 
     claim: PersistentVolumeClaim
     volume: PersistentVolume | None
@@ -48,7 +48,7 @@ class _Choice(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class VolumeBinding:
-    """See the module; `timeout_s` is how long a pod waits for its claims to be bound."""
+    """Filters and reserves by a pod's claims; a pod waits `timeout_s` for them to be bound."""
 
     name: str = "VolumeBinding"
     wakes: ClusterEvent = ClusterEvent.STORAGE
@@ -85,7 +85,7 @@ class VolumeBinding:
         return Writes(self.name, work, self.timeout_s) if choices else None
 
     def unreserve(self, pod: PodInfo, cluster: Cluster) -> None:
-        """Leave what was written: a volume may hold data as soon as it is bound."""
+        """Release nothing: a volume may hold data as soon as it is bound."""
 
     def _reject(self, reason: str) -> Rejection:
         return Rejection(self.name, (reason,), resolvable=False)
@@ -120,7 +120,7 @@ def _reaches(volume: PersistentVolume) -> NodeTest:
 
 
 class _Unbound:
-    """A claim that waits for its first pod, and all that does not depend on the node."""
+    """A claim that waits for its first consumer, with the facts that no node changes."""
 
     def __init__(self, claim: PersistentVolumeClaim, known: Claimable) -> None:
         self.claim = claim
@@ -165,7 +165,7 @@ def _unbound(pod: PodInfo, known: Claimable) -> list[_Unbound]:
 
 
 def _choose(unbound: Sequence[_Unbound], node: Node) -> list[_Choice] | str:
-    """Return what each claim gets on the node, or why one gets nothing."""
+    """Return each claim's volume on the node, or the reason why a claim gets none."""
     choices: list[_Choice] = []
     for each in unbound:
         there = (volume for volume, reaches in each.volumes if reaches(node))

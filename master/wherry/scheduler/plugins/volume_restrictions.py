@@ -14,7 +14,7 @@ IN_USE: Final = (
 
 @dataclass(frozen=True, slots=True)
 class VolumeRestrictions:
-    """See the module."""
+    """Filter on ReadWriteOncePod claims that another pod uses."""
 
     name: str = "VolumeRestrictions"
     wakes: ClusterEvent = ClusterEvent.POD_GONE | ClusterEvent.STORAGE

@@ -12,12 +12,12 @@ _LABELS: Final = {
     for prefix in ("topology", "failure-domain.beta")
     for name in ("zone", "region")
 }
-"""Each label, and its name of today."""
+"""Each topology label, with its current name."""
 
 
 @dataclass(frozen=True, slots=True)
 class VolumeZone:
-    """See the module. A volume in several zones has the value `a__b`."""
+    """Filter on the zones of a pod's volumes. A volume in several zones has the value `a__b`."""
 
     name: str = "VolumeZone"
     wakes: ClusterEvent = ClusterEvent.STORAGE

@@ -33,12 +33,12 @@ from wherry.store.tools import archive
 
 log = logging.getLogger(__name__)
 _LOOK_S: Final = 60.0
-"""How often it looks whether one is due; the first time between this and its double."""
+"""How often the saver checks whether a snapshot is due; the first check waits up to twice as long."""
 _MOST_PAUSE_S: Final = 3600.0  # after failures
 
 
 class ScheduledSnapshots:
-    """See the module.
+    """Saves a snapshot of this member at each interval, and deletes the oldest ones.
 
     Args:
         replica: What is saved.
@@ -116,7 +116,7 @@ class ScheduledSnapshots:
         return [one for one in found if one is not None and one.member == self._member]
 
     async def save(self) -> Path:
-        """Save one now, and delete those that are too many.
+        """Save a snapshot now, and delete the snapshots beyond the retention.
 
         Raises:
             UnavailableError: no majority answers, so something that was acknowledged may be

@@ -16,14 +16,14 @@ from datetime import UTC, datetime
 from typing import Final
 
 APART_S: Final = 600
-"""Between two members, so that disks and processors are not all busy at once."""
+"""The offset between two members' snapshots, so that not all disks are busy at once."""
 _NAME: Final = re.compile(r"(.+)-(\d{8}T\d{6}Z)-(\d+)\.snap")
 _TIME: Final = "%Y%m%dT%H%M%SZ"
 
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """A snapshot file, as its name tells.
+    """A snapshot file, as far as its name describes it.
 
     Attributes:
         member: Who saved it.
@@ -56,7 +56,7 @@ def format_name(saved: Saved) -> str:
 
 
 def parse_name(name: str) -> Saved | None:
-    """Return what a name tells; None if it is not one of ours."""
+    """Parse the name of a scheduled snapshot; return None for any other file."""
     found = _NAME.fullmatch(name)
     if found is None:
         return None
@@ -68,13 +68,13 @@ def parse_name(name: str) -> Saved | None:
 
 
 def offset_s(member: str, members: Collection[str], interval_s: int) -> int:
-    """Return how long after the first member this one saves its snapshots."""
+    """Return how long after the first member `member` saves its snapshots."""
     order = sorted({member, *members})
     return order.index(member) * min(APART_S, interval_s // len(order))
 
 
 def is_due(saved: Sequence[Saved], interval_s: int, offset: int, now_s: float) -> bool:
-    """Tell whether there is none yet since the last time that one was to be saved.
+    """Tell whether no snapshot was saved since the last scheduled time.
 
     One from the future does not count: a clock was wrong.
     """
@@ -83,7 +83,7 @@ def is_due(saved: Sequence[Saved], interval_s: int, offset: int, now_s: float) -
 
 
 def superfluous(saved: Sequence[Saved], retention: int, latest: Saved) -> list[Saved]:
-    """Return those to delete once `latest` is saved: the oldest, after those from the future.
+    """Return the snapshots to delete once `latest` is saved: future dates first, then the oldest.
 
     A snapshot is deleted only for later ones of the same history. Where the revision went back, the
     store was lost and began empty, and the snapshots from before may be all that is left of the

@@ -13,7 +13,7 @@ from wherry.store.replica import Replica
 
 
 async def snapshot_bytes(replica: Replica) -> AsyncGenerator[bytes, None]:
-    """Yield a snapshot of what `replica` has applied when it is first asked.
+    """Yield a snapshot of the state that `replica` has applied when the iteration begins.
 
     Close the iterator (`contextlib.aclosing`) if it is not read to its end: until then nothing
     that was compacted is freed. A snapshot holds everything acknowledged before if a

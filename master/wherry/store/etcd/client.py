@@ -61,7 +61,7 @@ Channel = grpc.aio.Channel
 
 
 class EtcdStore:
-    """See the module.
+    """Implements `Store` as a client of etcd's v3 API.
 
     Args:
         endpoints: `host:port` of etcd's members, the preferred one first.
@@ -93,7 +93,7 @@ class EtcdStore:
         patience_s: float = _ATTEMPT_S,
         agreed: bool = False,
     ) -> Reply:
-        """Ask one member after the other until one answers; only for what may be asked twice.
+        """Try the members in turn until one answers; only for calls that are safe to repeat.
 
         Args:
             call: What to ask.
@@ -126,7 +126,7 @@ class EtcdStore:
         raise UnavailableError(f"etcd does not answer: {why}")
 
     async def _write(self, call: Callable[[Channel], Awaitable[Reply]]) -> Reply:
-        """Have it proposed once.
+        """Send a write so that it is proposed at most once.
 
         Raises:
             UnavailableError: it may or may not have been applied, unless no member could be found
@@ -154,7 +154,7 @@ class EtcdStore:
                 return reply
 
     async def _with_majority(self, deadline: float) -> Endpoint:
-        """Return a member that has just answered what takes a majority; one asks for all."""
+        """Return a member that has just answered with a quorum; concurrent callers share one probe."""
         loop = asyncio.get_running_loop()
         endpoint = self._endpoints.current
         if endpoint.agreed_within(_AGREED_S, loop.time()):
@@ -293,7 +293,7 @@ def _check_canceled(response: rpc_pb2.WatchResponse) -> None:
 
 
 def _reached(response: rpc_pb2.WatchResponse) -> int:
-    """A response with events goes up to the last of them; one without tells progress.
+    """Return the revision that a watch response reaches: its last event's, or its header's.
 
     Progress that was asked for is no more than a sign of life: before 3.4.25 and 3.5.8 etcd may
     send it ahead of earlier events (etcd-io/etcd#15220).

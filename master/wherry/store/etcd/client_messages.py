@@ -47,7 +47,7 @@ def range_request(request: Range, *, serializable: bool = False) -> rpc_pb2.Rang
 
 
 def range_result(message: rpc_pb2.RangeResponse, revision: int) -> RangeResult:
-    """Read what was read."""
+    """Convert etcd's range response to a `RangeResult`."""
     kvs = [key_value(kv) for kv in message.kvs]
     return RangeResult(message.header.revision or revision, kvs, message.count, message.more)
 
@@ -55,7 +55,7 @@ def range_result(message: rpc_pb2.RangeResponse, revision: int) -> RangeResult:
 def txn_request(
     compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op]
 ) -> rpc_pb2.TxnRequest:
-    """Ask for a transaction, with everything that `Store.txn` promises to return."""
+    """Build etcd's transaction request, asking for all that `Store.txn` returns."""
     return rpc_pb2.TxnRequest(
         compare=[_compare_message(one) for one in compares],
         success=[_request_op(one) for one in success],
@@ -114,6 +114,6 @@ def op_results(messages: Iterable[rpc_pb2.ResponseOp], revision: int) -> list[Op
 
 
 def event(message: kv_pb2.Event) -> Event:
-    """Read a change."""
+    """Convert one of etcd's watch events."""
     prev = key_value(message.prev_kv) if message.HasField("prev_kv") else None
     return Event(key_value(message.kv), prev, deleted=message.type == kv_pb2.Event.DELETE)

@@ -14,7 +14,7 @@ from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 EOF: Final[Any] = getattr(grpc.aio, "EOF")  # noqa: B009  # missing from the published types
 HAS_LEADER: Final = (("hasleader", "true"),)
-"""Metadata that has a member refuse a call, or end a stream, while it knows no leader."""
+"""Metadata that makes a member refuse a call, or end a stream, while it knows no leader."""
 _QUIET_S: Final = 1.0  # what tells nothing for so long is asked for its progress ...
 _ANSWER_S: Final = 3.0  # ... and left if it does not answer
 _ASK_PROGRESS: Final = rpc_pb2.WatchRequest(progress_request=rpc_pb2.WatchProgressRequest())
@@ -26,7 +26,7 @@ def open_stream(method: Any, **options: Any) -> Any:
 
 
 class WatchStream:
-    """See the module."""
+    """One watch on an etcd member, over a gRPC stream."""
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self._call = open_stream(rpc_pb2_grpc.WatchStub(channel).Watch, metadata=HAS_LEADER)

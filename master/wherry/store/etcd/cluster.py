@@ -28,7 +28,7 @@ _CHANGE_S: Final = 10.0
 
 
 class Cluster(rpc_pb2_grpc.ClusterServicer):
-    """See the module."""
+    """etcd's Cluster service: lists and changes the members."""
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
@@ -44,7 +44,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
 
     @served
     async def MemberAdd(self, request: rpc_pb2.MemberAddRequest) -> rpc_pb2.MemberAddResponse:
-        """Add a member, which may start when this is answered."""
+        """Add a member; its process may start once the call has returned."""
         peer = peer_of(request.peerURLs)
         before = {one.id for one in self.backend.replica.members()}
         members = await self._change(AddMember("", peer, request.isLearner))
@@ -111,7 +111,7 @@ class Cluster(rpc_pb2_grpc.ClusterServicer):
         return [self._message(one) for one in members]
 
     def _message(self, member: MemberInfo) -> rpc_pb2.Member:
-        """Describe a member; where it serves clients is guessed: at its host, at our port."""
+        """Describe a member; its client URL is guessed from its host and this member's port."""
         options = self.backend.options
         own_host, port = host_port(options.listen)
         peer = member.peer or options.peers.get(member.name, "")

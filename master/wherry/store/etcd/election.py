@@ -16,7 +16,7 @@ from wherry.wire.etcd import election_pb2, election_pb2_grpc
 
 
 class Election(election_pb2_grpc.ElectionServicer):
-    """See the module."""
+    """etcd's Election service."""
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
@@ -53,7 +53,7 @@ class Election(election_pb2_grpc.ElectionServicer):
 
     @served
     async def Leader(self, request: election_pb2.LeaderRequest) -> election_pb2.LeaderResponse:
-        """Say who leads."""
+        """Return the election's current leader."""
         first, revision = await Queue(self.backend.store, request.name).first()
         if first is None:
             raise RefusedError(grpc.StatusCode.UNKNOWN, "election: no leader")
@@ -65,7 +65,7 @@ class Election(election_pb2_grpc.ElectionServicer):
     async def Observe(
         self, request: election_pb2.LeaderRequest
     ) -> AsyncIterator[election_pb2.LeaderResponse]:
-        """Tell every leader, and all that it proclaims; what came and went between is left out."""
+        """Stream each leader and its proclamations; short-lived leaders may be skipped."""
         queue = Queue(self.backend.store, request.name)
         told = 0
         first, revision = await queue.first()
@@ -83,7 +83,7 @@ class Election(election_pb2_grpc.ElectionServicer):
 
     @served
     async def Resign(self, request: election_pb2.ResignRequest) -> election_pb2.ResignResponse:
-        """Lead no longer."""
+        """Give up the leadership."""
         leader = _given(request)
         revision = await Queue(self.backend.store, leader.name).leave(leader.key, leader.rev)
         return election_pb2.ResignResponse(header=self.backend.header(revision))

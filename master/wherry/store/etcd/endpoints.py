@@ -33,7 +33,7 @@ _OPTIONS: Final = (
 
 
 class Endpoint:
-    """One member, as `host:port`; connects when it is first asked."""
+    """One etcd member, as `host:port`; the connection opens at the first call."""
 
     def __init__(self, address: str, credentials: grpc.ChannelCredentials | None) -> None:
         self.address = address
@@ -53,11 +53,11 @@ class Endpoint:
         return self._channel
 
     def agreed(self, now_s: float) -> None:
-        """Note that this member has just answered what takes a majority."""
+        """Record that this member has just answered a request that needs a quorum."""
         self._agreed_s = now_s
 
     def agreed_within(self, seconds: float, now_s: float) -> bool:
-        """Tell whether it did so within the last seconds."""
+        """Tell whether this member has answered with a quorum within the last `seconds`."""
         return now_s - self._agreed_s < seconds
 
     async def close(self) -> None:
@@ -68,7 +68,7 @@ class Endpoint:
 
 
 class Endpoints:
-    """All members; the first one is asked.
+    """All etcd members; requests go to the first.
 
     Args:
         addresses: In order of preference.
@@ -83,11 +83,11 @@ class Endpoints:
 
     @property
     def current(self) -> Endpoint:
-        """The one to ask."""
+        """The member that requests go to."""
         return self._endpoints[0]
 
     def leave(self, endpoint: Endpoint) -> None:
-        """Ask another one: this one failed. Of several requests that failed there all may say so."""
+        """Switch to another member because `endpoint` failed; repeated calls switch only once."""
         self._endpoints.remove(endpoint)
         self._endpoints.append(endpoint)
 

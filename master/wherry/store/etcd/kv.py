@@ -7,14 +7,14 @@ from wherry.wire.etcd import rpc_pb2, rpc_pb2_grpc
 
 
 class KV(rpc_pb2_grpc.KVServicer):
-    """See the module."""
+    """etcd's KV service."""
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
 
     @served
     async def Range(self, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeResponse:
-        """Read."""
+        """Read a key or a range of keys."""
         result = await self.backend.store.range(
             wire.range_op(request), serializable=request.serializable
         )
@@ -52,7 +52,7 @@ class KV(rpc_pb2_grpc.KVServicer):
 
     @served
     async def Txn(self, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
-        """Compare, then do one thing or the other."""
+        """Run a transaction: the comparisons choose one of its two branches."""
         wire.check_size(request)
         success = [wire.op(one) for one in request.success]
         failure = [wire.op(one) for one in request.failure]
@@ -65,6 +65,6 @@ class KV(rpc_pb2_grpc.KVServicer):
 
     @served
     async def Compact(self, request: rpc_pb2.CompactionRequest) -> rpc_pb2.CompactionResponse:
-        """Forget old revisions. `physical` changes nothing that could be seen: it is soon done."""
+        """Discard old revisions. `physical` is ignored: their memory is freed soon anyway."""
         await self.backend.store.compact(request.revision)
         return rpc_pb2.CompactionResponse(header=self.backend.header())

@@ -16,7 +16,7 @@ MIN_TTL_S: Final = 2  # 1.5 election time-outs, so that a change of leaders ends
 
 
 class Lease(rpc_pb2_grpc.LeaseServicer):
-    """See the module."""
+    """etcd's Lease service."""
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
@@ -41,7 +41,7 @@ class Lease(rpc_pb2_grpc.LeaseServicer):
     async def LeaseKeepAlive(
         self, request_iterator: AsyncIterator[rpc_pb2.LeaseKeepAliveRequest], context: Context
     ) -> AsyncIterator[rpc_pb2.LeaseKeepAliveResponse]:
-        """Renew leases; one that is over is answered with a TTL of 0."""
+        """Renew leases; an expired lease is answered with a TTL of 0."""
         await self.backend.authorize(context)
         async for request in request_iterator:
             try:
@@ -58,7 +58,7 @@ class Lease(rpc_pb2_grpc.LeaseServicer):
     async def LeaseTimeToLive(
         self, request: rpc_pb2.LeaseTimeToLiveRequest
     ) -> rpc_pb2.LeaseTimeToLiveResponse:
-        """Look at a lease; one that is over has a TTL of -1."""
+        """Return a lease's remaining time; an expired lease has a TTL of -1."""
         answer = rpc_pb2.LeaseTimeToLiveResponse(
             header=self.backend.header(), ID=request.ID, TTL=-1
         )
@@ -86,5 +86,5 @@ class Lease(rpc_pb2_grpc.LeaseServicer):
 
 
 async def _catch_up(backend: Backend) -> None:
-    """Have the state here hold everything that was acknowledged until now."""
+    """Wait until this replica has applied every acknowledged write."""
     await backend.store.range(Range(b"\0", count_only=True))

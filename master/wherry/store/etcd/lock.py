@@ -35,14 +35,14 @@ _NO_LEASE: Final = (grpc.StatusCode.UNKNOWN, "etcdserver: requested lease not fo
 
 
 class Queue:
-    """The keys below one name."""
+    """The keys below the name of a lock or an election, in the order of their creation."""
 
     def __init__(self, store: StoreClient, name: bytes) -> None:
         self._store = store
         self.prefix = name + b"/"
 
     async def join(self, lease: int, value: bytes = b"") -> KeyValue:
-        """Put a key below the name, or find the one that is there, and return it."""
+        """Create the lease's key below the name, or find the existing key, and return it."""
         if not lease:
             lease = await self._store.lease_grant(_TTL_S)
         key = b"%b%x" % (self.prefix, lease)
@@ -55,7 +55,7 @@ class Queue:
         return _only(done)
 
     async def wait(self, mine: KeyValue) -> None:
-        """Return when nobody is before `mine`; give the place up if this is cancelled.
+        """Return when no older key than `mine` is left; delete `mine` if the wait is cancelled.
 
         Raises:
             RefusedError: our own key is gone: its lease is over.
@@ -82,12 +82,12 @@ class Queue:
                     return
 
     async def first(self) -> tuple[KeyValue | None, int]:
-        """Return the key that owns the name, and the revision at which it does."""
+        """Return the oldest key, which owns the name, and the revision of the read."""
         found = await self._store.range(Range(self.prefix, prefix_end(self.prefix)))
         return first_created(found.kvs), found.revision
 
     async def leave(self, key: bytes, created: int) -> int:
-        """Delete a key, if it is still the one created then; return the store's revision."""
+        """Delete a key if its create revision is still `created`; return the store's revision."""
         same = Compare(key, Target.CREATE, "=", created)
         done = await self._store.txn([same], [DeleteRange(key)])
         return done.revision
@@ -111,7 +111,7 @@ def _only(done: TxnResult) -> KeyValue:
 
 
 class Lock(lock_pb2_grpc.LockServicer):
-    """See the module."""
+    """etcd's Lock service."""
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend

@@ -26,7 +26,7 @@ _AT_ONCE: Final = 1000  # keys, or revisions, that are hashed before others get 
 
 
 class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
-    """See the module."""
+    """etcd's Maintenance service: status, alarms, hashes, snapshots and leader transfer."""
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
@@ -59,7 +59,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
 
     @served
     async def Alarm(self, request: rpc_pb2.AlarmRequest) -> rpc_pb2.AlarmResponse:
-        """List alarms, raise one, or end one. Under NOSPACE nothing is written but deletions."""
+        """List, raise or clear alarms. Under NOSPACE only deletions are written."""
         if request.action == rpc_pb2.AlarmRequest.GET:
             await self.backend.store.range(Range(b"\0", count_only=True))
             raised = [
@@ -127,7 +127,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
 
     @served
     async def MoveLeader(self, request: rpc_pb2.MoveLeaderRequest) -> rpc_pb2.MoveLeaderResponse:
-        """Have another member lead; only the leader does that."""
+        """Transfer leadership to another member; only the leader accepts this call."""
         done: asyncio.Future[MemberError | Lost | None] = asyncio.get_running_loop().create_future()
 
         def reply(got: MemberError | Lost | None) -> None:
@@ -146,7 +146,7 @@ class Maintenance(rpc_pb2_grpc.MaintenanceServicer):
 
 
 async def hash_kv(state: MvccState, revision: int) -> int:
-    """Hash what keys held when the state was compacted, and every change since to `revision`.
+    """Hash the keys' values at the compact revision, and every change from there to `revision`.
 
     Raises:
         ReplacedError: another member's snapshot took the place of the state meanwhile.

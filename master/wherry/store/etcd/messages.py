@@ -66,7 +66,7 @@ def needs_everything(request: rpc_pb2.RangeRequest) -> bool:
 
 
 def _sorts(request: rpc_pb2.RangeRequest) -> bool:
-    """Whether keys are put into another order; without one given it is the ascending one."""
+    """Whether the request asks for another order than ascending keys."""
     return (
         request.sort_order == rpc_pb2.RangeRequest.DESCEND
         or request.sort_target != rpc_pb2.RangeRequest.KEY
@@ -74,7 +74,7 @@ def _sorts(request: rpc_pb2.RangeRequest) -> bool:
 
 
 def range_op(request: rpc_pb2.RangeRequest) -> Range:
-    """Return the read; filters, sorting and their limit are `arrange`'s."""
+    """Convert a range request; `arrange` applies its filters, sorting and limit."""
     _check_key(request.key)
     limit = max(0, request.limit)
     if needs_everything(request):
@@ -92,7 +92,7 @@ def range_op(request: rpc_pb2.RangeRequest) -> Range:
 
 
 def arrange(request: rpc_pb2.RangeRequest, result: RangeResult) -> RangeResult:
-    """Filter, sort and cut what was read, as far as `range_op` could not."""
+    """Filter, sort and limit a result, as far as `range_op` could not."""
     if not (needs_everything(request) or _sorts(request)) or request.count_only:
         return result
     kvs = [kv for kv in result.kvs if _passes(request, kv)]
@@ -120,7 +120,7 @@ def _passes(request: rpc_pb2.RangeRequest, kv: KeyValue) -> bool:
 
 
 def put_op(request: rpc_pb2.PutRequest) -> Put:
-    """Return the write."""
+    """Convert a put request."""
     _check_key(request.key)
     if request.ignore_value and request.value:
         raise ValueError("etcdserver: value is provided")
@@ -132,13 +132,13 @@ def put_op(request: rpc_pb2.PutRequest) -> Put:
 
 
 def delete_op(request: rpc_pb2.DeleteRangeRequest) -> DeleteRange:
-    """Return the deletion."""
+    """Convert a delete request."""
     _check_key(request.key)
     return DeleteRange(request.key, request.range_end or None)
 
 
 def check_size(request: rpc_pb2.TxnRequest, most: int = MAX_TXN_OPS) -> None:
-    """Refuse a transaction with too many operations; what it holds may have the rest of `most`."""
+    """Refuse a transaction with more than `most` operations; nested ones count, too."""
     size = max(len(request.compare), len(request.success), len(request.failure))
     if size > most:
         raise ValueError("etcdserver: too many operations in txn request")
@@ -203,7 +203,7 @@ def kv_message(kv: KeyValue) -> kv_pb2.KeyValue:
 def range_message(
     result: RangeResult, header: rpc_pb2.ResponseHeader | None = None
 ) -> rpc_pb2.RangeResponse:
-    """Return what was read."""
+    """Convert a read's result to etcd's response."""
     return rpc_pb2.RangeResponse(
         header=header,
         kvs=[kv_message(kv) for kv in result.kvs],
@@ -257,7 +257,7 @@ def _txn_message(
 def _op_message(
     request: rpc_pb2.RequestOp, result: OpResult, revision: _Revision
 ) -> rpc_pb2.ResponseOp:
-    """Return the result of one operation of a transaction, with as much as was asked for."""
+    """Convert the result of one operation, with the fields that its request asked for."""
     match result:
         case RangeResult():
             found = arrange(request.request_range, result)
@@ -286,7 +286,7 @@ def _op_message(
 
 
 def event_message(event: Event, *, prev_kv: bool) -> kv_pb2.Event:
-    """Return a change."""
+    """Convert a change to etcd's watch event."""
     return kv_pb2.Event(
         type=kv_pb2.Event.DELETE if event.deleted else kv_pb2.Event.PUT,
         kv=kv_message(event.kv),

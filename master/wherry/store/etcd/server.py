@@ -92,7 +92,7 @@ class EtcdServer:
 
 
 class Watch(rpc_pb2_grpc.WatchServicer):
-    """etcd's Watch service; what a stream does is `WatchSession`'s."""
+    """etcd's Watch service; a `WatchSession` serves each stream."""
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend

@@ -52,7 +52,7 @@ _ERRORS: Final[Mapping[type[Exception], tuple[grpc.StatusCode, str]]] = {
 
 
 class RefusedError(Exception):
-    """A request is answered with this code and text."""
+    """A refusal with the gRPC status code and the text that the client gets."""
 
     def __init__(self, code: grpc.StatusCode, text: str) -> None:
         super().__init__(text)
@@ -64,7 +64,7 @@ _TOLD: Final[tuple[type[Exception], ...]] = (RefusedError, ValueError, *_ERRORS)
 
 
 def status_of(error: Exception) -> tuple[grpc.StatusCode, str] | None:
-    """Return how etcd tells an error of the store; None if it is a bug."""
+    """Return etcd's gRPC status for an error of the store; None if the error is a bug."""
     if isinstance(error, RefusedError):
         return error.code, error.text
     for kind, told in _ERRORS.items():
@@ -75,7 +75,7 @@ def status_of(error: Exception) -> tuple[grpc.StatusCode, str] | None:
 
 @dataclass(frozen=True, slots=True)
 class EtcdOptions:
-    """Where to listen, and what `member list` shows.
+    """The listener's settings, and the members that `member list` shows.
 
     Attributes:
         listen: `host:port`.
@@ -89,7 +89,7 @@ class EtcdOptions:
 
 
 class Backend:
-    """See the module."""
+    """The state that etcd's services share: replica, store client and authorized certificates."""
 
     def __init__(self, replica: Replica, store: StoreClient, options: EtcdOptions) -> None:
         self.replica = replica
@@ -127,7 +127,7 @@ class Backend:
 def served(
     method: Callable[[Any, Request], Awaitable[Response]],
 ) -> Callable[[Any, Request, Context], Awaitable[Response]]:
-    """Make a gRPC method of one that raises the store's errors."""
+    """Wrap a unary method: authorize the client, and turn the store's errors into gRPC statuses."""
 
     @functools.wraps(method)
     async def call(self: Any, request: Request, context: Context) -> Response:
@@ -146,7 +146,7 @@ def served(
 def streamed(
     method: Callable[[Any, Request], AsyncIterator[Response]],
 ) -> Callable[[Any, Request, Context], AsyncIterator[Response]]:
-    """Make a gRPC method with a stream of answers of one that raises the store's errors."""
+    """Wrap a streaming method as `served` wraps a unary one."""
 
     @functools.wraps(method)
     async def call(self: Any, request: Request, context: Context) -> AsyncIterator[Response]:

@@ -19,7 +19,7 @@ Header = Callable[[int | None], rpc_pb2.ResponseHeader]
 
 
 class WatchSession:
-    """See the module. Use `serve` once."""
+    """The watches of one gRPC stream. Call `serve` once."""
 
     def __init__(self, hub: WatchHub, header: Header) -> None:
         self._hub = hub
@@ -89,7 +89,7 @@ class WatchSession:
         return self._next_id - 1
 
     def _left_at(self, revision: int, key: bytes, end: bytes | None) -> list[Event] | None:
-        """Return what compaction left of the changes of the very revision that it went to.
+        """Return the events of the compact revision itself, as far as compaction has kept them.
 
         They can still be watched in etcd: those puts whose keys it kept.
         """
@@ -157,7 +157,7 @@ class WatchSession:
             )
 
     async def _progress(self) -> None:
-        """Tell a revision up to which every watch of this stream has sent everything."""
+        """Report a revision up to which every watch of this stream has sent all events."""
         positions = [watcher.position for watcher, _ in self._watches.values()]
         revision = min([self._hub.state.revision, *positions])
         await self._queue.put(

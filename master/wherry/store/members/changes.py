@@ -37,7 +37,7 @@ _MOVE_S: Final = 1.0
 
 
 class Members:
-    """See the module. `ask` asks the leader; `step` is to be called a few times a second."""
+    """Changes the members. `ask` forwards to the leader; call `step` a few times a second."""
 
     def __init__(self, node: RaftNode[Outcome], ask: Ask, clock: Clock, rng: Random) -> None:
         self._node = node
@@ -197,7 +197,7 @@ def _members(answer: messages.Between | Lost) -> tuple[MemberInfo, ...] | Member
 def members_answer(
     number: int, got: tuple[MemberInfo, ...] | MemberError | Lost
 ) -> messages.Members | messages.MembersRefused | messages.Failed:
-    """Return what is sent about a change, or a list."""
+    """Return the message that answers a change or a listing of the members."""
     if got is Lost.UNKNOWN:  # not to be asked again blindly: it may be done
         return messages.Failed(number, messages.INVALID, "etcdserver: request timed out")
     if isinstance(got, Lost):

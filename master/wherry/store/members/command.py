@@ -182,7 +182,7 @@ def _run(socket: Path, ask: Callable[[StoreClient], Coroutine[Any, Any, Any]]) -
 
 
 def rows(members: tuple[MemberInfo, ...]) -> list[tuple[str, ...]]:
-    """Return the columns that etcdctl shows, but for addresses of clients: theirs is a socket."""
+    """Return the rows of `etcdctl member list`, without the column of client addresses."""
     return [
         (
             f"{one.id:x}",
@@ -196,12 +196,12 @@ def rows(members: tuple[MemberInfo, ...]) -> list[tuple[str, ...]]:
 
 
 def table(members: tuple[MemberInfo, ...]) -> str:
-    """Return what `-w table` shows."""
+    """Return the table of `-w table`."""
     return format_grid(("ID", "STATUS", "NAME", "PEER ADDRS", "IS LEARNER"), rows(members))
 
 
 def _json(status: messages.Member, members: tuple[MemberInfo, ...]) -> str:
-    """Return etcdctl's JSON; a field that is empty is left out there."""
+    """Return etcdctl's JSON, which omits empty fields."""
     shown = []
     for one in members:
         member: dict[str, Any] = {"ID": one.id, "peerURLs": [one.peer]}

@@ -30,7 +30,7 @@ _AGAIN_S: Final = (0.3, 0.7)
 
 
 def place_of(configuration: Configuration, name: str, peer: str) -> MemberInfo | str:
-    """Return the member that was added for a new process, or why there is none."""
+    """Return the added member whose place a new process takes, or the reason for a refusal."""
     member = next((one for one in configuration.members if one.peer == peer), None)
     if member is None:
         return (

@@ -79,7 +79,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
 
 
 class AddMember(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """A new member; without a name, the first process that starts at that address joins as it."""
+    """Adds a member. Without a name, the first process that starts at its address takes the place."""
 
     name: str
     peer: str
@@ -214,7 +214,7 @@ def readdressed(before: Configuration, peers: Mapping[str, str]) -> Configuratio
 def change(
     before: Configuration, asked: Change, new_id: int, progress: Progress
 ) -> Configuration | MemberError:
-    """Return the configuration with a change, or why there is none. `new_id` is for a new one."""
+    """Apply a change to the configuration, or return the refusal. An added member gets `new_id`."""
     match asked:
         case AddMember():
             return _add(before, asked, new_id, progress)
@@ -351,7 +351,7 @@ def encode(configuration: Configuration) -> bytes:
 
 
 def decode(data: bytes) -> Configuration:
-    """Return the configuration; `msgspec.MsgspecError` if it is none."""
+    """Decode a configuration; raises `msgspec.MsgspecError` for other bytes."""
     return _decode_configuration(data)
 
 
@@ -361,7 +361,7 @@ def encode_change(asked: Change) -> bytes:
 
 
 def decode_change(data: bytes) -> Change:
-    """Return the change; `msgspec.MsgspecError` if it is none."""
+    """Decode a change; raises `msgspec.MsgspecError` for other bytes."""
     return _decode_change.decode(data)
 
 

@@ -39,12 +39,12 @@ class Compactable(Protocol):
 
     @property
     def swept(self) -> bool:
-        """Whether everything that was compacted is freed."""
+        """Whether the memory of all compacted revisions is freed."""
         ...
 
 
 class Compactor:
-    """Follows one state; times are monotonic seconds."""
+    """Decides when to compact one state; times are monotonic seconds."""
 
     def __init__(self, policy: Compaction, now: float) -> None:
         self._policy = policy
@@ -57,7 +57,7 @@ class Compactor:
         self._last = now
 
     def due(self, state: Compactable, now: float) -> int | None:
-        """Return the revision to compact to, if it is time."""
+        """Return the revision to compact to, if a compaction is due."""
         if state.swept and self._measured_at != state.compact_revision:
             self._measured_at, self._size = state.compact_revision, state.size_bytes
         policy = self._policy

@@ -68,7 +68,7 @@ Interval = tuple[bytes, bytes | None]
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Who asks: command `seq` of a session whose results below `oldest` have all arrived.
+    """The sender of a command: number `seq` of a session that has all results below `oldest`.
 
     Session 0 is nobody: applied as often as it is proposed.
     """
@@ -91,7 +91,7 @@ class Txn(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
 
 
 class Transact(msgspec.Struct, frozen=True, array_like=True, tag="txn2"):
-    """A `Txn` with what that one cannot say: comparisons of ranges."""
+    """A transaction like `Txn` that can also compare ranges of keys."""
 
     origin: Origin
     body: TxnOp
@@ -113,20 +113,20 @@ class Revoke(msgspec.Struct, frozen=True, array_like=True, tag="revoke"):
 
 
 class Expire(msgspec.Struct, frozen=True, array_like=True, tag="expire"):
-    """End leases whose time is over: (id, serial of the grant that the leader saw expire)."""
+    """End expired leases, each given as (id, serial of the grant that the leader saw expire)."""
 
     leases: tuple[tuple[int, int], ...]
 
 
 class Compact(msgspec.Struct, frozen=True, array_like=True, tag="compact"):
-    """Forget what is older than `revision`."""
+    """Discard the revisions before `revision`."""
 
     origin: Origin
     revision: int
 
 
 class Alarm(msgspec.Struct, frozen=True, array_like=True, tag="alarm"):
-    """Raise an alarm of a member, or take it back; see `NOSPACE`."""
+    """Raise or clear an alarm of a member; see `NOSPACE`."""
 
     origin: Origin
     member: int
@@ -156,7 +156,7 @@ class Transacted(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
 
 
 class Granted(msgspec.Struct, frozen=True, array_like=True, tag="granted"):
-    """The lease exists."""
+    """The result of a lease's grant."""
 
     lease: int
     ttl_s: int
@@ -164,7 +164,7 @@ class Granted(msgspec.Struct, frozen=True, array_like=True, tag="granted"):
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag="done"):
-    """It was done; there is nothing more to say than the store's revision."""
+    """The result of a command that returns only the store's revision."""
 
     revision: int
 
@@ -210,7 +210,7 @@ def encode_command(command: Command) -> bytes:
 
 
 def decode_command(data: bytes) -> Command:
-    """Return the command; `msgspec.MsgspecError` if these are not one's bytes."""
+    """Decode a command; raises `msgspec.MsgspecError` for other bytes."""
     return _command_decoder.decode(data)
 
 
@@ -274,7 +274,7 @@ def transaction(
 
 
 def validate(command: Command) -> None:
-    """Refuse what the state machine must never see, before it is proposed.
+    """Refuse an invalid command before it is proposed, so that no state machine sees it.
 
     Raises:
         ValueError: with etcd's text for it.
@@ -350,7 +350,7 @@ def _check_operands(checks: Sequence[Check | RangeCheck]) -> None:
 
 
 def _check_branch(branch: Sequence[EntryOp]) -> tuple[set[bytes], list[Interval]]:
-    """Return what a branch puts and deletes.
+    """Return the keys that a branch puts, and the ranges that it deletes.
 
     Raises:
         ValueError: it writes a key twice, or one has no key.
@@ -372,7 +372,7 @@ def _check_branch(branch: Sequence[EntryOp]) -> tuple[set[bytes], list[Interval]
 
 
 def _check_nested(op: TxnOp, puts: set[bytes], deletes: list[Interval]) -> None:
-    """Add what a nested transaction may write to what its level does."""
+    """Add the possible writes of a nested transaction to those of the enclosing branch."""
     _check_operands(op.checks)
     before = set(puts)
     deleted: list[Interval] = []

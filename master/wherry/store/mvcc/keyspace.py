@@ -39,7 +39,7 @@ class History:
         self.versions: list[KeyValue | None] = []
 
     def at(self, revision: int) -> KeyValue | None:
-        """Return what the key held at `revision`."""
+        """Return the key's version at `revision`."""
         index = bisect_right(self.revisions, revision)
         return self.versions[index - 1] if index else None
 
@@ -56,7 +56,7 @@ class Lease:
 
 
 class Keyspace:
-    """See the module. `revision` starts at 1, as etcd's."""
+    """All keys with their histories. `revision` starts at 1, as etcd's does."""
 
     def __init__(self) -> None:
         self.pins = 0  # readers of snapshots; nothing is freed while there are any
@@ -139,7 +139,7 @@ class Keyspace:
 
     @property
     def swept(self) -> bool:
-        """Whether everything that was compacted is freed."""
+        """Whether the memory of all compacted revisions is freed."""
         return self._swept >= self.compact_revision
 
     def _prune(self, key: bytes) -> None:
@@ -160,7 +160,7 @@ class Keyspace:
     # ---- reading
 
     def current(self, key: bytes) -> KeyValue | None:
-        """Return what `key` holds now."""
+        """Return the current version of `key`."""
         history = self._histories.get(key)
         return history.versions[-1] if history else None
 
@@ -175,7 +175,7 @@ class Keyspace:
         return self._size
 
     def peek(self, key: bytes, revision: int) -> KeyValue | None:
-        """Return what `key` held at `revision`; the caller knows that it is not freed."""
+        """Return the version of `key` at `revision`, which the caller knows is not freed."""
         history = self._histories.get(key)
         return history.at(revision) if history else None
 
@@ -195,7 +195,7 @@ class Keyspace:
         return first, len(keys) if end == b"\0" else max(first, keys.bisect_left(end))
 
     def range(self, request: Range | RangeOp, most_bytes: int = 0) -> RangeResult:
-        """Read at a revision; with `most_bytes`, end after the key that reaches so many.
+        """Read at a revision; with `most_bytes`, stop after the key that reaches that size.
 
         Raises:
             CompactedError: `request.revision` is older than `compact_revision`.
@@ -262,7 +262,7 @@ class Keyspace:
         return self.kept_events(after, upto)
 
     def kept_events(self, after: int, upto: int) -> Iterator[tuple[Event, ...]]:
-        """`events`, of revisions that the caller knows are not freed, compacted or not."""
+        """Like `events`, for revisions that may be compacted but are not freed yet."""
         for revision in range(max(after, 1) + 1, min(upto, self.revision) + 1):
             yield self._log[revision - self._swept - 1]
 

@@ -48,7 +48,7 @@ class Lessor:
             heapq.heapify(self._queue)
 
     def remaining_s(self, lease: int, now: float) -> float:
-        """Return the seconds that a lease has left; 0 when it is over or unknown."""
+        """Return the seconds that a lease has left; 0 for an expired or unknown lease."""
         known = self._deadlines.get(lease)
         return max(0.0, known[0] - now) if known else 0.0
 
@@ -62,7 +62,7 @@ class Lessor:
         return None
 
     def expired(self, now: float) -> list[tuple[int, int]]:
-        """Return (lease, serial) of every lease that is over; again each time until it ended."""
+        """Return (lease, serial) of every expired lease; each call repeats those not yet revoked."""
         over: list[tuple[float, int, int]] = []
         while (deadline := self.next_deadline()) is not None and deadline <= now:
             over.append(heapq.heappop(self._queue))

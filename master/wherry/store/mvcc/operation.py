@@ -19,7 +19,7 @@ class PutOp(msgspec.Struct, frozen=True, array_like=True, tag="p", gc=False):
 
 
 class UpdateOp(msgspec.Struct, frozen=True, array_like=True, tag="u", gc=False):
-    """Write a key that exists; what is None stays as it is."""
+    """Write an existing key; a field that is None keeps its value."""
 
     key: bytes
     value: bytes | None
@@ -64,7 +64,7 @@ class RangeCheck(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class TxnOp(msgspec.Struct, frozen=True, array_like=True, tag="t"):
-    """A transaction inside of one: part of the same revision."""
+    """A nested transaction, whose writes get the same revision."""
 
     checks: tuple[RangeCheck, ...]
     success: tuple["EntryOp", ...]

@@ -38,7 +38,7 @@ _decode_chunk = msgspec.msgpack.Decoder(_Chunk).decode
 
 
 class State(Protocol):
-    """What a state machine must let snapshots see and do; `MvccState` is it."""
+    """The interface that snapshots need of a state machine; `MvccState` implements it."""
 
     pins: int
     replaced: int
@@ -62,7 +62,7 @@ class State(Protocol):
         ...
 
     def peek(self, key: bytes, revision: int) -> KeyValue | None:
-        """Return what a key held at a revision."""
+        """Return the version of a key at a revision."""
         ...
 
     def kept_events(self, after: int, upto: int) -> Iterator[tuple[Event, ...]]:
@@ -71,7 +71,7 @@ class State(Protocol):
 
 
 class Replayable(State, Protocol):
-    """What can be put together again, and put in the place of another."""
+    """A state that can be rebuilt from a snapshot, and then replace another state."""
 
     def begin_replay(self, header: Header) -> None:
         """Start from everything but keys and events."""
@@ -82,16 +82,16 @@ class Replayable(State, Protocol):
         ...
 
     def end_replay(self) -> None:
-        """Build what follows from the keys."""
+        """Build the indices from the replayed keys."""
         ...
 
     def adopt(self, other: Any) -> None:
-        """Become another state."""
+        """Take over the content of `other`."""
         ...
 
 
 class ReplacedError(UnavailableError):
-    """Another state took the place of the one that was being read: begin again."""
+    """The state was replaced while a snapshot of it was read; the reader must begin again."""
 
 
 class Snapshot:
@@ -147,7 +147,7 @@ class Snapshot:
 def _key_chunks(
     state: State, keys: Sequence[bytes], revision: int, size_bytes: int
 ) -> Iterator[bytes]:
-    """Yield what the keys held at a revision."""
+    """Yield the keys' versions at a revision, in chunks."""
     kvs: list[KeyValue] = []
     size = 0
     for key in keys:
@@ -165,7 +165,7 @@ def _key_chunks(
 def refounded(
     state: State, *, next_session: int, bump: int, size_bytes: int = 1 << 18
 ) -> Iterator[bytes]:
-    """Yield the snapshot with which a new cluster goes on from a state that nobody changes now.
+    """Yield the snapshot from which a new cluster continues a stopped member's state.
 
     Without the old sessions. With `bump` the revision jumps by so much and everything before
     is compacted, so that no revision is ever used for two things; 0 keeps them all.
@@ -184,7 +184,7 @@ def refounded(
 
 
 class Restorer:
-    """Builds a state beside the current one, piece by piece, and then puts it in its place."""
+    """Builds a state from a snapshot's chunks, and then replaces the current state with it."""
 
     def __init__(self, target: Replayable, empty: Replayable) -> None:
         self._target = target

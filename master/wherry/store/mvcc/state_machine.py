@@ -86,7 +86,7 @@ class Session:
         self.results: dict[int, Outcome] = {}
 
     def forget_below(self, oldest: int) -> None:
-        """Drop the results that the client said it has."""
+        """Drop the results that the client has acknowledged."""
         if oldest <= self.oldest:
             return
         if oldest - self.oldest > len(self.results):
@@ -187,7 +187,7 @@ class MvccState(Keyspace):
         return Transacted(self.revision, succeeded, results)
 
     def _refusal(self, ops: Sequence[EntryOp], path: list[bool]) -> Refused | None:
-        """Everything that can stop a branch, found before its first operation is performed.
+        """Return the refusal of a branch, if any, before its first operation is performed.
 
         Nested transactions are decided meanwhile: `path` gets, in order, which of them hold.
         """
@@ -298,7 +298,7 @@ class MvccState(Keyspace):
         return Done(self.revision)
 
     def _end_leases(self, leases: Sequence[int]) -> None:
-        """One revision for all the keys of all these leases, in order."""
+        """Delete the keys of these leases in one revision, in order."""
         for lease in leases:
             ended = self.leases.pop(lease, None)
             if ended is not None:
@@ -359,7 +359,7 @@ class MvccState(Keyspace):
         return Restorer(self, MvccState())
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Become the state that a snapshot's chunks describe."""
+        """Replace this state by the one that a snapshot's chunks describe."""
         restorer = self.restorer()
         for chunk in chunks:
             restorer.feed(chunk)
@@ -377,19 +377,19 @@ class MvccState(Keyspace):
             session.results = {seq: decode_outcome(got) for seq, got in results}
 
     def end_replay(self) -> None:
-        """Build what follows from the keys."""
+        """Build the indices from the replayed keys."""
         for kv in self._end_replay():
             if kv.lease:
                 self.leases[kv.lease].keys.add(kv.key)
 
     def adopt(self, other: "MvccState") -> None:
-        """Become `other`, which must not be used any more."""
+        """Take over the content of `other`, which must not be used any more."""
         pins, epoch, replaced = self.pins, self.lease_epoch, self.replaced
         self.__dict__.update(other.__dict__)
         self.pins, self.lease_epoch, self.replaced = pins, epoch + 1, replaced + 1
 
     def digest(self) -> str:
-        """Hash the whole logical state: equal on every replica that applied as much."""
+        """Hash the whole logical state; replicas at the same log index have the same hash."""
         sha = hashlib.sha256()
         with self.snapshot() as view:
             for chunk in view.chunks():

@@ -121,7 +121,7 @@ class Watcher:
             self.position = max(self.position, revision)
 
     def wake(self) -> None:
-        """Have it look at the state again, if it waits."""
+        """Make a waiting watcher poll the state again."""
         due, self._due = self._due, None
         if due is not None:
             due()
@@ -154,7 +154,7 @@ class WatchHub:
         return watcher
 
     def shared(self) -> dict["_Where", tuple[int, WatchBatch | None]]:
-        """Return what watchers of the same range found from the same position at this revision."""
+        """Return this revision's results, shared by watchers of the same range and position."""
         if self._shared_at != self.state.revision:
             self._shared_at = self.state.revision
             self._shared = {}
@@ -165,7 +165,7 @@ class WatchHub:
         self._watchers.pop(watcher, None)
 
     def advance(self) -> None:
-        """Wake the watchers that what was applied since the last call concerns."""
+        """Wake the watchers whose range has changed since the last call."""
         revision = self.state.revision
         if revision == self._told:
             return

@@ -35,7 +35,7 @@ _MOST_QUOTA_BYTES: Final = 8192 * _MIB  # etcd's suggested maximum
 
 @dataclass(frozen=True, slots=True)
 class Quota:
-    """How much may be held: keys and values, in all their versions; etcd's default.
+    """The limit on the size of keys and values in all their versions; etcd's default.
 
     Both states end a little below where they begin, or renewals of Leases and compaction would
     switch them on and off.
@@ -72,7 +72,7 @@ def default_quota(memory_bytes: int, first_size_bytes: int) -> Quota:
 
 @dataclass(frozen=True, slots=True)
 class Space:
-    """What is looked at.
+    """The measurements from which a shortage is decided.
 
     Attributes:
         size_bytes: Of keys and values.
@@ -93,7 +93,7 @@ class Space:
 
 @dataclass(frozen=True, slots=True)
 class Shortage:
-    """What a member lacks.
+    """Whether a member lacks room in its quota or on its disk.
 
     Attributes:
         near_quota: The data is above 80 % of the quota.
@@ -134,17 +134,17 @@ def _puts(ops: Sequence[EntryOp]) -> bool:
 
 
 def snapshot_room_bytes(size_bytes: int) -> int:
-    """Return what a snapshot of so much data may need on a disk."""
+    """Return the disk space that a snapshot of `size_bytes` of data may need."""
     return size_bytes + size_bytes // 2
 
 
 def reserve_bytes(space: Space) -> int:
-    """Return what a disk must have left: for the log's next segment and the next snapshot."""
+    """Return the disk space to keep free: for the log's next segment and the next snapshot."""
     return space.segment_bytes + snapshot_room_bytes(space.size_bytes)
 
 
 def shortage(quota: Quota, space: Space, before: Shortage) -> Shortage:
-    """Return what a member lacks, given what it lacked at the last look."""
+    """Return a member's shortage, given the shortage at the last check."""
     size, free = space.size_bytes, space.free_bytes
     near = quota.near(size, already=before.near_quota) and (space.swept or before.near_quota)
     over = quota.exceeded(size, already=before.over_quota) and (space.swept or before.over_quota)

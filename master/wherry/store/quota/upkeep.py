@@ -27,7 +27,7 @@ _ALARM: Final = (
 
 
 class Upkeep:
-    """See the module.
+    """Sets a member's quota, reports lack of space, and keeps the file SERVED current.
 
     Args:
         replica: Whose directory it is.

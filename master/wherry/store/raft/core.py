@@ -323,7 +323,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         return self.leader, self.term, self.commit, matched
 
     def _sign_of_life(self, message: msg.Message) -> bool:
-        """Whether a message needs no round; if it is a heartbeat, it is answered here."""
+        """Whether a message can be handled without a round; a heartbeat is answered here."""
         if isinstance(message, msg.Ack):
             return self.is_leader and not (message.reset or self._successor)
         if not isinstance(message, msg.Append) or message.entries:
@@ -363,7 +363,7 @@ class RaftCore(SyncObjMember, Generic[R]):
     # ---- leading, and ceasing to
 
     def _notice(self) -> None:
-        """Act if this member has become leader, or is one no longer."""
+        """Handle the gain or the loss of this member's leadership."""
         standing = (self.is_leader, self.term)
         if standing == self._standing:
             return
@@ -803,7 +803,7 @@ class RaftCore(SyncObjMember, Generic[R]):
 
     @property
     def spare(self) -> bool:
-        """Whether the voters that this member hears of would be a majority without it."""
+        """Whether the reachable voters would be a majority without this member."""
         active, voters = self.progress.active, self.configuration.voters
         others = [one for one in voters if one.key != self._config.name]
         if self.is_leader:
@@ -993,7 +993,7 @@ class RaftCore(SyncObjMember, Generic[R]):
         return not member.learner or member.id in self.configuration.returning
 
     def _mend(self) -> None:
-        """Replace members with new disks by learners, and promote those that have everything."""
+        """Replace members with new disks by learners, and promote learners that have caught up."""
         learners = self.configuration.returning
         if not (learners or self._wiped) or not self.is_leader or loop_time() < self._look_again_at:
             return

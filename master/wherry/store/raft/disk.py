@@ -28,11 +28,11 @@ _REMEDIES: Final[Mapping[int | None, str]] = {
 
 
 class CorruptError(ConfigError):
-    """A file of the store does not hold what was written; says which, where, and what to do."""
+    """A file of the store is damaged; the message names the file, the offset and the remedy."""
 
 
 class DiskError(ConfigError, OSError):
-    """The disk did not do what it was told. What was written may be lost: never try again."""
+    """A write or sync failed. Written data may be lost, so the call must never be repeated."""
 
     def __str__(self) -> str:
         return str(self.args[0])
@@ -89,15 +89,15 @@ class Disk(Reader, Protocol):
     """One flat directory. Creating, replacing and deleting names is durable on return."""
 
     def create(self, name: str, reserve_bytes: int = 0) -> DiskFile:
-        """Make an empty file, which has its name only once its space is reserved; replaces one."""
+        """Create or replace an empty file, which gets its name only once its space is reserved."""
         ...
 
     def open_at(self, name: str, end: int, reserve_bytes: int = 0) -> DiskFile:
-        """Open for appending at `end`; what stood behind is gone, what stands before is durable."""
+        """Open for appending at `end`: later bytes are discarded, earlier bytes are made durable."""
         ...
 
     def replace(self, name: str, new_name: str) -> None:
-        """Rename, over what is there."""
+        """Rename a file, replacing any file of the new name."""
         ...
 
     def delete(self, name: str) -> None:

@@ -9,7 +9,7 @@ from wherry.store.raft.message import Message
 
 
 class Receiver(Protocol):
-    """What a link calls; `RaftNode` is one. None of it blocks."""
+    """The callbacks of a link, none of which blocks; `RaftNode` implements them."""
 
     def connected(self, member: str) -> None:
         """A connection to the member was made."""
@@ -20,12 +20,12 @@ class Receiver(Protocol):
         ...
 
     def hung_up(self, member: str) -> None:
-        """The connection from the member to this one has ended."""
+        """The incoming connection from `member` has ended."""
         ...
 
     @property
     def member_id(self) -> int:
-        """Return under which id this member takes part."""
+        """Return this member's id."""
         ...
 
     def join(self, name: str, peer: str, reply: Callable[[Joined | str], None]) -> None:

@@ -21,7 +21,7 @@ class Lost(Enum):
 
 
 class View(Protocol):
-    """The state at one moment, readable in pieces while it moves on."""
+    """A frozen view of the state, readable in chunks while the state changes."""
 
     def chunks(self) -> Iterator[bytes]:
         """Yield pieces of a few hundred kilobytes."""
@@ -66,7 +66,7 @@ class Joined:
 
 @dataclass(frozen=True, slots=True)
 class RaftConfig:
-    """One member of a cluster, and with whom it began.
+    """The settings of one member, with the cluster's initial members.
 
     Attributes:
         name: This member; one of `members`.
@@ -98,7 +98,7 @@ class RaftConfig:
     joined: Joined | None = None
 
     def check(self) -> None:
-        """Raise `ConfigError` if this cannot work."""
+        """Raise `ConfigError` if the settings cannot work."""
         if self.joined is None and self.name not in self.members:
             raise ConfigError(f"member {self.name!r} is not in the cluster {list(self.members)}")
         count = len(self.members)

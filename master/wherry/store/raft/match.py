@@ -16,7 +16,7 @@ from typing import Protocol
 
 
 class Log(Protocol):
-    """What the decision needs to know of the follower's log."""
+    """The part of the follower's log that the decision reads."""
 
     def term_at(self, index: int) -> int | None:
         """Return the term of an entry, None where there is none."""
@@ -32,14 +32,14 @@ class Reject:
 
 @dataclass(frozen=True, slots=True)
 class Matched:
-    """Everything sent is there already; the logs agree up to `index`."""
+    """The follower has all entries that were sent; the logs agree up to `index`."""
 
     index: int
 
 
 @dataclass(frozen=True, slots=True)
 class Append:
-    """Append `entries[skip:]` behind `prev_index`, cutting off what is there."""
+    """Append `entries[skip:]` behind `prev_index`, cutting off the follower's later entries."""
 
     prev_index: int
     prev_term: int
@@ -49,7 +49,7 @@ class Append:
 def match(
     log: Log, *, commit: int, last: int, prev_index: int, prev_term: int, terms: Sequence[int]
 ) -> Reject | Matched | Append:
-    """Compare what the leader sent with the log, which ends at `last`.
+    """Compare the leader's entries with the follower's log, which ends at `last`.
 
     `terms` are those of the entries that follow `prev_index`.
     """

@@ -164,5 +164,5 @@ def encode(message: Message) -> bytes:
 
 
 def decode(data: bytes) -> Message:
-    """Return the message; `msgspec.MsgspecError` if it is not one."""
+    """Decode a message; raises `msgspec.MsgspecError` for other bytes."""
     return _decoder.decode(data)

@@ -38,7 +38,7 @@ _BESIDE_A_LOG: Final = (".snap", ".part", ".tmp", SERVED)  # see `snapshot.py`, 
 
 
 def data_lost(finding: str) -> CorruptError:
-    """Return the refusal of a directory that lost data: the finding, and the way back."""
+    """Return the error for a directory that lost data, with the finding and the remedy."""
     return CorruptError(
         f"{finding}; this member's disk lost data. The only master: restore a backup "
         "(wherry restore FILE) or a snapshot (wherry store snapshot restore), see docs/backup.md. "
@@ -151,7 +151,7 @@ def require_reserved(disk: Reader) -> None:
 
 
 def torn_bytes(name: str, data: bytes, position: int, *, last: bool) -> int:
-    """Return how long the torn record is that begins at `position`, behind the last good one.
+    """Return the length of the torn record at `position`, behind the last good record.
 
     In the last segment only, for a torn write is the last that was ever made; before that only
     a NEXT may be torn. Everywhere zeros may follow, reserved and never written.

@@ -34,7 +34,7 @@ _BLOCK_BYTES: Final = 512
 
 
 class Header(msgspec.Struct, frozen=True, array_like=True):
-    """The state is that after applying entry `index`, which has `term`."""
+    """A snapshot's header: its state is the one after entry `index`, which has `term`."""
 
     index: int
     term: int
@@ -85,11 +85,11 @@ class Encoder:
         return self._hashed(MAGIC) + self.add(msgspec.msgpack.encode(self._header))
 
     def add(self, chunk: bytes) -> bytes:
-        """Return a chunk of the state machine's as it stands in the file."""
+        """Return a chunk of the state machine, framed as it is written to the file."""
         return self._hashed(_LENGTH.pack(len(chunk)) + chunk)
 
     def end(self) -> bytes:
-        """Return the end mark, what fills up the block, and the checksum."""
+        """Return the end mark, the padding of the last block, and the checksum."""
         mark = _LENGTH.pack(0)
         zeros = bytes(-(self._size + len(mark)) % _BLOCK_BYTES)
         return self._hashed(mark + zeros) + self._sha.digest()
@@ -110,7 +110,7 @@ class Writer:
         self._file.append(self._encoder.add(chunk))
 
     def finish(self) -> SnapshotId:
-        """Make it durable, and only then visible."""
+        """Sync the file, and only then give it its name."""
         self._file.append(self._encoder.end())
         self._file.sync()
         self._file.close()
@@ -157,7 +157,7 @@ def read(disk: Reader, name: str, cluster: str) -> tuple[Header, Iterator[bytes]
 
 
 def header(disk: Reader, name: str) -> Header:
-    """Return the header of a verified snapshot, whichever cluster's it is."""
+    """Return the header of a verified snapshot of any cluster."""
     return msgspec.msgpack.decode(next(_chunks(disk, name)), type=Header)
 
 

@@ -27,7 +27,7 @@ _KEEP_SNAPSHOTS: Final = 2
 
 
 class Snapshotter(Generic[R]):
-    """See the module.
+    """Takes, installs, verifies and deletes the snapshots of one member.
 
     Args:
         config: Whose snapshots.
@@ -100,7 +100,7 @@ class Snapshotter(Generic[R]):
             self._work.set()
 
     def _due(self, applied: int) -> bool:
-        """Whether it is time: after so many entries, and when the log is half as large as the state.
+        """Whether a snapshot is due: after enough entries, with a log half as large as the state.
 
         With few entries: when the log has 64 MiB and a quarter of the state's size. So snapshots
         cost a bounded multiple of what is written; and the log is bounded.
@@ -134,7 +134,7 @@ class Snapshotter(Generic[R]):
         self._link.send(member, _snapshot_ack(chunk, receiving.offset, fresh=fresh))
 
     async def run(self) -> None:
-        """Take, install and look at what is due, one at a time, until cancelled."""
+        """Take, install and verify snapshots as they become due, one at a time, until cancelled."""
         while True:
             await self._work.wait()
             self._work.clear()

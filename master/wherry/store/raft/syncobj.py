@@ -166,7 +166,7 @@ class _Journal(Journal):  # type: ignore[misc]  # untyped library
 
 
 class _Transport(Transport):  # type: ignore[misc]  # untyped library
-    """Hands what PySyncObj sends to the core, which decides what really leaves."""
+    """Passes PySyncObj's outgoing messages to the core, which decides which are sent."""
 
     def __init__(self, core: "SyncObjMember", self_node: Member, others: list[Member]) -> None:
         super().__init__(core, self_node, others)
@@ -184,14 +184,14 @@ class _Transport(Transport):  # type: ignore[misc]  # untyped library
 
 
 class Owner(Protocol[R_co]):
-    """What the core needs of the `RaftNode` that drives it."""
+    """The calls that the core makes to the `RaftNode` that drives it."""
 
     def apply(self, command: bytes) -> R_co:
         """Apply a committed command."""
         ...
 
     def send_message(self, member: str, message: msg.Message) -> bool:
-        """Send, or drop if that is not possible now: False."""
+        """Send a message; return False if it had to be dropped."""
         ...
 
     def receive_snapshot(self, member: str, chunk: msg.SnapshotChunk) -> None:
@@ -199,7 +199,7 @@ class Owner(Protocol[R_co]):
         ...
 
     def doubt_snapshot(self, index: int, term: int) -> None:
-        """A member found that snapshot damaged when it had received it."""
+        """A member received the snapshot at (`index`, `term`) damaged."""
         ...
 
     def wake(self) -> None:
@@ -207,11 +207,11 @@ class Owner(Protocol[R_co]):
         ...
 
     def wake_after_sending(self) -> None:
-        """Call `tick` when what was sent has left."""
+        """Call `tick` after the queued messages have been sent."""
         ...
 
     def members_changed(self, configuration: Configuration) -> None:
-        """These are the members from now on, as far as this log goes."""
+        """The log's newest configuration has changed."""
         ...
 
     def removed(self) -> None:
@@ -220,7 +220,7 @@ class Owner(Protocol[R_co]):
 
 
 class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
-    """PySyncObj on our log. Nothing it wants to send leaves unseen: see `outgoing`."""
+    """PySyncObj's `SyncObj` on Wherry's log. Each message that it sends passes `outgoing`."""
 
     # PySyncObj's own fields, as far as they are used here.
     _SyncObj__raftState: int
@@ -266,7 +266,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def leader(self) -> str | None:
-        """Return who leads, as far as this member knows."""
+        """Return the leader's name, as far as this member knows."""
         node = self._SyncObj__raftLeader
         return node.id if node is not None else None
 
@@ -311,11 +311,11 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
     @property
     @abstractmethod
     def known(self) -> tuple[int, ...]:
-        """Return the ids of the voters in force here, and of those who were removed."""
+        """Return the ids of the current voters, and the ids of removed members."""
 
     @abstractmethod
     def outgoing(self, node: Member, message: dict[str, Any]) -> None:
-        """PySyncObj wants to send this."""
+        """Handle a message that PySyncObj wants to send."""
 
     def _to_syncobj(self, node: Member, message: dict[str, Any]) -> None:
         """Let PySyncObj handle a message that was found harmless."""
@@ -338,7 +338,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def _other_voters(self) -> set[Member]:
-        """The members besides this one by whom majorities are counted."""
+        """The voters other than this member."""
         return self._SyncObj__otherNodes
 
     @_other_voters.setter
@@ -347,7 +347,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def _connected(self) -> set[Member]:
-        """Members to whom messages have a chance to arrive."""
+        """The members that this member is connected to."""
         return self._SyncObj__connectedNodes
 
     @property
@@ -376,7 +376,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def _heartbeat_at(self) -> float:
-        """When the leader sends again though it has nothing new, in loop time."""
+        """The loop time of the leader's next heartbeat."""
         return self._SyncObj__newAppendEntriesTime
 
     @_heartbeat_at.setter
@@ -385,7 +385,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def _noop_index(self) -> int:
-        """The leader: index of its term's first entry."""
+        """The index of the first entry of this leader's term."""
         return self._SyncObj__noopIDx
 
     @property
@@ -406,11 +406,11 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @abstractmethod
     def _send_appends(self) -> None:
-        """Send every member what it lacks, or a heartbeat."""
+        """Send each member its missing entries, or a heartbeat."""
 
     @abstractmethod
     def _apply_committed(self) -> None:
-        """Apply what is committed."""
+        """Apply the committed entries."""
 
     def _SyncObj__generateRaftTimeout(self) -> float:  # noqa: N802
         return self._election_timeout()
@@ -428,7 +428,7 @@ class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         return False  # nothing is left that must be done at once
 
     def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802
-        """Snapshots are `RaftNode`'s."""
+        """Do nothing: `RaftNode` takes the snapshots."""
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:  # noqa: ARG002, N802, N803, FBT001
         raise AssertionError("snapshots are installed by RaftNode")

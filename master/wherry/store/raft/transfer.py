@@ -71,7 +71,7 @@ class Transfers:
         return True
 
     def reached(self, member: str, index: int) -> None:
-        """The member has everything up to `index`: a transfer up to there is over."""
+        """End a member's transfer if the member has the log up to `index` anyway."""
         transfer = self._transfers.get(member)
         if transfer is not None and transfer.id.index <= index:
             del self._transfers[member]

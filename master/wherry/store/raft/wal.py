@@ -52,7 +52,7 @@ from wherry.store.raft.served import read_served
 log = logging.getLogger(__name__)
 
 Entry = tuple[bytes, int, int]
-"""(command, index, term), as PySyncObj has it."""
+"""A log entry in PySyncObj's form: (command, index, term)."""
 
 NOOP: Final = b"\x01"
 CONFIGURATION: Final = b"\x11"  # first byte of an entry that says who the members are
@@ -384,7 +384,7 @@ class Wal:
         self.sync()
 
     def save_commit(self) -> None:
-        """Write the commit hint, if it is news, with whatever is synced next."""
+        """Write the commit index, if it has changed; the next sync makes it durable."""
         if self.commit > self._written_commit:
             self._hard()
 
@@ -406,7 +406,7 @@ class Wal:
         return self.entries[offset][2] if 0 <= offset < len(self.entries) else None
 
     def close(self) -> None:
-        """Close the file; what was not synced is lost."""
+        """Close the file; records that were not synced are lost."""
         self._file.close()
 
     def _drop_from(self, index: int) -> None:

@@ -37,7 +37,7 @@ class Channel:
         self.alive = True
 
     def attach(self, connection: Connection) -> None:
-        """Use this connection, whose handler this is."""
+        """Send requests on `connection`, whose handler is this channel."""
         self._connection = connection
 
     def ask(
@@ -66,7 +66,7 @@ class Channel:
         return self._connection.published() if self.alive and self._connection is not None else 0
 
     def _give_up(self) -> None:
-        """End what is overdue; look again as long as anything is pending."""
+        """Fail the overdue requests, and set the timer again while requests are pending."""
         now = self._loop.time()
         for number in [n for n, (_, deadline) in self._pending.items() if deadline <= now]:
             future, _ = self._pending.pop(number)
@@ -150,7 +150,7 @@ class WatchStream:
         return answer
 
     async def _wait(self, timeout_s: float) -> None:
-        """Wait for anything; one timer sees to the deadlines of many waits."""
+        """Wait for the next frame or the end; one timer serves the deadlines of many waits."""
         loop = asyncio.get_running_loop()
         self._waiter = loop.create_future()
         self._due = loop.time() + timeout_s
@@ -166,7 +166,7 @@ class WatchStream:
             self._waiter.set_result(None)
 
     def _look(self) -> None:
-        """End the wait if it is overdue; look again when it will be."""
+        """End the wait if it is overdue; otherwise set the timer for its deadline."""
         self._timer = None
         if self._waiter is None or self._waiter.done():
             return
@@ -196,7 +196,7 @@ class Endpoints:
         self._dialling: dict[str, asyncio.Lock] = {}
 
     def pick(self, now: float) -> str:
-        """Return the first endpoint that is not passed over, or the one that will be first.
+        """Return the first endpoint that is not barred, or the one whose bar ends first.
 
         `now` is the event loop's time.
         """
@@ -206,7 +206,7 @@ class Endpoints:
         return min(self._endpoints, key=lambda one: self._barred.get(one, 0.0))
 
     def bar(self, endpoint: str, seconds: float = _PENALTY_S) -> None:
-        """Pass an endpoint over for a while; the next may be one that came meanwhile."""
+        """Skip an endpoint for `seconds`; its successor may be an endpoint that was added meanwhile."""
         if self._given != self._endpoints:
             self._endpoints = tuple(expand(self._given)) or self._endpoints
         self._barred[endpoint] = asyncio.get_running_loop().time() + seconds
@@ -232,7 +232,7 @@ class Endpoints:
         return channel if channel is not None and channel.alive else None
 
     def published(self) -> int:
-        """Return what the preferred store shows; see `net.Connection.published`."""
+        """Return the revision that the preferred store publishes; see `net.Connection.published`."""
         channel = self._channels.get(self._endpoints[0])
         return channel.published() if channel is not None else 0
 

@@ -64,7 +64,7 @@ _MakeCommand = Callable[[Origin], Command]
 
 
 class StoreClient:
-    """See the module.
+    """Implements `Store` over Wherry's framed protocol, with failover between endpoints.
 
     Args:
         endpoints: `unix:///path` or `host:port`, the preferred one first.
@@ -129,7 +129,7 @@ class StoreClient:
         deadline: float,
         patience: float,
     ) -> tuple[messages.Answer | None, str]:
-        """Ask one; to connect may take until `deadline`, the answer until `patience`."""
+        """Ask one endpoint; connecting may take until `deadline`, the answer until `patience`."""
         try:
             channel = self._endpoints.ready_channel(endpoint)
             if channel is None:
@@ -327,7 +327,7 @@ class StoreClient:
         raise _error(answer)
 
     async def change_members(self, change: Change) -> tuple[MemberInfo, ...] | MemberError:
-        """Change the members; return them as they are then, or why it was refused."""
+        """Change the members; return the new list of members, or the refusal."""
         answer, _ = await self._ask(lambda number: messages.ChangeMembers(number, change))
         if isinstance(answer, messages.Members):
             return answer.members
@@ -336,7 +336,7 @@ class StoreClient:
         raise _error(answer)
 
     async def close(self) -> None:
-        """End the session, if that is quickly done, and all connections."""
+        """Close all connections, after a short attempt to end the session."""
         if self._session and not self._closed:
             with contextlib.suppress(UnavailableError):
                 await self._propose(encode_command(Forget(self._session)), timeout_s=_GOODBYE_S)
@@ -345,7 +345,7 @@ class StoreClient:
 
 
 def _error(answer: messages.Answer) -> Exception:
-    """Return the exception for an answer that is not the one hoped for."""
+    """Return the exception for a failure or an answer of an unexpected type."""
     if not isinstance(answer, messages.Failed):
         return TypeError(f"the store answered {answer!r}")
     match answer.code:

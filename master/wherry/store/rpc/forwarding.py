@@ -27,7 +27,7 @@ class _Pending:
 
 
 class Forwarder:
-    """The requests of one member that wait for an answer."""
+    """Forwards a member's requests to the leader, and passes the answers to their callbacks."""
 
     def __init__(self, node: RaftNode[Outcome], clock: Clock, rng: Random) -> None:
         self._node = node
@@ -37,11 +37,11 @@ class Forwarder:
 
     @property
     def waiting(self) -> bool:
-        """Whether there are any."""
+        """Whether any request waits for its answer."""
         return bool(self._pending)
 
     def ask(self, request: Callable[[int], messages.Between], answered: Answered) -> None:
-        """Send a request with a number of its own; `answered` gets what comes back."""
+        """Send a request to the leader under a new number; `answered` gets the answer."""
         leader = self._node.leader
         self._last += 1
         number = self._last
@@ -51,7 +51,7 @@ class Forwarder:
         self._pending[number] = _Pending(leader, self._clock.monotonic() + _ANSWER_S, answered)
 
     def take(self, answer: messages.Between) -> None:
-        """Pass an answer to its request, if that still waits."""
+        """Pass an answer to the callback of its request, if that request still waits."""
         pending = self._pending.pop(answer.id, None)
         if pending is not None:
             pending.answered(answer)
@@ -68,19 +68,19 @@ class Forwarder:
 
 
 def lost(answer: messages.Between | Lost) -> Lost:
-    """Return why an answer is not the one that was hoped for."""
+    """Return the reason for a missing or unexpected answer."""
     return answer if isinstance(answer, Lost) else Lost.UNKNOWN
 
 
 def result_answer(number: int, got: Outcome | Lost) -> messages.Result | messages.Failed:
-    """Return what is sent about a proposal."""
+    """Return the message that answers a forwarded proposal."""
     if isinstance(got, Lost):
         return messages.Failed(number, messages.RETRY, got.value)
     return messages.Result(number, got)
 
 
 def index_answer(number: int, got: int | Lost) -> messages.Index | messages.Failed:
-    """Return what is sent about a read's index."""
+    """Return the message that answers a forwarded ReadIndex request."""
     if isinstance(got, Lost):
         return messages.Failed(number, messages.RETRY, got.value)
     return messages.Index(number, got)
@@ -89,7 +89,7 @@ def index_answer(number: int, got: int | Lost) -> messages.Index | messages.Fail
 def lease_answer(
     number: int, got: messages.LeaseState | Lost | None
 ) -> messages.LeaseState | messages.Failed:
-    """Return what is sent about a lease."""
+    """Return the message that answers a forwarded request about a lease."""
     if got is None:
         return messages.Failed(number, messages.LEASE_NOT_FOUND)
     if isinstance(got, Lost):

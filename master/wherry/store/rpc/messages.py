@@ -71,7 +71,7 @@ class SnapshotGet(msgspec.Struct, frozen=True, array_like=True, tag=15):
 
 
 class ChangeMembers(msgspec.Struct, frozen=True, array_like=True, tag=16):
-    """Answer: `Members` as they are then, or `MembersRefused`. Not repeated by itself."""
+    """Answer: the new `Members`, or `MembersRefused`. The client does not retry this request."""
 
     id: int
     change: Change
@@ -91,14 +91,14 @@ class Purge(msgspec.Struct, frozen=True, array_like=True, tag=18):
 
 
 class Result(msgspec.Struct, frozen=True, array_like=True, tag=21):
-    """What a command gave."""
+    """The outcome of a command."""
 
     id: int
     outcome: Outcome
 
 
 class Found(msgspec.Struct, frozen=True, array_like=True, tag=22):
-    """What a read found."""
+    """The result of a read."""
 
     id: int
     result: RangeResult
@@ -121,7 +121,7 @@ class LeaseState(msgspec.Struct, frozen=True, array_like=True, tag=24):
 
 
 class Member(msgspec.Struct, frozen=True, array_like=True, tag=25):
-    """A store as it sees itself. `leader` is empty when it knows none."""
+    """A store's status. `leader` is empty when the store knows no leader."""
 
     id: int
     name: str
@@ -138,14 +138,14 @@ class Member(msgspec.Struct, frozen=True, array_like=True, tag=25):
 
 
 class Index(msgspec.Struct, frozen=True, array_like=True, tag=26):
-    """A log index; who applied it can answer a linearizable read."""
+    """A log index; a replica that has applied it can answer a linearizable read."""
 
     id: int
     index: int
 
 
 class Failed(msgspec.Struct, frozen=True, array_like=True, tag=27):
-    """Why there is no answer; `code` is one of the constants below."""
+    """A request has failed; `code` is one of the constants below."""
 
     id: int
     code: str
@@ -154,7 +154,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=27):
 
 
 class Piece(msgspec.Struct, frozen=True, array_like=True, tag=35):
-    """The next bytes of a snapshot file; none: it is complete."""
+    """The next bytes of a snapshot file; an empty piece ends the file."""
 
     id: int
     data: bytes

@@ -41,7 +41,7 @@ class Identity:
 
 
 class Handler(Protocol):
-    """What a connection calls. A handler that raises `ValueError` ends the connection."""
+    """The callbacks of a connection. A handler that raises `ValueError` ends the connection."""
 
     def frames(self, frames: Sequence[bytes]) -> None:
         """Frames arrived."""
@@ -57,7 +57,7 @@ class Connection(Protocol):
 
     @property
     def identity(self) -> Identity | None:
-        """Return whom the peer's certificate names; None on a local socket."""
+        """Return the identity in the peer's certificate; None on a local socket."""
         ...
 
     @property
@@ -74,7 +74,7 @@ class Connection(Protocol):
         ...
 
     async def drained(self) -> None:
-        """Wait until the peer takes what was sent; returns at once when the connection ends."""
+        """Wait until the peer has read the sent data; returns at once when the connection ends."""
         ...
 
     def pause(self) -> None:
@@ -86,7 +86,7 @@ class Connection(Protocol):
         ...
 
     def close(self) -> None:
-        """End it, after what is queued was sent."""
+        """End the connection after the queued frames are sent."""
         ...
 
 
@@ -105,7 +105,7 @@ class Network(Protocol):
     """How endpoints are reached."""
 
     async def dial(self, endpoint: str, handler: Handler) -> Connection:
-        """Connect.
+        """Connect to `endpoint`; `handler` gets the frames that arrive.
 
         Raises:
             OSError: nobody answers, or the certificates do not fit (`ssl.SSLError` is one).
@@ -214,7 +214,7 @@ class _Stream(asyncio.Protocol):
         return self._output_bytes + (transport.get_write_buffer_size() if transport else 0)
 
     def watch_revision(self, path: Path) -> None:
-        """Have `published` look at the page of the store that this leads to."""
+        """Let `published` read the shared revision of the store at the other end."""
         if self._transport is not None:
             self._page = map_revision(path, self._transport.get_extra_info("socket").fileno())
 
@@ -337,7 +337,7 @@ class Sockets:
 
 
 class _UnixListener:
-    """Takes its socket's name away when it closes, unless another process has it by now."""
+    """A listener that unlinks its socket on closing, unless another process has bound the path."""
 
     def __init__(self, server: asyncio.Server, path: Path) -> None:
         self._server = server

@@ -58,7 +58,7 @@ class Join(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Answer to `Join`: what `raft.machine.Joined` says, and of which cluster."""
+    """The answer to `Join`: the fields of `raft.machine.Joined`, and the cluster's id."""
 
     cluster: str
     id: int
@@ -235,7 +235,7 @@ class NetworkLink:
         return Incoming(self, connection)
 
     def welcome(self, incoming: "Incoming", data: bytes) -> str:
-        """Check the first frame of an incoming connection and return who it is; "": a guest.
+        """Check an incoming connection's first frame; return the member's name, "" for a joiner.
 
         Raises:
             ValueError: not a member that may talk to this one.
@@ -287,7 +287,7 @@ class NetworkLink:
 
 
 class _Outgoing:
-    """Handler of a dialled connection: one answer, then nothing more comes."""
+    """Handles an outgoing connection, on which the peer sends one answer and nothing more."""
 
     def __init__(self) -> None:
         loop = asyncio.get_running_loop()
@@ -332,7 +332,7 @@ class Incoming:
 
 
 async def ask_to_join(network: Network, endpoint: str, name: str, address: str) -> Welcome | str:
-    """Ask one member to be taken in; a string says why it was not.
+    """Ask one member to admit this process; a string is the reason for a refusal.
 
     Raises:
         OSError: it does not answer (`TimeoutError` is one).

@@ -17,15 +17,15 @@ log = logging.getLogger(__name__)
 
 
 class Closing(Protocol):
-    """A connection, as far as it matters here."""
+    """The part of a connection that `PeerTrust` needs."""
 
     def close(self) -> None:
-        """End it."""
+        """End the connection."""
         ...
 
 
 class PeerTrust:
-    """See the module.
+    """Checks peers against the trusted authorities, again whenever their file changes.
 
     Args:
         ca: The authorities' file.
@@ -43,7 +43,7 @@ class PeerTrust:
         self._standing: dict[Closing, list[Certificate]] = {}
 
     def admit(self, connection: Closing, tls: ssl.SSLObject) -> bool:
-        """Tell whether the peer's certificate comes from an authority; then it is watched."""
+        """Tell whether a trusted authority issued the peer's certificate, and track the connection."""
         shown = presented(tls)
         chain = read(shown) if shown else []
         if not self._trusts(chain):
@@ -52,11 +52,11 @@ class PeerTrust:
         return True
 
     def forget(self, connection: Closing) -> None:
-        """A connection ended."""
+        """Stop tracking a connection that has ended."""
         self._standing.pop(connection, None)
 
     def load(self) -> None:
-        """Read the file again, and end the connections of those who are not trusted any more.
+        """Read the authorities again, and end the connections of peers that are no longer trusted.
 
         Raises:
             OSError: it cannot be read.

@@ -48,7 +48,7 @@ def server_credentials(files: TlsFiles) -> grpc.ServerCredentials:
 
 
 class RenewedPair:
-    """What a gRPC server shows; it asks before every handshake, from threads of its own."""
+    """The certificate of a gRPC server, which fetches it before each handshake, in its own threads."""
 
     def __init__(self, files: TlsFiles) -> None:
         self._files: Final = files
@@ -62,7 +62,7 @@ class RenewedPair:
         return grpc.ssl_server_certificate_configuration([pair], files.ca.read_bytes())
 
     def renewed(self) -> grpc.ServerCertificateConfiguration | None:
-        """Return what the files hold if they were written since; None: nothing new."""
+        """Return the files' content if they were written since the last call, else None."""
         with self._lock:
             try:
                 times = self._times()

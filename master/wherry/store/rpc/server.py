@@ -83,7 +83,7 @@ class StoreServer:
         return client
 
     def forget(self, client: "Client") -> None:
-        """A connection ended."""
+        """Drop a client whose connection has ended."""
         self._connections.pop(client, None)
 
     def encoded(self, number: int, batch: WatchBatch) -> bytes:
@@ -105,7 +105,7 @@ class StoreServer:
         return client in self._connections
 
     async def _watch_leader(self) -> None:
-        """A replica that is cut off would let its watchers wait for ever."""
+        """End the watches while there is no leader: a cut-off replica would let them wait for ever."""
         loop = asyncio.get_running_loop()
         seen = loop.time()
         while True:
@@ -118,7 +118,7 @@ class StoreServer:
 
 
 class Client:
-    """One connection."""
+    """The server's side of one client connection."""
 
     def __init__(self, server: StoreServer, connection: Connection) -> None:
         self._server = server
@@ -276,7 +276,7 @@ class Client:
         self._send(why)
 
     async def _send_snapshot(self, number: int) -> None:
-        """Send a snapshot; who stalls is sent away, for until the end no garbage is freed."""
+        """Send a snapshot; a client that stalls is dropped, because an open snapshot pins memory."""
         try:
             async with contextlib.aclosing(snapshot_bytes(self._replica)) as pieces:
                 async for data in pieces:
@@ -330,7 +330,7 @@ class Push:
         self._waiting: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
-        """Send what there is already, and go on."""
+        """Send the existing batches, and then each new batch."""
         self._timer = self._loop.call_later(self._progress_s, self._progress)
         self._send_on()
 
@@ -343,7 +343,7 @@ class Push:
             self._waiting.cancel()
 
     def _send_on(self) -> None:
-        """Send until nothing is left, or the peer must take some of it first."""
+        """Send batches until none is left, or the connection's buffer is full."""
         try:
             while (batch := self._watcher.poll()) is not None:
                 self._send(batch)

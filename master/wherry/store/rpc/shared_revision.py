@@ -30,7 +30,7 @@ _PEER: Final = struct.Struct("3i")  # ucred of socket(7): pid, uid, gid
 
 
 def revision_file(path: str | Path) -> Path:
-    """Return the path of the page of the store with this socket."""
+    """Return the path of the shared revision file of the store with this socket."""
     return Path(f"{path}.revision")
 
 
@@ -97,7 +97,7 @@ class RevisionView:
 
 
 def map_revision(path: Path, fd: int) -> RevisionView | None:
-    """Return the page of the store that a connected Unix socket leads to, None if it has none."""
+    """Map the shared revision of the store behind a connected Unix socket; None if it has none."""
     with contextlib.ExitStack() as stack:
         try:
             file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

@@ -72,7 +72,7 @@ def locate(path: Path) -> tuple[ReadOnly, str]:
 
 
 async def is_current(endpoint: str, network: Network, rng: Random) -> bool:
-    """Whether the member holds all that was acknowledged before this call: a majority says so."""
+    """Whether the member has every write acknowledged before this call, confirmed by a quorum."""
     client = StoreClient([endpoint], network, rng, timeout_s=_QUORUM_S)
     try:
         await client.range(Range(b"\0", count_only=True))
@@ -115,7 +115,7 @@ async def fetch(endpoint: str, network: Network) -> AsyncIterator[bytes]:
 
 
 def _write(file: IO[bytes], piece: bytes) -> None:
-    """Write all of it: one call may take less, where the disk is nearly full."""
+    """Write the whole piece: one call may write less when the disk is nearly full."""
     left = memoryview(piece)
     while left:
         left = left[file.write(left) :]

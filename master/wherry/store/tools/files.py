@@ -53,7 +53,7 @@ def in_use(path: Path) -> bool:
 
 @contextmanager
 def held(path: Path) -> Iterator[None]:
-    """Keep every store process from using this directory, which exists, meanwhile.
+    """Lock an existing directory against store processes for the duration of the block.
 
     Raises:
         ConfigError: one uses it.

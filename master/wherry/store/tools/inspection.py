@@ -57,7 +57,7 @@ KINDS: Final = {
 
 @dataclass(slots=True)
 class File:
-    """One file: what is good in it, and its damage, as `FILE offset N: why`."""
+    """The findings about one file: its good content, and its damage as `FILE offset N: why`."""
 
     name: str
     good: str = ""
@@ -66,7 +66,7 @@ class File:
 
 @dataclass(slots=True)
 class Inspection:
-    """A whole directory."""
+    """The findings about a whole data directory."""
 
     path: Path
     files: list[File] = field(default_factory=list)
@@ -77,18 +77,18 @@ class Inspection:
 
     @property
     def usable(self) -> bool:
-        """Whether a member can start from it: damage to a file that is not needed is no hindrance."""
+        """Whether a member can start from the directory; damage to an unneeded file does not count."""
         return self.wal is not None and self.meta is not None and not self.problems
 
     @property
     def damage(self) -> list[str]:
-        """Everything that is wrong."""
+        """All damage that was found."""
         found = [each.damage for each in self.files if each.damage]
         return list(dict.fromkeys(found + self.problems))
 
 
 class _Nowhere:
-    """Takes what a log that is only looked at would write."""
+    """A file that discards writes, for a log that is only inspected."""
 
     def append(self, data: bytes) -> None:
         """See `DiskFile`."""
@@ -166,7 +166,7 @@ def _segment(disk: ReadOnly, name: str, found: Inspection, *, last: bool) -> Fil
 
 
 def snapshot_file(disk: ReadOnly, name: str) -> File:
-    """Judge a snapshot file, down to its keys."""
+    """Verify a snapshot file, down to its keys."""
     file = File(name)
     try:
         header, state = load(disk, name)
@@ -198,7 +198,7 @@ def load(disk: Reader, name: str, cluster: str | None = None) -> tuple[Header, M
 
 
 def _open(found: Inspection, segments: list[str], path: Path) -> None:
-    """Open the log as the store does: this finds what no single file shows."""
+    """Open the log as the store does, which finds damage that no single file shows."""
     if found.meta is None:
         if segments and not any(file.damage for file in found.files):
             found.problems.append(f"{segments[0]} offset 0: it does not say whose log this is")

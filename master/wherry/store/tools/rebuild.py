@@ -103,7 +103,7 @@ def build(
 
 
 def clear(path: Path) -> None:
-    """Remove what a killed attempt left.
+    """Remove the directory that a killed attempt has left.
 
     Raises:
         ConfigError: the attempt is still running, or a store was started on it.
@@ -162,7 +162,7 @@ def require_empty(path: Path) -> None:
 def restore(
     file: Path, path: Path, member: str, peers: dict[str, str], cluster: str, *, bump: int
 ) -> Origin:
-    """Make a member of a new cluster out of a snapshot file; returns what it begins with.
+    """Build a member of a new cluster from a snapshot file, and return its initial state.
 
     Raises:
         ConfigError: the directory is not empty, or the member is not one of `peers`.

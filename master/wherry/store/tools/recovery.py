@@ -35,7 +35,7 @@ BUILDING: Final = "recovering"
 
 
 class Survivor(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """What one member's directory holds. As JSON it travels to where `recover` runs.
+    """A summary of one member's directory, which can be sent as JSON to the machine of `recover`.
 
     Attributes:
         directory: On the machine where it was looked at.
@@ -68,13 +68,13 @@ class Survivor(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
     @property
     def rank(self) -> tuple[bool, int, int]:
-        """Return what makes one better than another."""
+        """Return the sort key by which the best survivor is chosen."""
         return (not self.fresh, self.last_term, self.last_index)
 
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """The best survivor, and what is to be said before anything is done."""
+    """The best survivor, and the warnings to show before the recovery."""
 
     best: Survivor
     majority: bool  # the survivors could elect a leader: there is nothing to recover from
@@ -122,7 +122,7 @@ def _voters(found: Inspection) -> dict[str, str]:
 
 
 def configuration_of(found: Inspection) -> membership.Configuration | None:
-    """Return the members as the directory last knew them; None if only flags said it."""
+    """Return the last configuration in the directory; None if only the flags named the members."""
     wal = found.wal
     if wal is None:
         return None
@@ -144,7 +144,7 @@ def last_term(found: Inspection) -> int:
 
 
 def choose(survivors: Sequence[Survivor]) -> Choice:
-    """Pick the best survivor, and say what its choice means.
+    """Pick the best survivor, with warnings about the consequences.
 
     Raises:
         ConfigError: none is usable, or they are of different clusters.
@@ -200,7 +200,7 @@ def founding_of(cluster: str, member: str, peers: Mapping[str, str]) -> Founding
 
 
 def recover(path: Path, founded: Founding, *, bump: int) -> Path:
-    """Put a cluster of one in the place of a survivor's directory; returns where the old one is.
+    """Replace a survivor's directory by that of a one-member cluster; return the old one's path.
 
     Raises:
         CorruptError: it cannot be used.
@@ -219,7 +219,7 @@ def recover(path: Path, founded: Founding, *, bump: int) -> Path:
 
 
 def finish_killed(path: Path) -> bool:
-    """Finish a recovery that was killed between its last two steps; whether there was one."""
+    """Finish a recovery that was killed between its last two steps; return whether there was one."""
     building = path.with_name(f"{path.name}.{BUILDING}")
     if path.exists() or not building.is_dir():
         return False

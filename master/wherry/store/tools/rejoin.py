@@ -40,7 +40,7 @@ async def ask(network: Network, name: str, peers: Mapping[str, str]) -> Welcome:
 
 
 def begin_anew(path: Path, name: str, welcome: Welcome) -> Path | None:
-    """Write the directory of a member that was told who it is; returns where the old one is."""
+    """Write a new directory for a member that was admitted; return the old directory's path."""
     path.parent.mkdir(parents=True, exist_ok=True)
     building = path.with_name(f"{path.name}.{BUILDING}")
     clear(building)
@@ -65,7 +65,7 @@ def begin_anew(path: Path, name: str, welcome: Welcome) -> Path | None:
 
 
 def _free(path: Path) -> Path:
-    """Return a name that is not taken, for a directory to keep."""
+    """Return an unused name under which a directory can be kept."""
     number = 1
     while (aside := path.with_name(f"{path.name}.{ASIDE}-{number}")).exists():
         number += 1

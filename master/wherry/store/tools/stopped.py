@@ -23,7 +23,7 @@ from wherry.store.tools.inspection import untouched
 
 
 class _Places(Wal):
-    """A log that keeps, of each command, only where it stands: file, offset, length."""
+    """A log that keeps only the position of each command: file, offset, length."""
 
     def __init__(self, path: Path, meta: Meta) -> None:
         self.places: dict[int, tuple[str, int, int]] = {}
@@ -58,7 +58,7 @@ class Stopped:
 
     @property
     def member(self) -> str:
-        """Return whose directory it is."""
+        """Return the name of the member that the directory belongs to."""
         return self._meta.member
 
     def snapshot(self) -> Iterator[bytes]:

@@ -70,7 +70,7 @@ class Line:
         return f"{self.file}:{self.offset:<10} {self.kind:5}  {self.text}"
 
     def json(self) -> dict[str, Any]:
-        """Return it as a JSON object."""
+        """Return the record as a JSON object."""
         return asdict(self)
 
 

@@ -44,7 +44,7 @@ def _finalizer(driver: str) -> str:
 
 
 class Attacher:
-    """See the module."""
+    """Attaches and detaches the volumes of one CSI driver, as VolumeAttachments ask."""
 
     indices = ()
     sources = (Source(ATTACHMENT, own_key),)

@@ -43,17 +43,17 @@ class Backend(Protocol):
 
     @property
     def name(self) -> str:
-        """The `provisioner` of its StorageClasses."""
+        """The `provisioner` in the backend's StorageClasses."""
         ...
 
     @property
     def sources(self) -> Sequence[Source]:
-        """The kinds that it reads, with the volumes whose deletion a change may let go on."""
+        """The kinds that the backend reads, each waking the volumes whose deletion may continue."""
         ...
 
     @property
     def indices(self) -> Sequence[Index]:
-        """The indices that it reads."""
+        """The indices that the backend reads."""
         ...
 
     async def create(self, order: Order, env: Environment) -> Created:

@@ -67,7 +67,7 @@ class CSIBackend:
 
     @asynccontextmanager
     async def _connect(self) -> AsyncIterator[_Connection]:
-        """Ask the driver what it is, each time: it may have been replaced."""
+        """Connect and ask for the driver's capabilities each time: it may have been replaced."""
         try:
             async with connect(self._endpoint) as channel:
                 identity, stub = rpc.IdentityStub(channel), rpc.ControllerStub(channel)

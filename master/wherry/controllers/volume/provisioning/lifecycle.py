@@ -161,7 +161,7 @@ def _volume(order: Order, created: Created) -> Json:
 
 
 def _capacity(claim: PersistentVolumeClaim, size_bytes: int) -> Json:
-    """Return a size as the claim writes it; one that the backend has rounded, in binary units."""
+    """Return a volume's capacity: as the claim spells it, or in binary units if it was rounded."""
     if size_bytes == claim.requested_bytes:
         return {"storage": claim.spec.resources.requests["storage"]}
     return {"storage": format_bytes(size_bytes)}

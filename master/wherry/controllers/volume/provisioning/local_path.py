@@ -54,7 +54,7 @@ def _answered(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class LocalPath:
-    """The `Backend`."""
+    """The `Backend` whose volumes are directories on a node."""
 
     name = local_path.PROVISIONER
     indices = ()
@@ -84,7 +84,7 @@ class LocalPath:
         )
 
     async def delete(self, volume: PersistentVolume, env: Environment) -> Result | None:
-        """Ask the node, and wait for it as long as its Node exists."""
+        """Ask the node's agent to delete the directory, and wait as long as the Node exists."""
         meta, owner = volume.metadata, local_path.owner(volume.metadata.annotations)
         node = env.caches[NODE].get(owner)
         if node is None:
@@ -104,7 +104,7 @@ class LocalPath:
     async def expand(
         self, volume: PersistentVolume, size_bytes: int, env: Environment
     ) -> tuple[int, bool]:
-        """Agree: only its file system bounds a directory."""
+        """Accept any size: only its file system bounds a directory."""
         return size_bytes, False
 
 
@@ -138,7 +138,7 @@ def _the_class(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class ClassPublisher:
-    """Creates the StorageClass where it is missing; as the default, unless there is one."""
+    """Creates the StorageClass if it is missing, as the default class unless there is one."""
 
     name = f"{NAME}-class"
     indices = ()
