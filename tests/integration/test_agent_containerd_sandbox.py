@@ -51,7 +51,7 @@ def test_only_a_network_namespace_of_no_sandbox_is_removed(play: Play, monkeypat
         assert netns._unused(directory) == {forgotten}
         # From here on as if the pause process had died: the sandbox alone keeps its namespace.
         monkeypatch.setattr(netns, "_unused", lambda _: there())
-        sweeper = netns.ForgottenNamespaces(runtime, LinuxMounter())
+        sweeper = netns.ForgottenNamespaces(runtime, LinuxMounter().unmount)
         await sweeper.sweep()
         runtime.sandboxes_starting += 1
         await sweeper.sweep()

@@ -13,8 +13,8 @@ from support.agent.containerd_world import settled
 from support.agent.device_plugin import RESOURCE, register, serving
 from support.objects.agent import pod
 from wherry.agent.plugins.interface import PrepareError
-from wherry.agent.pod.configure import pod_ref
 from wherry.agent.resources.devices.allocator import DeviceAllocator
+from wherry.agent.runtime.config import pod_ref
 from wherry.agent.spec.views import Pod
 from wherry.client.plugin import PluginError
 

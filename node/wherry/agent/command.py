@@ -172,7 +172,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
                 sweep = partial(ForgottenShims(flags.runtime_endpoint).run, cri)
                 shims = tasks.create_task(keep_running(sweep))
                 netns = tasks.create_task(
-                    keep_running(ForgottenNamespaces(cri, LinuxMounter()).run)
+                    keep_running(ForgottenNamespaces(cri, LinuxMounter().unmount).run)
                 )
                 await _reloading(agent.run, context, files)
                 shims.cancel()

@@ -17,7 +17,7 @@ from typing import Any, Protocol
 from wherry.agent.node.agent import Agent, AgentConfig, AgentParts
 from wherry.agent.node.heartbeat import Heartbeats
 from wherry.agent.node.objects import NodeIdentity
-from wherry.agent.pod.actions import Event
+from wherry.agent.plugins.events import Event
 from wherry.agent.pod.checkpoint import NoCheckpoint
 from wherry.agent.pod.configure import PodSettings
 from wherry.agent.pod.host import HollowPodHost

@@ -28,7 +28,7 @@ from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.probe.runner import LinuxProbeRunner
 from wherry.agent.resources.cgroups.cgroupfs import Cgroups, LinuxCgroups
 from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
-from wherry.agent.resources.cgroups.values import STORAGE, pod_cgroup
+from wherry.agent.resources.cgroups.values import pod_cgroup
 from wherry.agent.resources.dra.claims import ResourceClaims
 from wherry.agent.resources.dra.drivers import Drivers
 from wherry.agent.resources.machine import LinuxMachine, Machine
@@ -38,6 +38,7 @@ from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.server.routes import listen
 from wherry.agent.spec.environment import NodeFacts
 from wherry.agent.spec.pod_json import decode_pod
+from wherry.agent.spec.resources import STORAGE
 from wherry.agent.spec.views import Pod
 from wherry.agent.stats.kernel import KernelCounters
 from wherry.agent.storage.disk_check import DiskCheck

@@ -12,8 +12,8 @@ import pytest
 from support.agent.node_storage import FakeMounter
 from wherry.agent.images.registries import Registries, render
 from wherry.agent.node.static.manifest import static_pod
+from wherry.agent.plugins.interface import Rejection
 from wherry.agent.pod.checkpoint import DiskCheckpoint
-from wherry.agent.pod.lifecycle.plan import Rejection
 from wherry.agent.spec.environment import ContainerConfigError
 from wherry.agent.spec.pod_json import decode_pod, pod_json
 from wherry.agent.storage.env_file import read_env_file

@@ -15,7 +15,7 @@ from support.agent.hollow_bench import Bench, Json, play
 from support.agent.node_storage import FakeMounter
 from support.objects.agent import phase, pod, ready
 from support.virtual_loop import VirtualClock, run
-from wherry.agent.pod.actions import PodEvents
+from wherry.agent.plugins.events import PodEvents
 from wherry.agent.pod.checkpoint import RETRY_S, DiskCheckpoint
 from wherry.agent.pod.host import HollowPodHost
 from wherry.agent.pod.volumes import REFRESH_S, PodVolumes

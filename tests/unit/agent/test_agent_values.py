@@ -26,7 +26,6 @@ from wherry.agent.resources.cgroups.values import (
     cpu_quota_us,
     cpu_shares,
     pod_cgroup,
-    qos_class,
 )
 from wherry.agent.resources.machine import Filesystem, Supply, parse_resolv_conf
 from wherry.agent.runtime.config import CgroupDriver, DnsSettings
@@ -41,6 +40,7 @@ from wherry.agent.spec.environment import (
     resource_value,
     service_variables,
 )
+from wherry.agent.spec.resources import qos_class
 from wherry.agent.spec.views import ConfigMap, Container, Secret
 from wherry.agent.storage.projection import (
     MountError,

@@ -15,18 +15,13 @@ from wherry.agent.pod.lifecycle.plan import (
     Snapshot,
     StartContainer,
 )
-from wherry.agent.pod.lifecycle.resize import (
-    RESOURCES_ANNOTATION,
-    NodeSize,
-    promised,
-    resize_key,
-    written,
-)
+from wherry.agent.pod.lifecycle.resize import RESOURCES_ANNOTATION, promised, resize_key, written
 from wherry.agent.pod.lifecycle.resize_plan import DEFERRED_S
 from wherry.agent.pod.lifecycle.sync import sync_pod
 from wherry.agent.pod.status.render import Observed, render_status
 from wherry.agent.runtime.config import BACKOFF_ANNOTATION, PodRef
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, ContainerStats
+from wherry.agent.spec.resources import NodeSize
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.stats.usage import Sample, usage
 

@@ -7,7 +7,8 @@ import msgspec
 import pytest
 
 from support.objects.agent import exited, has, pod, running, sandbox
-from wherry.agent.pod.lifecycle.plan import Failure, Rejection, Snapshot
+from wherry.agent.plugins.interface import Rejection
+from wherry.agent.pod.lifecycle.plan import Failure, Snapshot
 from wherry.agent.pod.status.render import Observed, render_status
 from wherry.agent.runtime.interface import RuntimePod
 from wherry.agent.spec.views import Pod, PodStatus

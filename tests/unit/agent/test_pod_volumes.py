@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from support.virtual_loop import VirtualClock, run
-from wherry.agent.pod.actions import PodEvents
+from wherry.agent.plugins.events import PodEvents
 from wherry.agent.pod.host import HollowPodHost
 from wherry.agent.pod.volumes import REFRESH_S, PodVolumes
 from wherry.agent.runtime.config import PodRef

@@ -20,21 +20,20 @@ from wherry.agent.images.puller import ImagePuller, NodeLogins
 from wherry.agent.node.admission import admit
 from wherry.agent.node.heartbeat import Heartbeat
 from wherry.agent.node.objects import NodeIdentity, NodeState, runtime_problem
-from wherry.agent.plugins.interface import PodPlugin
-from wherry.agent.pod.actions import Event, NodeServices, PodEvents
+from wherry.agent.plugins.events import Event, PodEvents
+from wherry.agent.plugins.interface import PodPlugin, Rejection
+from wherry.agent.pod.actions import NodeServices
 from wherry.agent.pod.checkpoint import Checkpoint, SavedPod
-from wherry.agent.pod.configure import PodSettings, pod_ref
+from wherry.agent.pod.configure import PodSettings
 from wherry.agent.pod.host import PodHost
 from wherry.agent.pod.isolation.plugin import Isolation
-from wherry.agent.pod.lifecycle.plan import Rejection
-from wherry.agent.pod.lifecycle.resize import NodeSize
 from wherry.agent.pod.pleg import RECONNECT_S, Pleg
 from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.pod.worker import PodWorker
 from wherry.agent.probe.runner import ProbeRunner
 from wherry.agent.resources.allocatable import Fit, Offer
 from wherry.agent.resources.machine import Machine
-from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.config import PodRef, pod_ref
 from wherry.agent.runtime.interface import (
     Runtime,
     RuntimeHealth,
@@ -42,6 +41,7 @@ from wherry.agent.runtime.interface import (
     RuntimeRefusedError,
     RuntimeVersion,
 )
+from wherry.agent.spec.resources import NodeSize
 from wherry.agent.spec.views import Pod
 from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError

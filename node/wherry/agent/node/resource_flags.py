@@ -11,7 +11,7 @@ from wherry.agent.node.eviction.evictor import EvictionPolicy
 from wherry.agent.node.eviction.garbage import ImagePolicy
 from wherry.agent.node.eviction.thresholds import DEFAULTS, Amount, Threshold
 from wherry.agent.node.resources import ResourceSettings
-from wherry.agent.resources.cgroups.values import STORAGE, amount
+from wherry.agent.spec.resources import STORAGE, amount
 from wherry.api.duration import parse_duration
 from wherry.api.errors import InvalidQuantityError
 

@@ -8,12 +8,13 @@ from pathlib import Path
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction.evictor import EvictionPolicy, Evictor
 from wherry.agent.node.eviction.garbage import GarbageCollector, ImagePolicy
-from wherry.agent.pod.actions import Event
+from wherry.agent.plugins.events import Event
 from wherry.agent.resources.allocatable import Offer, machine_offer
-from wherry.agent.resources.cgroups.values import STORAGE, NodeLimits
+from wherry.agent.resources.cgroups.values import NodeLimits
 from wherry.agent.resources.devices.allocator import DeviceAllocator
 from wherry.agent.resources.machine import Machine, MachineInfo
 from wherry.agent.runtime.log_files import MOST_LOG_BYTES, MOST_LOG_FILES, LogFiles, LogRotator
+from wherry.agent.spec.resources import STORAGE
 from wherry.agent.stats.inspector import LinuxInspector
 from wherry.agent.storage.node_storage import NodeStorage
 from wherry.api.clock import Clock

@@ -10,11 +10,28 @@ expects `edits` and `release` for pods that an earlier agent prepared.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from wherry.agent.pod.lifecycle.plan import Rejection
-from wherry.agent.runtime.config import ContainerConfig, Device, Mount, PodRef
+from wherry.agent.runtime.config import (
+    ContainerConfig,
+    Device,
+    Mount,
+    PodRef,
+)
 from wherry.agent.runtime.interface import Sandbox
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.errors import WherryError
+
+
+@dataclass(frozen=True, slots=True)
+class Rejection:
+    """Why this node refuses or ends the pod, which becomes Failed with this message.
+
+    `grace_s` shortens the pod's grace period; `disruption` adds the condition DisruptionTarget.
+    """
+
+    reason: str
+    message: str
+    grace_s: float | None = None
+    disruption: bool = False
 
 
 class PrepareError(WherryError):
@@ -30,6 +47,15 @@ class SandboxError(PrepareError):
 
     def __init__(self, why: str) -> None:
         super().__init__("FailedCreatePodSandBox", f"Failed to create pod sandbox: {why}")
+
+
+class StartError(WherryError):
+    """The runtime refused to create or start a container; `retry_at` 0 means: by back-off."""
+
+    def __init__(self, reason: str, message: str, retry_at: float) -> None:
+        super().__init__(message)
+        self.reason = reason
+        self.retry_at = retry_at
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,8 +8,7 @@ from typing import Final
 
 import msgspec
 
-from wherry.agent.plugins.interface import PodPlugin
-from wherry.agent.pod.actions import StartError
+from wherry.agent.plugins.interface import PodPlugin, StartError
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import Sandbox
 from wherry.agent.spec.views import Pod

@@ -8,31 +8,28 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from random import Random
-from typing import Any
 
 from wherry.agent.images.puller import ImagePuller
-from wherry.agent.plugins.interface import PodPlugin, SandboxError
+from wherry.agent.plugins.events import Event, PodEvents
+from wherry.agent.plugins.interface import PodPlugin, SandboxError, StartError
 from wherry.agent.pod.checkpoint import Checkpoint
 from wherry.agent.pod.configure import PodSettings, container_config, sandbox_config
 from wherry.agent.pod.host import PodHost
 from wherry.agent.pod.isolation.plugin import Isolation, isolated
 from wherry.agent.pod.lifecycle.plan import KillContainer, StartContainer
-from wherry.agent.pod.lifecycle.resize import NodeSize
 from wherry.agent.pod.lifecycle.termination import LEAST_GRACE_S
 from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.probe.hooks import run_hook
 from wherry.agent.probe.runner import ProbeRunner
-from wherry.agent.runtime.config import ContainerConfig, DnsSettings, PodRef, SandboxConfig
+from wherry.agent.runtime.config import ContainerConfig, DnsSettings, SandboxConfig
 from wherry.agent.runtime.interface import Image, Runtime, RuntimeRefusedError, Sandbox
 from wherry.agent.spec.environment import ContainerConfigError
 from wherry.agent.spec.lifecycle_views import LifecycleHandler
+from wherry.agent.spec.resources import NodeSize
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.runtime_mounts import for_runtime
 from wherry.api.clock import Clock
-from wherry.api.errors import WherryError
-
-Event = Callable[[dict[str, Any], str, str, str], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,49 +61,6 @@ class NodeServices:
         """Return the configuration of a sandbox that is made now."""
         settings = replace(self.settings, host_dns=self.host_dns())
         return sandbox_config(pod, attempt, settings, await self.runtime.cgroup_driver())
-
-
-class StartError(WherryError):
-    """The runtime refused to create or start a container; `retry_at` 0 means: by back-off."""
-
-    def __init__(self, reason: str, message: str, retry_at: float) -> None:
-        super().__init__(message)
-        self.reason = reason
-        self.retry_at = retry_at
-
-
-class PodEvents:
-    """Events about one pod and its containers."""
-
-    def __init__(self, ref: PodRef, record: Event) -> None:
-        self._ref = ref
-        self._record = record
-
-    def pod(self, type_: str, reason: str, message: str, path: str = "") -> None:
-        """Record an event; `path` names the part of the pod that it is about."""
-        ref = {
-            "apiVersion": "v1",
-            "kind": "Pod",
-            "namespace": self._ref.namespace,
-            "name": self._ref.name,
-            "uid": self._ref.uid,
-            **({"fieldPath": path} if path else {}),
-        }
-        self._record(ref, type_, reason, message)
-
-    def container(
-        self, pod: Pod, container: Container, type_: str, reason: str, message: str
-    ) -> None:
-        """Record an event about a container."""
-        self.pod(type_, reason, message, f"spec.{_field(pod, container)}{{{container.name}}}")
-
-
-def _field(pod: Pod, container: Container) -> str:
-    """Return the list of the pod's spec that the container stands in."""
-    if any(c.name == container.name for c in pod.spec.init_containers):
-        return "initContainers"
-    ephemeral = any(c.name == container.name for c in pod.spec.ephemeral_containers)
-    return "ephemeralContainers" if ephemeral else "containers"
 
 
 class ContainerActions:

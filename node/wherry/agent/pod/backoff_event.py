@@ -2,14 +2,13 @@
 
 import logging
 
-from wherry.agent.pod.actions import PodEvents
+from wherry.agent.plugins.events import PodEvents
 from wherry.agent.pod.failures import Failures
 from wherry.agent.pod.lifecycle.crash_loop import restart_at
 from wherry.agent.pod.lifecycle.plan import Snapshot
 from wherry.agent.pod.lifecycle.restart import will_restart
-from wherry.agent.pod.lifecycle.state import newest
 from wherry.agent.pod.status.render import crash_loop_message
-from wherry.agent.runtime.interface import ContainerState
+from wherry.agent.runtime.interface import ContainerState, newest
 from wherry.agent.spec.views import Pod
 
 log = logging.getLogger(__name__)

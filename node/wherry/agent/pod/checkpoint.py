@@ -19,7 +19,7 @@ from typing import Final, Protocol, TypeVar
 
 import msgspec
 
-from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.plugins.interface import Rejection
 from wherry.agent.spec.pod_json import decode_pod, pod_json
 from wherry.agent.spec.views import ConfigMap, Pod, Secret
 from wherry.agent.storage.locks import Locks

@@ -8,7 +8,7 @@ from wherry.agent.plugins.interface import SandboxError
 from wherry.agent.pod.isolation.security import security, selinux_label
 from wherry.agent.pod.isolation.sysctls import dotted
 from wherry.agent.pod.lifecycle.plan import StartContainer
-from wherry.agent.pod.lifecycle.resize import RESOURCES_ANNOTATION, NodeSize, written
+from wherry.agent.pod.lifecycle.resize import RESOURCES_ANNOTATION, written
 from wherry.agent.resources.cgroups.values import (
     container_resources,
     pod_cgroup_path,
@@ -19,6 +19,9 @@ from wherry.agent.runtime.config import (
     GRACE_ANNOTATION,
     IMAGE_ANNOTATION,
     INIT_ANNOTATION,
+    POD_NAME,
+    POD_NAMESPACE,
+    POD_UID,
     ROUND_ANNOTATION,
     CgroupDriver,
     ContainerConfig,
@@ -28,15 +31,15 @@ from wherry.agent.runtime.config import (
     PodRef,
     PortMapping,
     SandboxConfig,
+    log_directory,
+    pod_ref,
 )
 from wherry.agent.runtime.interface import Image
 from wherry.agent.spec.environment import expand
+from wherry.agent.spec.resources import NodeSize
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.runtime_mounts import mount_annotations
 
-POD_NAME: Final = "io.kubernetes.pod.name"
-POD_NAMESPACE: Final = "io.kubernetes.pod.namespace"
-POD_UID: Final = "io.kubernetes.pod.uid"
 CONTAINER_NAME: Final = "io.kubernetes.container.name"
 RESTART_COUNT: Final = "io.kubernetes.container.restartCount"
 MESSAGE_PATH: Final = "io.kubernetes.container.terminationMessagePath"
@@ -69,16 +72,6 @@ class PodSettings:
     apparmor: bool = True
     allowed_unsafe_sysctls: tuple[str, ...] = ()
     refreshes_volumes: bool = True
-
-
-def pod_ref(pod: Pod) -> PodRef:
-    """Return the pod's identity."""
-    return PodRef(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid)
-
-
-def log_directory(pod: PodRef, log_root: str) -> str:
-    """Return `<root>/<namespace>_<name>_<uid>`, the kubelet's layout."""
-    return f"{log_root}/{pod.namespace}_{pod.name}_{pod.uid}"
 
 
 def labels_of(pod: PodRef) -> dict[str, str]:

@@ -18,11 +18,10 @@ from wherry.agent.pod.configure import (
     PodSettings,
     host_network_hosts_file,
     hosts_file,
-    pod_ref,
 )
 from wherry.agent.pod.references import ReferenceCache
 from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
-from wherry.agent.runtime.config import Mount, PodRef
+from wherry.agent.runtime.config import Mount, PodRef, pod_ref
 from wherry.agent.runtime.interface import ContainerRecord, ImageAuth, RuntimePod
 from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.runtime.logs import LogOptions, read_log, select, tail_of_log

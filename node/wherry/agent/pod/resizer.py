@@ -7,13 +7,15 @@ limits: from 200m and 1Gi to 400m and 512Mi it passes through 400m and 1Gi.
 
 from dataclasses import replace
 
-from wherry.agent.pod.actions import NodeServices, PodEvents
+from wherry.agent.plugins.events import PodEvents
+from wherry.agent.pod.actions import NodeServices
 from wherry.agent.pod.failures import Failures
 from wherry.agent.pod.lifecycle.plan import ResizeContainer, Snapshot
-from wherry.agent.pod.lifecycle.resize import NodeSize, as_running, resize_key, wanted
-from wherry.agent.pod.lifecycle.state import ended, ending
-from wherry.agent.resources.cgroups.values import container_resources, memory_bytes
-from wherry.agent.runtime.interface import RuntimePod, RuntimeRefusedError
+from wherry.agent.pod.lifecycle.resize import as_running, resize_key, wanted
+from wherry.agent.pod.lifecycle.state import ending
+from wherry.agent.resources.cgroups.values import container_resources
+from wherry.agent.runtime.interface import RuntimePod, RuntimeRefusedError, ended
+from wherry.agent.spec.resources import NodeSize, memory_bytes
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.objects import ResourceRequirements
 

@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import Final
 
-from wherry.agent.pod.actions import PodEvents
+from wherry.agent.plugins.events import PodEvents
 from wherry.agent.pod.host import PodHost
 from wherry.agent.runtime.interface import Sandbox
 from wherry.agent.spec.views import Pod

@@ -12,8 +12,9 @@ from collections.abc import Callable
 from typing import Final
 
 from wherry.agent.images.puller import ImageError
-from wherry.agent.plugins.interface import PrepareError
-from wherry.agent.pod.actions import ContainerActions, NodeServices, PodEvents, StartError
+from wherry.agent.plugins.events import PodEvents
+from wherry.agent.plugins.interface import PrepareError, Rejection, StartError
+from wherry.agent.pod.actions import ContainerActions, NodeServices
 from wherry.agent.pod.backoff_event import CrashLoops, begin_image_backoff
 from wherry.agent.pod.failures import Failures
 from wherry.agent.pod.lifecycle.changes import ends_sooner, only_status, other_images, volatile
@@ -21,7 +22,6 @@ from wherry.agent.pod.lifecycle.plan import (
     Action,
     KillContainer,
     Plan,
-    Rejection,
     RemoveContainer,
     RemoveSandbox,
     ResizeContainer,
@@ -30,7 +30,6 @@ from wherry.agent.pod.lifecycle.plan import (
     StartContainer,
     StopSandbox,
 )
-from wherry.agent.pod.lifecycle.resize import NodeSize, as_reported, size_of
 from wherry.agent.pod.lifecycle.state import ending
 from wherry.agent.pod.lifecycle.sync import sync_pod
 from wherry.agent.pod.lifecycle.termination import alive
@@ -42,6 +41,7 @@ from wherry.agent.runtime.cache import RuntimeCache
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import RuntimePod
 from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.spec.resources import NodeSize, as_reported, size_of
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.projection import MountError
 from wherry.api.errors import WherryError

@@ -10,18 +10,17 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
-from wherry.agent.pod.lifecycle.state import newest
 from wherry.agent.probe.results import (
+    ProbeCounts,
     ProbeKind,
     all_probes,
     condemned,
     counter_of,
 )
 from wherry.agent.probe.runner import ProbeRunner
-from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, newest
 from wherry.agent.spec.lifecycle_views import Probe
 from wherry.agent.spec.views import Container, Pod
-from wherry.agent.stats.probes import ProbeCounts
 from wherry.api.clock import Clock
 
 _RESULTS: Final = {True: "successful", False: "failed", None: "unknown"}

@@ -1,5 +1,6 @@
 """Turns probe results into states, by thresholds. Pure."""
 
+from collections import Counter, defaultdict
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -52,6 +53,19 @@ class ProbeCounter:
         counter = ProbeCounter(self.success_threshold, self.failure_threshold, success, run)
         needed = self.success_threshold if success else self.failure_threshold
         return counter, success if run >= needed else None
+
+
+class ProbeCounts:
+    """Results by (container, probe type, result); seconds by (container, probe type)."""
+
+    def __init__(self) -> None:
+        self.results = Counter[tuple[str, str, str]]()
+        self.seconds = defaultdict[tuple[str, str], float](float)
+
+    def count(self, container: str, kind: str, result: str, took_s: float) -> None:
+        """Count one probe; `result` is successful, failed or unknown."""
+        self.results[container, kind, result] += 1
+        self.seconds[container, kind] += took_s
 
 
 def counter_of(probe: Probe) -> ProbeCounter:

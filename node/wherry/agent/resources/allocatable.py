@@ -9,17 +9,17 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from wherry.agent.plugins.interface import PodPlugin
-from wherry.agent.pod.lifecycle.plan import Rejection
-from wherry.agent.pod.lifecycle.resize import NodeSize, as_reported
-from wherry.agent.resources.cgroups.values import (
+from wherry.agent.plugins.interface import PodPlugin, Rejection
+from wherry.agent.resources.machine import MachineInfo
+from wherry.agent.spec.resources import (
     HUGEPAGES,
     STORAGE,
+    NodeSize,
     amount,
+    as_reported,
     format_bytes,
     pod_requests,
 )
-from wherry.agent.resources.machine import MachineInfo
 from wherry.agent.spec.views import Pod
 from wherry.api.objects import Node
 

@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
+from wherry.agent.spec.views import Pod
+
 BACKOFF_ANNOTATION: Final = "wherry.io/restart-backoff-seconds"
 """On a container: how many seconds the next attempt waits after its end (see `crash_loop`)."""
 GRACE_ANNOTATION: Final = "io.kubernetes.pod.terminationGracePeriod"
@@ -19,6 +21,9 @@ ROOT_ID_ANNOTATION: Final = "wherry.io/root-id"
 """On a sandbox: `Namespaces.root_id`."""
 IDS_PER_POD: Final = 65536
 """How many user and group ids the user namespace of a pod has."""
+POD_NAME: Final = "io.kubernetes.pod.name"
+POD_NAMESPACE: Final = "io.kubernetes.pod.namespace"
+POD_UID: Final = "io.kubernetes.pod.uid"
 
 
 class CgroupDriver(StrEnum):
@@ -35,6 +40,16 @@ class PodRef:
     namespace: str
     name: str
     uid: str
+
+
+def pod_ref(pod: Pod) -> PodRef:
+    """Return the pod's identity."""
+    return PodRef(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid)
+
+
+def log_directory(pod: PodRef, log_root: str) -> str:
+    """Return `<root>/<namespace>_<name>_<uid>`, the kubelet's layout."""
+    return f"{log_root}/{pod.namespace}_{pod.name}_{pod.uid}"
 
 
 @dataclass(frozen=True, slots=True)

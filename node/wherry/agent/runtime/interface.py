@@ -125,6 +125,16 @@ def runtime_pod(
     )
 
 
+def newest(runtime: RuntimePod, name: str) -> ContainerRecord | None:
+    """Return the newest container of that name, alive or dead."""
+    return next((c for c in runtime.containers if c.name == name), None)
+
+
+def ended(record: ContainerRecord) -> bool:
+    """Tell whether a container runs no more."""
+    return record.state is ContainerState.EXITED
+
+
 @dataclass(frozen=True, slots=True)
 class Image:
     """An image on the node."""

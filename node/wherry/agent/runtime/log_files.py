@@ -12,8 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from wherry.agent.pod.configure import log_directory
-from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.config import PodRef, log_directory
 from wherry.agent.runtime.interface import ContainerState, Runtime, RuntimePod
 from wherry.agent.runtime.logs import rotated
 from wherry.api.clock import Clock

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from wherry.agent.resources.cgroups.values import STORAGE, amount, container_limits
+from wherry.agent.spec.resources import STORAGE, amount, container_limits
 from wherry.agent.spec.views import (
     ConfigMap,
     Container,

@@ -7,9 +7,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from wherry.agent.pod.configure import pod_ref
 from wherry.agent.resources.cgroups.values import cgroup_of_class, driver_path, pod_cgroup
 from wherry.agent.resources.machine import Filesystem, filesystem
+from wherry.agent.runtime.config import pod_ref
 from wherry.agent.runtime.interface import ContainerState, ContainerStats, Runtime, RuntimePod
 from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.spec.views import Pod

@@ -5,11 +5,11 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from prometheus_client import Metric, generate_latest
 
+from wherry.agent.probe.results import ProbeCounts
 from wherry.agent.resources.cgroups.values import PERIOD_US
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import ContainerState, RuntimePod
 from wherry.agent.stats.model import CgroupStats, Interface
-from wherry.agent.stats.probes import ProbeCounts
 from wherry.agent.stats.summary import NodeStats
 from wherry.agent.storage.interface import VolumeUsage
 

@@ -7,11 +7,10 @@ from pathlib import Path
 from random import Random
 from typing import Annotated
 
+from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import ContainerEdits, PodPlugin
 from wherry.agent.plugins.watcher import PluginHandler, PluginWatcher
-from wherry.agent.pod.actions import Event, PodEvents
-from wherry.agent.pod.configure import pod_ref
-from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.config import PodRef, pod_ref
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.csi.driver import CSIVolumes
 from wherry.agent.storage.drivers.empty_dir import EmptyDirDriver

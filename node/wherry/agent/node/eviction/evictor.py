@@ -23,11 +23,10 @@ from wherry.agent.node.eviction.thresholds import (
     Pressure,
     Threshold,
 )
-from wherry.agent.plugins.interface import PodPlugin
-from wherry.agent.pod.actions import Event, PodEvents
-from wherry.agent.pod.configure import pod_ref
-from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.plugins.events import Event, PodEvents
+from wherry.agent.plugins.interface import PodPlugin, Rejection
 from wherry.agent.resources.machine import Supply
+from wherry.agent.runtime.config import pod_ref
 from wherry.agent.spec.views import Pod
 from wherry.agent.stats.inspector import Inspector, Placed
 from wherry.agent.stats.model import PodStats

@@ -19,9 +19,8 @@ from typing import Final
 
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction.victims import EVICTED
-from wherry.agent.pod.lifecycle.state import ended, newest
 from wherry.agent.resources.machine import Filesystem
-from wherry.agent.runtime.interface import Image, RuntimeRefusedError
+from wherry.agent.runtime.interface import Image, RuntimeRefusedError, ended, newest
 from wherry.agent.stats.inspector import Inspector
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError

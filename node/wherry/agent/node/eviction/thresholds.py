@@ -14,8 +14,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from wherry.agent.resources.cgroups.values import STORAGE
 from wherry.agent.resources.machine import Supply
+from wherry.agent.spec.resources import STORAGE
 
 
 class Signal(NamedTuple):

@@ -4,18 +4,18 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from wherry.agent.node.eviction.thresholds import SIGNALS, Threshold
-from wherry.agent.pod.lifecycle.plan import Rejection
-from wherry.agent.pod.lifecycle.resize import as_reported
-from wherry.agent.resources.cgroups.values import (
+from wherry.agent.plugins.interface import Rejection
+from wherry.agent.resources.machine import Supply
+from wherry.agent.spec.resources import (
     STORAGE,
     amount,
+    as_reported,
     format_bytes,
     pod_limits,
     pod_requests,
     qos_class,
     requested,
 )
-from wherry.agent.resources.machine import Supply
 from wherry.agent.spec.views import Pod
 from wherry.agent.stats.model import PodStats
 from wherry.api.objects import Taint

@@ -14,8 +14,7 @@ from typing import Annotated, Final
 
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.shutdown.logind import Logind
-from wherry.agent.plugins.interface import PodPlugin
-from wherry.agent.pod.lifecycle.plan import Rejection
+from wherry.agent.plugins.interface import PodPlugin, Rejection
 from wherry.agent.pod.lifecycle.termination import LEAST_GRACE_S
 from wherry.agent.spec.views import Pod
 from wherry.api.duration import parse_duration

@@ -3,8 +3,10 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from wherry.agent.pod.lifecycle.resize import Applied, NodeSize, pending, promised
+from wherry.agent.plugins.interface import Rejection
+from wherry.agent.pod.lifecycle.resize import Applied, pending, promised
 from wherry.agent.runtime.interface import RuntimePod
+from wherry.agent.spec.resources import NodeSize
 from wherry.agent.spec.views import Pod
 
 
@@ -15,19 +17,6 @@ class Failure:
     reason: str
     message: str
     retry_at: float
-
-
-@dataclass(frozen=True, slots=True)
-class Rejection:
-    """Why this node refuses or ends the pod, which becomes Failed with this message.
-
-    `grace_s` shortens the pod's grace period; `disruption` adds the condition DisruptionTarget.
-    """
-
-    reason: str
-    message: str
-    grace_s: float | None = None
-    disruption: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,37 +17,25 @@ from dataclasses import dataclass
 from typing import Final
 
 import msgspec
-from msgspec.structs import replace
 
-from wherry.agent.resources.cgroups.values import memory_bytes, millicores, pod_requests
 from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
+from wherry.agent.spec.resources import (
+    COMPUTE,
+    NodeSize,
+    compute_amounts,
+    same,
+    size_of,
+    with_resources,
+)
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.objects import ResourceRequirements
 
 RESOURCES_ANNOTATION: Final = "wherry.io/resources"
 """On a container: the requests and limits that it was created with, as JSON."""
-_COMPUTE: Final = ("cpu", "memory")
 _decode = msgspec.json.Decoder(ResourceRequirements).decode
 
 Applied = Mapping[str, ResourceRequirements]
 """By container id."""
-
-
-@dataclass(frozen=True, slots=True)
-class NodeSize:
-    """A node's allocatable cpu and memory (0: unknown), or the part that pods have reserved."""
-
-    cpu_millicores: int = 0
-    memory_bytes: int = 0
-
-    def __add__(self, other: "NodeSize") -> "NodeSize":
-        return NodeSize(
-            self.cpu_millicores + other.cpu_millicores, self.memory_bytes + other.memory_bytes
-        )
-
-    def of(self, name: str) -> int:
-        """Return the amount of `cpu` or `memory`."""
-        return self.cpu_millicores if name == "cpu" else self.memory_bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,45 +82,11 @@ def resize_key(container_id: str) -> str:
     return f"resize/{container_id}"
 
 
-def with_compute(
-    resources: ResourceRequirements, of: ResourceRequirements | None
-) -> ResourceRequirements:
-    """Return `resources` with the cpu and memory `of` others; itself where that changes nothing."""
-    if of is None or same(resources, of):
-        return resources
-    requests, limits = (
-        {k: v for k, v in part.items() if k not in _COMPUTE}
-        for part in (resources.requests, resources.limits)
-    )
-    return replace(resources, requests=requests | of.requests, limits=limits | of.limits)
-
-
-def with_resources(pod: Pod, by_name: Mapping[str, ResourceRequirements | None]) -> Pod:
-    """Return the pod with other cpu and memory for containers; itself where that changes nothing."""
-    spec = pod.spec
-    every = (*spec.containers, *spec.init_containers)
-    if all(with_compute(c.resources, by_name.get(c.name)) is c.resources for c in every):
-        return pod
-    apps, inits = (
-        [replace(c, resources=with_compute(c.resources, by_name.get(c.name))) for c in containers]
-        for containers in (spec.containers, spec.init_containers)
-    )
-    if (apps, inits) == (spec.containers, spec.init_containers):
-        return pod
-    return replace(pod, spec=replace(spec, containers=apps, init_containers=inits))
-
-
 def as_running(pod: Pod, runtime: RuntimePod, applied: Applied) -> Pod:
     """Return the pod with the resources that its newest containers have."""
     return with_resources(
         pod, {r.name: actual(pod, r, applied) for r in reversed(runtime.containers)}
     )
-
-
-def as_reported(pod: Pod) -> Pod:
-    """Return the pod with the resources that its status shows."""
-    statuses = (*pod.status.container_statuses, *pod.status.init_container_statuses)
-    return with_resources(pod, {s.name: s.resources for s in statuses})
 
 
 def promised(pod: Pod, runtime: RuntimePod, applied: Applied) -> NodeSize:
@@ -165,30 +119,9 @@ def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[
     return ("Deferred", deferred) if deferred else ("", "")
 
 
-def size_of(pod: Pod) -> NodeSize:
-    """Return the cpu and memory that the pod requests."""
-    requests = pod_requests(pod)
-    return NodeSize(requests["cpu"], requests["memory"])
-
-
-def same(left: ResourceRequirements, right: ResourceRequirements) -> bool:
-    """Tell whether both name the same amounts of cpu and memory, however they are written."""
-    return left == right or _amounts(left) == _amounts(right)
-
-
-def _amounts(resources: ResourceRequirements) -> tuple[int, ...]:
-    requests = {**resources.limits, **resources.requests}
-    return (
-        millicores(requests),
-        memory_bytes(requests),
-        millicores(resources.limits),
-        memory_bytes(resources.limits),
-    )
-
-
 def _restarts(container: Container, now: ResourceRequirements) -> bool:
     """Tell whether a resource changed whose resizePolicy is RestartContainer."""
-    before, after = _amounts(now), _amounts(container.resources)
+    before, after = compute_amounts(now), compute_amounts(container.resources)
     changed = {"cpu": before[::2] != after[::2], "memory": before[1::2] != after[1::2]}
     return any(
         changed.get(policy.resource_name, False) and policy.restart_policy == "RestartContainer"
@@ -198,6 +131,6 @@ def _restarts(container: Container, now: ResourceRequirements) -> bool:
 
 def _compute(resources: ResourceRequirements) -> ResourceRequirements:
     return ResourceRequirements(
-        requests={k: v for k, v in resources.requests.items() if k in _COMPUTE},
-        limits={k: v for k, v in resources.limits.items() if k in _COMPUTE},
+        requests={k: v for k, v in resources.requests.items() if k in COMPUTE},
+        limits={k: v for k, v in resources.limits.items() if k in COMPUTE},
     )

@@ -3,8 +3,10 @@
 from typing import Any, Final
 
 from wherry.agent.pod.lifecycle.plan import Action, KillContainer, Plan, ResizeContainer, Snapshot
-from wherry.agent.pod.lifecycle.resize import actual, resize_key, wanted, with_compute
-from wherry.agent.pod.lifecycle.state import ending, newest
+from wherry.agent.pod.lifecycle.resize import actual, resize_key, wanted
+from wherry.agent.pod.lifecycle.state import ending
+from wherry.agent.runtime.interface import newest
+from wherry.agent.spec.resources import with_compute
 from wherry.agent.spec.views import Container, Pod
 
 DEFERRED_S: Final = 10.0

@@ -5,10 +5,18 @@
 
 from typing import Final
 
-from wherry.agent.pod.lifecycle.plan import Rejection, Snapshot
+from wherry.agent.plugins.interface import Rejection
+from wherry.agent.pod.lifecycle.plan import Snapshot
 from wherry.agent.pod.lifecycle.restart import superseded, will_restart
 from wherry.agent.runtime.config import IMAGE_ANNOTATION
-from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, Sandbox
+from wherry.agent.runtime.interface import (
+    ContainerRecord,
+    ContainerState,
+    RuntimePod,
+    Sandbox,
+    ended,
+    newest,
+)
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.times import parse_time
 
@@ -103,11 +111,6 @@ def _lost_only_sandbox(pod: Pod, runtime: RuntimePod) -> bool:
     )
 
 
-def newest(runtime: RuntimePod, name: str) -> ContainerRecord | None:
-    """Return the newest container of that name, alive or dead."""
-    return next((c for c in runtime.containers if c.name == name), None)
-
-
 def initialized(pod: Pod, runtime: RuntimePod, started: frozenset[str]) -> bool:
     """Tell whether app containers may start: every init container is through, sidecars are up."""
     sandbox = runtime.sandbox
@@ -133,8 +136,3 @@ def init_done(
     if container.sidecar:
         return record.state is ContainerState.RUNNING and record.id in started
     return ended(record) and record.exit_code == 0
-
-
-def ended(record: ContainerRecord) -> bool:
-    """Tell whether a container runs no more."""
-    return record.state is ContainerState.EXITED

@@ -29,23 +29,29 @@ from wherry.agent.pod.lifecycle.plan import (
     StartContainer,
     StopSandbox,
 )
-from wherry.agent.pod.lifecycle.resize import actual, same
+from wherry.agent.pod.lifecycle.resize import actual
 from wherry.agent.pod.lifecycle.resize_plan import resize_step
 from wherry.agent.pod.lifecycle.restart import current_round, rule_action, superseded
 from wherry.agent.pod.lifecycle.state import (
     changed,
     deadline,
-    ended,
     ended_for_good,
     ending,
     init_done,
     initialized,
-    newest,
     usable_sandbox,
 )
 from wherry.agent.pod.lifecycle.termination import alive, next_kills
-from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, Sandbox
+from wherry.agent.runtime.interface import (
+    ContainerRecord,
+    ContainerState,
+    RuntimePod,
+    Sandbox,
+    ended,
+    newest,
+)
 from wherry.agent.spec.lifecycle_views import Probe
+from wherry.agent.spec.resources import same
 from wherry.agent.spec.views import Container, Pod
 
 

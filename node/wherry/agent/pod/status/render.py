@@ -18,12 +18,11 @@ from wherry.agent.pod.lifecycle.state import (
     ended_for_good,
     ending,
     initialized,
-    newest,
     usable_sandbox,
 )
 from wherry.agent.pod.status.conditions import render_conditions
-from wherry.agent.resources.cgroups.values import qos_class
-from wherry.agent.runtime.interface import ContainerRecord, ContainerState
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState, newest
+from wherry.agent.spec.resources import qos_class
 from wherry.agent.spec.views import Container, ContainerStatus, Pod
 from wherry.agent.storage.runtime_mounts import mount_statuses
 from wherry.api.times import format_time

@@ -12,7 +12,6 @@ could slow down a Guaranteed one that has half a core.
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
-from wherry.agent.pod.lifecycle.resize import as_reported
 from wherry.agent.resources.cgroups.cgroupfs import Cgroups
 from wherry.agent.resources.cgroups.values import (
     UNLIMITED,
@@ -24,6 +23,7 @@ from wherry.agent.resources.cgroups.values import (
     pod_cgroups,
 )
 from wherry.agent.runtime.config import CgroupDriver
+from wherry.agent.spec.resources import as_reported
 from wherry.agent.spec.views import Pod
 
 

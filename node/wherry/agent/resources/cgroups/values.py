@@ -5,17 +5,28 @@ MilliCPUToQuota, GetContainerOOMScoreAdjust).
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from typing import Final, Literal
+from typing import Final
 
 from wherry.agent.runtime.config import CgroupDriver, Resources
+from wherry.agent.spec.resources import (
+    HUGEPAGES,
+    NO_RESOURCES,
+    Qos,
+    amounts_of,
+    container_limits,
+    format_bytes,
+    memory_bytes,
+    millicores,
+    peak_of,
+    pod_limits,
+    pod_requests,
+    qos_class,
+    requested,
+)
 from wherry.agent.spec.views import Container, Pod
-from wherry.agent.spec.volume_views import Quantity
-from wherry.api.objects import ResourceRequirements
-from wherry.api.quantity import cpu_millicores, whole
-
-Qos = Literal["Guaranteed", "Burstable", "BestEffort"]
+from wherry.api.quantity import whole
 
 MIN_SHARES: Final = 2
 MAX_SHARES: Final = 262_144
@@ -23,98 +34,7 @@ MIN_QUOTA_US: Final = 1_000
 PERIOD_US: Final = 100_000
 GUARANTEED_OOM_SCORE: Final = -997
 BEST_EFFORT_OOM_SCORE: Final = 1000
-STORAGE: Final = "ephemeral-storage"
-HUGEPAGES: Final = "hugepages-"
 _CLASSES: Final[tuple[Qos, ...]] = ("Guaranteed", "Burstable", "BestEffort")
-_NONE: Final = ResourceRequirements()
-
-
-def amount(resource: str, quantity: Quantity) -> int:
-    """Return a quantity in millicores for cpu, in whole units for all else."""
-    return cpu_millicores(str(quantity)) if resource == "cpu" else whole(str(quantity))
-
-
-def format_bytes(count: int) -> str:
-    """Write a quantity with the largest binary suffix that keeps it whole."""
-    for shift, suffix in ((40, "Ti"), (30, "Gi"), (20, "Mi"), (10, "Ki")):
-        if count and not count % (1 << shift):
-            return f"{count >> shift}{suffix}"
-    return str(count)
-
-
-def millicores(amounts: dict[str, Quantity]) -> int:
-    """Return the cpu of a resource list, 0 where it is not named."""
-    return cpu_millicores(str(amounts.get("cpu", "0")))
-
-
-def memory_bytes(amounts: dict[str, Quantity]) -> int:
-    """Return the memory of a resource list, 0 where it is not named."""
-    return whole(str(amounts.get("memory", "0")))
-
-
-def requested(container: Container) -> dict[str, Quantity]:
-    """Return the requests, defaulted from the limits as the API server does."""
-    return {**container.resources.limits, **container.resources.requests}
-
-
-def container_limits(pod: Pod, container: Container) -> dict[str, Quantity]:
-    """Return a container's limits, and the pod's where it names none."""
-    return {**(pod.spec.resources or _NONE).limits, **container.resources.limits}
-
-
-def pod_requests(pod: Pod) -> Counter[str]:
-    """Return what a pod reserves: its own requests, else its containers', and its overhead."""
-    own = pod.spec.resources or _NONE
-    return Counter({**_peak(pod, requested), **_amounts(own.requests)}) + _amounts(
-        pod.spec.overhead
-    )
-
-
-def pod_limits(pod: Pod) -> Counter[str]:
-    """Return the pod's own limits, else the sum of those that containers have, and its overhead."""
-    own, overhead = pod.spec.resources or _NONE, _amounts(pod.spec.overhead)
-    limits = {**_peak(pod, lambda c: c.resources.limits), **_amounts(own.limits)}
-    return Counter({name: value + overhead[name] for name, value in limits.items() if value})
-
-
-def _amounts(quantities: Mapping[str, Quantity]) -> Counter[str]:
-    return Counter({name: amount(name, quantity) for name, quantity in quantities.items()})
-
-
-def _peak(pod: Pod, of: Callable[[Container], Mapping[str, Quantity]]) -> Counter[str]:
-    """Return the most at any one time; init containers run one by one, beside earlier sidecars."""
-    running, peak = Counter[str](), Counter[str]()
-    for container in pod.spec.init_containers:
-        if container.sidecar:
-            running += _amounts(of(container))
-        else:
-            peak |= running + _amounts(of(container))
-    for container in pod.spec.containers:
-        running += _amounts(of(container))
-    return peak | running
-
-
-def qos_class(pod: Pod) -> Qos:
-    """Return the pod's quality of service.
-
-    Guaranteed: every container has limits for cpu and memory and requests no less;
-    BestEffort: no container names either; Burstable: the rest. Pod-level resources decide alone.
-    """
-    containers = (*pod.spec.containers, *pod.spec.init_containers)
-    amounts = [(requested(c), c.resources.limits) for c in containers]
-    if (own := pod.spec.resources) is not None and (own.requests or own.limits):
-        amounts = [({**own.limits, **own.requests}, own.limits)]
-    if not any(_named(r) or _named(li) for r, li in amounts):
-        return "BestEffort"
-    guaranteed = all(
-        millicores(r) == millicores(li) > 0 and memory_bytes(r) == memory_bytes(li) > 0
-        for r, li in amounts
-    )
-    return "Guaranteed" if guaranteed else "Burstable"
-
-
-def _named(amounts: dict[str, Quantity]) -> bool:
-    return millicores(amounts) > 0 or memory_bytes(amounts) > 0
 
 
 def cpu_shares(request_millicores: int) -> int:
@@ -143,7 +63,7 @@ def container_resources(
     """
     limits = container_limits(pod, container)
     return replace(
-        _values(_amounts({**limits, **container.resources.requests}), _amounts(limits)),
+        _values(amounts_of({**limits, **container.resources.requests}), amounts_of(limits)),
         oom_score_adj=oom_score_adj(pod, container, node_memory_bytes),
         unified=(("memory.oom.group", "1"),) if oom_group else (),
     )
@@ -151,7 +71,7 @@ def container_resources(
 
 def sandbox_resources(pod: Pod) -> tuple[Resources, Resources | None]:
     """Return the values of all containers together, and those of the pod's overhead."""
-    overhead = _amounts(pod.spec.overhead)
+    overhead = amounts_of(pod.spec.overhead)
     inside = _values(pod_requests(pod) - overhead, pod_limits(pod) - overhead)
     return inside, _values(overhead, overhead) if overhead else None
 
@@ -194,7 +114,7 @@ def oom_score_adj(pod: Pod, container: Container, node_memory_bytes: int) -> int
     if container in spec.sidecars:
         request = max(request, min(memory_bytes(requested(c)) for c in spec.containers))
     if spec.resources is not None:
-        rest = memory_bytes(spec.resources.requests) - _peak(pod, requested)["memory"]
+        rest = memory_bytes(spec.resources.requests) - peak_of(pod, requested)["memory"]
         request += max(rest, 0) // (len(spec.containers) + len(spec.init_containers))
     share = 1000 * request // max(node_memory_bytes, 1)
     return min(max(1000 - share, 1000 + GUARANTEED_OOM_SCORE), BEST_EFFORT_OOM_SCORE - 1)
@@ -254,7 +174,7 @@ def pod_cgroup(
     spec, limits = pod.spec, pod_limits(pod)
     every = [c.resources.limits for c in (*spec.containers, *spec.init_containers)]
     for name, of in (("cpu", millicores), ("memory", memory_bytes)):
-        if not of((spec.resources or _NONE).limits) and not all(map(of, every)):
+        if not of((spec.resources or NO_RESOURCES).limits) and not all(map(of, every)):
             del limits[name]
     return PodCgroup(
         path=pod_cgroup_path(pod, root, driver),

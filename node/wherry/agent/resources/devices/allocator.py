@@ -12,10 +12,10 @@ from pathlib import Path
 import msgspec
 
 from wherry.agent.plugins.interface import ContainerEdits, PodPlugin, PrepareError
-from wherry.agent.resources.cgroups.values import amount
 from wherry.agent.resources.devices.registry import CALL_TIMEOUT_S, DevicePlugin, DeviceRegistry
 from wherry.agent.runtime.config import Device, Mount, PodRef
 from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.spec.resources import amount
 from wherry.agent.spec.views import Container, Pod
 from wherry.client.plugin import PluginError, connect
 from wherry.process.files import atomic_write

@@ -13,8 +13,8 @@ from typing import Final
 import grpc
 import grpc.aio
 
-from wherry.agent.pod.configure import POD_UID
 from wherry.agent.runtime.config import (
+    POD_UID,
     CgroupDriver,
     ContainerConfig,
     PodRef,

@@ -3,11 +3,11 @@
 import asyncio
 import contextlib
 import logging
+from collections.abc import Callable
 from pathlib import Path
 
 from wherry.agent.runtime.cri.client import CriRuntime
 from wherry.agent.runtime.cri.shims import PERIOD_S
-from wherry.agent.storage.mounts import Mounter
 from wherry.api.errors import WherryError
 
 log = logging.getLogger(__name__)
@@ -19,9 +19,9 @@ class ForgottenNamespaces:
     Only a directory of containerd's own is swept: other runtimes use /var/run/netns too.
     """
 
-    def __init__(self, runtime: CriRuntime, mounter: Mounter) -> None:
+    def __init__(self, runtime: CriRuntime, unmount: Callable[[Path], None]) -> None:
         self._runtime = runtime
-        self._mounter = mounter
+        self._unmount = unmount
         self._suspects: set[Path] = set()
 
     async def run(self) -> None:
@@ -49,7 +49,7 @@ class ForgottenNamespaces:
         details = await self._runtime.sandbox_details()
         for path in before & self._suspects:
             if not any(path.name in text for text in details):
-                await asyncio.to_thread(self._mounter.unmount, path)
+                await asyncio.to_thread(self._unmount, path)
                 path.unlink(missing_ok=True)
                 log.info("removed the network namespace %s, which no sandbox has", path.name)
 

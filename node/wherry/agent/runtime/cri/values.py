@@ -7,8 +7,10 @@ from typing import Final
 
 import msgspec
 
-from wherry.agent.pod.configure import POD_NAME, POD_NAMESPACE, POD_UID
 from wherry.agent.runtime.config import (
+    POD_NAME,
+    POD_NAMESPACE,
+    POD_UID,
     ROOT_ID_ANNOTATION,
     CgroupDriver,
     PodRef,
