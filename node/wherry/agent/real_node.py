@@ -37,9 +37,8 @@ from wherry.agent.runtime.interface import Runtime
 from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.server.routes import listen
 from wherry.agent.spec.environment import NodeFacts
-from wherry.agent.spec.pod_json import decode_pod
 from wherry.agent.spec.resources import STORAGE
-from wherry.agent.spec.views import Pod
+from wherry.agent.spec.views import Pod, decode_pod
 from wherry.agent.stats.kernel import KernelCounters
 from wherry.agent.storage.disk_check import DiskCheck
 from wherry.agent.storage.mounts import LinuxMounter, Mounter

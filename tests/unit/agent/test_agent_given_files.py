@@ -15,7 +15,7 @@ from wherry.agent.node.static.manifest import static_pod
 from wherry.agent.plugins.interface import Rejection
 from wherry.agent.pod.checkpoint import DiskCheckpoint
 from wherry.agent.spec.environment import ContainerConfigError
-from wherry.agent.spec.pod_json import decode_pod, pod_json
+from wherry.agent.spec.views import decode_pod, pod_json
 from wherry.agent.storage.env_file import read_env_file
 from wherry.api.errors import ConfigError
 from wherry.process.config_file import parse_config

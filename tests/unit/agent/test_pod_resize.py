@@ -15,8 +15,13 @@ from wherry.agent.pod.lifecycle.plan import (
     Snapshot,
     StartContainer,
 )
-from wherry.agent.pod.lifecycle.resize import RESOURCES_ANNOTATION, promised, resize_key, written
-from wherry.agent.pod.lifecycle.resize_plan import DEFERRED_S
+from wherry.agent.pod.lifecycle.resize import (
+    DEFERRED_S,
+    RESOURCES_ANNOTATION,
+    promised,
+    resize_key,
+    written,
+)
 from wherry.agent.pod.lifecycle.sync import sync_pod
 from wherry.agent.pod.status.render import Observed, render_status
 from wherry.agent.runtime.config import BACKOFF_ANNOTATION, PodRef

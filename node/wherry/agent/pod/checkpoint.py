@@ -20,11 +20,10 @@ from typing import Final, Protocol, TypeVar
 import msgspec
 
 from wherry.agent.plugins.interface import Rejection
-from wherry.agent.spec.pod_json import decode_pod, pod_json
-from wherry.agent.spec.views import ConfigMap, Pod, Secret
-from wherry.agent.storage.locks import Locks
+from wherry.agent.spec.views import ConfigMap, Pod, Secret, decode_pod, pod_json
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError, wanted_objects
+from wherry.agent.storage.threads import Locks
 from wherry.api.objects import Service
 from wherry.process.files import atomic_write
 from wherry.process.trouble import Trouble

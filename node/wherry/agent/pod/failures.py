@@ -1,10 +1,20 @@
-"""Failed actions of a pod by container: when they are tried again, and the reason to report."""
+"""A pod's failed actions and crashed containers: their back-off, and the Events about them.
 
+`Failures` holds the retry time and the waiting reason of each failed action. Each container that
+waits before its restart or its next pull gets one BackOff event.
+"""
+
+import logging
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from wherry.agent.pod.lifecycle.plan import Failure
+from wherry.agent.plugins.events import PodEvents
+from wherry.agent.pod.lifecycle.plan import Failure, Snapshot
+from wherry.agent.pod.lifecycle.restart import restart_at, will_restart
+from wherry.agent.pod.status.render import crash_loop_message
+from wherry.agent.runtime.interface import ContainerState, newest
+from wherry.agent.spec.views import Pod
 from wherry.api.clock import Clock
 
 PULL_FAILURE_SHOWN_S: Final = 1.0
@@ -20,6 +30,7 @@ _CURABLE: Final = (
     "ImagePullBackOff",
 )
 """Reasons of failures that a change of a ConfigMap or Secret may repair."""
+log = logging.getLogger(__name__)
 
 
 class Failures:
@@ -72,3 +83,48 @@ class Failures:
         pull = self._by_name[name]
         message = f"{message}: {pull.reason}: {pull.message}"
         self._by_name[name] = Failure("ImagePullBackOff", message, pull.retry_at)
+
+
+class CrashLoops:
+    """The crash-looping containers of one pod."""
+
+    def __init__(self, events: PodEvents) -> None:
+        self._events = events
+        self._told: set[str] = set()
+
+    def note(self, snapshot: Snapshot) -> None:
+        """Record an event for each container that has begun to wait."""
+        pod = snapshot.pod
+        if pod is None or snapshot.ending_since is not None:
+            return
+        self._told &= {record.id for record in snapshot.runtime.containers}
+        for container in (*pod.spec.init_containers, *pod.spec.containers):
+            record = newest(snapshot.runtime, container.name)
+            if (
+                record is None
+                or record.state is not ContainerState.EXITED
+                or record.id in self._told
+                or not will_restart(pod, record)
+                or restart_at(record, snapshot.now) <= snapshot.now
+            ):
+                continue
+            self._told.add(record.id)
+            text = f"Back-off restarting failed container {container.name} in pod {pod.full_name}"
+            self._events.container(pod, container, "Warning", "BackOff", text)
+            log.info(crash_loop_message(container.name, pod, record.backoff_s))
+
+
+def begin_image_backoff(
+    pod: Pod, failures: Failures, events: PodEvents, now: float
+) -> float | None:
+    """Change a reported ErrImagePull to ImagePullBackOff; return when that is due."""
+    due = []
+    for name, change_at in failures.failed_pulls():
+        if container := pod.container(name):
+            due.append(change_at)
+            if now >= change_at:
+                message = f'Back-off pulling image "{container.image}"'
+                failures.back_off(name, message)
+                events.container(pod, container, "Normal", "BackOff", message)
+                events.container(pod, container, "Warning", "Failed", "Error: ImagePullBackOff")
+    return min(due, default=None)

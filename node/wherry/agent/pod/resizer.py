@@ -11,7 +11,7 @@ from wherry.agent.plugins.events import PodEvents
 from wherry.agent.pod.actions import NodeServices
 from wherry.agent.pod.failures import Failures
 from wherry.agent.pod.lifecycle.plan import ResizeContainer, Snapshot
-from wherry.agent.pod.lifecycle.resize import as_running, resize_key, wanted
+from wherry.agent.pod.lifecycle.resize import as_running, resize_key, resize_pending, wanted
 from wherry.agent.pod.lifecycle.state import ending
 from wherry.agent.resources.cgroups.values import container_resources
 from wherry.agent.runtime.interface import RuntimePod, RuntimeRefusedError, ended
@@ -46,7 +46,7 @@ class Resizer:
         self.applied = {i: r for i, r in self.applied.items() if i in known}
         running = as_running(pod, snapshot.runtime, self.applied)
         granted = running
-        if running is not pod and not snapshot.resize_pending(pod)[0]:
+        if running is not pod and not resize_pending(snapshot, pod)[0]:
             granted = pod
             changes = wanted(pod, snapshot.runtime, self.applied)
             self._replaced = (self._replaced & known) | {c.record.id for c in changes if c.restart}

@@ -15,9 +15,7 @@ from wherry.agent.images.puller import ImageError
 from wherry.agent.plugins.events import PodEvents
 from wherry.agent.plugins.interface import PrepareError, Rejection, StartError
 from wherry.agent.pod.actions import ContainerActions, NodeServices
-from wherry.agent.pod.backoff_event import CrashLoops, begin_image_backoff
-from wherry.agent.pod.failures import Failures
-from wherry.agent.pod.lifecycle.changes import ends_sooner, only_status, other_images, volatile
+from wherry.agent.pod.failures import CrashLoops, Failures, begin_image_backoff
 from wherry.agent.pod.lifecycle.plan import (
     Action,
     KillContainer,
@@ -30,7 +28,13 @@ from wherry.agent.pod.lifecycle.plan import (
     StartContainer,
     StopSandbox,
 )
-from wherry.agent.pod.lifecycle.state import ending
+from wherry.agent.pod.lifecycle.state import (
+    ending,
+    ends_sooner,
+    only_status,
+    other_images,
+    volatile,
+)
 from wherry.agent.pod.lifecycle.sync import sync_pod
 from wherry.agent.pod.lifecycle.termination import alive
 from wherry.agent.pod.resizer import Resizer

@@ -5,8 +5,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.agent.probe.http import http_get
 from wherry.agent.probe.results import port_number
+from wherry.agent.probe.runner import http_get
 from wherry.agent.runtime.interface import Runtime, RuntimeRefusedError
 from wherry.agent.spec.lifecycle_views import HttpGetAction, LifecycleHandler
 from wherry.agent.spec.views import Container

@@ -8,7 +8,7 @@ from typing import Final
 from wherry.agent.spec.views import Pod
 
 BACKOFF_ANNOTATION: Final = "wherry.io/restart-backoff-seconds"
-"""On a container: how many seconds the next attempt waits after its end (see `crash_loop`)."""
+"""On a container: how many seconds the next attempt waits after its end (see `pod/lifecycle/restart.py`)."""
 GRACE_ANNOTATION: Final = "io.kubernetes.pod.terminationGracePeriod"
 """On a container: its pod's grace period, used when the agent knows nothing else of the pod."""
 IMAGE_ANNOTATION: Final = "wherry.io/image"
@@ -16,7 +16,7 @@ IMAGE_ANNOTATION: Final = "wherry.io/image"
 INIT_ANNOTATION: Final = "wherry.io/init-container"
 """On init containers, which the hollow runtime ends at once."""
 ROUND_ANNOTATION: Final = "wherry.io/restart-round"
-"""On a container: how often all containers of its pod had been restarted (see `restart`)."""
+"""On a container: how often all containers of its pod had been restarted (see the same file)."""
 ROOT_ID_ANNOTATION: Final = "wherry.io/root-id"
 """On a sandbox: `Namespaces.root_id`."""
 IDS_PER_POD: Final = 65536

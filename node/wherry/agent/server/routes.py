@@ -34,7 +34,7 @@ from wherry.agent.server.configz import configz
 from wherry.agent.server.image_load import load_images
 from wherry.agent.server.stats_pages import StatsPages
 from wherry.agent.server.streaming import dial, splice
-from wherry.agent.spec.pod_json import pod_json
+from wherry.agent.spec.views import pod_json
 from wherry.agent.stats.inspector import Inspector
 from wherry.api.clock import Clock
 from wherry.api.dialing import NODE_HEADER

@@ -1,6 +1,6 @@
 """A pod's requests and limits as numbers, their sums, and its QoS class. Pure.
 
-Source of the rules: the kubelet's `qos` package, and `resource` of component-helpers.
+Source of the QoS rules: the kubelet's `qos` package.
 """
 
 from collections import Counter

@@ -11,6 +11,7 @@ from wherry.api.objects import (
     Affinity,
     Condition,
     ContainerPort,
+    Decoder,
     ObjectMeta,
     ResourceRequirements,
     Toleration,
@@ -274,6 +275,25 @@ class Pod(View, frozen=True, kw_only=True):
             *said.ephemeral_container_statuses,
         )
         return next((s for s in every if s.name == name), None)
+
+
+_decode = Decoder(Pod)
+
+
+def decode_pod(raw: bytes) -> Pod:
+    """Decode a pod, and keep its JSON in `raw`.
+
+    The checkpoint holds that JSON, so an agent that is upgraded while every master is dead finds the
+    fields that its predecessor did not know.
+    """
+    return msgspec.structs.replace(_decode(raw), raw=raw)
+
+
+def pod_json(pod: Pod) -> dict[str, Any]:
+    """Return the pod as it came; hollow nodes keep only the fields of the view."""
+    whole: dict[str, Any] = msgspec.json.decode(pod.raw or msgspec.json.encode(pod))
+    parts = {key: part for key, part in whole.items() if key not in ("raw", "rejection")}
+    return {"kind": "Pod", "apiVersion": "v1", **parts}
 
 
 class ConfigMap(View, frozen=True, kw_only=True):

@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, ParamSpec, TypeVar
+from weakref import WeakValueDictionary
 
 from wherry.agent.storage.projection import MountError
 
@@ -107,3 +108,17 @@ class VolumeThreads:
                     "check its file server or disk"
                 )
             await asyncio.wait({call.result}, timeout=left_s)
+
+
+class Locks:
+    """A lock for each volume or file, which the workers of several pods may want at the same time.
+
+    A lock exists while a task holds it or waits for it.
+    """
+
+    def __init__(self) -> None:
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    def of(self, name: str) -> asyncio.Lock:
+        """Return the lock of that name."""
+        return self._locks.setdefault(name, asyncio.Lock())

@@ -7,8 +7,7 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from wherry.agent.spec.pod_json import decode_pod
-from wherry.agent.spec.views import CONFIG_SOURCE, Pod
+from wherry.agent.spec.views import CONFIG_SOURCE, Pod, decode_pod
 from wherry.api.errors import ConfigError, StatusError
 from wherry.api.kinds import POD
 from wherry.api.objects.view import null_free

@@ -14,8 +14,7 @@ import orjson
 from wherry.agent.node.agent import Agent
 from wherry.agent.pod.status.conditions import OURS
 from wherry.agent.pod.status.writer import StatusWriter
-from wherry.agent.spec.pod_json import pod_json
-from wherry.agent.spec.views import Pod
+from wherry.agent.spec.views import Pod, pod_json
 from wherry.api.errors import NotFoundError, StatusError, UnavailableError
 from wherry.api.kinds import NODE, POD
 from wherry.client.api import Api

@@ -4,10 +4,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from wherry.agent.plugins.interface import Rejection
-from wherry.agent.pod.lifecycle.resize import Applied, pending, promised
 from wherry.agent.runtime.interface import RuntimePod
-from wherry.agent.spec.resources import NodeSize
+from wherry.agent.spec.resources import (
+    NodeSize,
+)
 from wherry.agent.spec.views import Pod
+from wherry.api.objects import ResourceRequirements
+
+Applied = Mapping[str, ResourceRequirements]
+"""The resources that the agent has set by a resize, by container id."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,11 +49,6 @@ class Snapshot:
     applied: Applied = field(default_factory=dict)
     size: NodeSize = field(default_factory=NodeSize)
     others: NodeSize = field(default_factory=NodeSize)
-
-    def resize_pending(self, pod: Pod) -> tuple[str, str]:
-        """Return reason and message of a resize that has to wait; ("", "") if there is none."""
-        has = promised(pod, self.runtime, self.applied)
-        return pending(pod, has, self.size, self.others)
 
 
 @dataclass(frozen=True, slots=True)

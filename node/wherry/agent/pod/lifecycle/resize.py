@@ -12,19 +12,28 @@ runtime's change and the status update sets them once more.
 Source: the kubelet's `allocation` and `kuberuntime` packages.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
-from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
+from wherry.agent.pod.lifecycle.plan import (
+    Action,
+    Applied,
+    KillContainer,
+    Plan,
+    ResizeContainer,
+    Snapshot,
+)
+from wherry.agent.pod.lifecycle.state import ending
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, newest
 from wherry.agent.spec.resources import (
     COMPUTE,
     NodeSize,
     compute_amounts,
     same,
     size_of,
+    with_compute,
     with_resources,
 )
 from wherry.agent.spec.views import Container, Pod
@@ -33,9 +42,8 @@ from wherry.api.objects import ResourceRequirements
 RESOURCES_ANNOTATION: Final = "wherry.io/resources"
 """On a container: the requests and limits that it was created with, as JSON."""
 _decode = msgspec.json.Decoder(ResourceRequirements).decode
-
-Applied = Mapping[str, ResourceRequirements]
-"""By container id."""
+DEFERRED_S: Final = 10.0
+"""How often a resize for which there is no room is looked at again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +127,12 @@ def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[
     return ("Deferred", deferred) if deferred else ("", "")
 
 
+def resize_pending(snapshot: Snapshot, pod: Pod) -> tuple[str, str]:
+    """Return reason and message of a resize that has to wait; ("", "") if there is none."""
+    has = promised(pod, snapshot.runtime, snapshot.applied)
+    return pending(pod, has, snapshot.size, snapshot.others)
+
+
 def _restarts(container: Container, now: ResourceRequirements) -> bool:
     """Tell whether a resource changed whose resizePolicy is RestartContainer."""
     before, after = compute_amounts(now), compute_amounts(container.resources)
@@ -134,3 +148,53 @@ def _compute(resources: ResourceRequirements) -> ResourceRequirements:
         requests={k: v for k, v in resources.requests.items() if k in COMPUTE},
         limits={k: v for k, v in resources.limits.items() if k in COMPUTE},
     )
+
+
+def resize_step(snapshot: Snapshot, pod: Pod) -> Plan:
+    """Resize or restart the containers whose resources are not those of the spec."""
+    changes = wanted(pod, snapshot.runtime, snapshot.applied)
+    reason, _ = resize_pending(snapshot, pod) if changes else ("", "")
+    if reason:
+        return Plan((), snapshot.now + DEFERRED_S if reason == "Deferred" else None)
+    actions: list[Action] = []
+    retries = []
+    for resize in changes:
+        record = resize.record
+        failure = snapshot.failures.get(resize_key(record.id))
+        if record.id in snapshot.unhealthy:
+            continue
+        if failure and snapshot.now < failure.retry_at:
+            retries.append(failure.retry_at)
+        elif resize.restart:
+            message = f"Container {record.name} resize requires restart"
+            grace_s = pod.spec.termination_grace_period_seconds
+            actions.append(KillContainer(record.id, record.name, grace_s, message))
+        else:
+            actions.append(ResizeContainer(record.id, record.name))
+    return Plan(tuple(actions), min(retries, default=None))
+
+
+def resource_fields(pod: Pod, container: Container, snapshot: Snapshot) -> dict[str, Any]:
+    """Return a container's `resources` (actual) and `allocatedResources` (reserved)."""
+    record, asked = newest(snapshot.runtime, container.name), container.resources
+    if record is None:
+        return {}
+    has = with_compute(asked, actual(pod, record, snapshot.applied))
+    granted = has if has is asked or resize_pending(snapshot, pod)[0] else asked
+    shown = {"requests": has.requests, "limits": has.limits}
+    status: dict[str, Any] = {"resources": {k: dict(v) for k, v in shown.items() if v}}
+    return status | ({"allocatedResources": dict(granted.requests)} if granted.requests else {})
+
+
+def resize_conditions(pod: Pod, snapshot: Snapshot) -> list[tuple[str, bool, str, str]]:
+    """Return the condition of a resize that is pending or in progress, if there is one."""
+    changing = wanted(pod, snapshot.runtime, snapshot.applied)
+    if not changing or ending(snapshot) is not None:
+        return []
+    reason, why = resize_pending(snapshot, pod)
+    if reason:
+        return [("PodResizePending", True, reason, why)]
+    failures = [snapshot.failures.get(resize_key(r.record.id)) for r in changing]
+    failed = next((f for f in failures if f is not None), None)
+    reason, message = ("Error", failed.message) if failed is not None else ("", "")
+    return [("PodResizeInProgress", True, reason, message)]

@@ -1,8 +1,9 @@
-"""The state of a pod's containers: which have ended, restart or are initialized. Pure.
+"""The state of a pod: whether it ends, is initialized, or has changed in the API. Pure.
 
-`sync` and `status` both decide by these functions.
+`sync_pod`, `render_status` and the pod's worker all decide by these functions.
 """
 
+from collections.abc import Mapping
 from typing import Final
 
 from wherry.agent.plugins.interface import Rejection
@@ -136,3 +137,32 @@ def init_done(
     if container.sidecar:
         return record.state is ContainerState.RUNNING and record.id in started
     return ended(record) and record.exit_code == 0
+
+
+def ends_sooner(old: Pod, new: Pod | None) -> bool:
+    """Tell whether a new request should interrupt the present action."""
+    if new is None:
+        return True
+    if new.metadata.deleting and not old.metadata.deleting:
+        return True
+    before, now = (p.metadata.deletion_grace_period_seconds for p in (old, new))
+    return before is not None and now is not None and now < before
+
+
+def only_status(old: Pod | None, new: Pod | None) -> bool:
+    """Tell whether a change asks nothing of the runtime, as when a written status comes back."""
+    return (
+        old is not None and new is not None and old.spec == new.spec and not new.metadata.deleting
+    )
+
+
+def other_images(old: Pod, new: Pod) -> list[str]:
+    """Return the containers whose image is another than it was."""
+    before = {c.name: c.image for c in (*old.spec.containers, *old.spec.init_containers)}
+    now = (*new.spec.containers, *new.spec.init_containers)
+    return [c.name for c in now if before.get(c.name, c.image) != c.image]
+
+
+def volatile(pod: Pod) -> tuple[Mapping[str, str], Mapping[str, str]]:
+    """Return what the downward API shows and users may change."""
+    return pod.metadata.labels, pod.metadata.annotations

@@ -11,13 +11,12 @@ pass. It recomputes everything each time, so a lost or repeated event is harmles
     ready sandbox ---------------> init containers in order, then app containers,
                                    each restarted as `restart` says
 
-How long a crashed container waits (CrashLoopBackOff) is decided in `crash_loop`.
+`restart` also decides how long a crashed container waits (CrashLoopBackOff).
 """
 
 from collections.abc import Iterator
 from dataclasses import replace
 
-from wherry.agent.pod.lifecycle.crash_loop import next_backoff_s, restart_at
 from wherry.agent.pod.lifecycle.plan import (
     Action,
     KillContainer,
@@ -29,9 +28,14 @@ from wherry.agent.pod.lifecycle.plan import (
     StartContainer,
     StopSandbox,
 )
-from wherry.agent.pod.lifecycle.resize import actual
-from wherry.agent.pod.lifecycle.resize_plan import resize_step
-from wherry.agent.pod.lifecycle.restart import current_round, rule_action, superseded
+from wherry.agent.pod.lifecycle.resize import actual, resize_pending, resize_step
+from wherry.agent.pod.lifecycle.restart import (
+    current_round,
+    next_backoff_s,
+    restart_at,
+    rule_action,
+    superseded,
+)
 from wherry.agent.pod.lifecycle.state import (
     changed,
     deadline,
@@ -209,7 +213,7 @@ def _container_step(
 def _resized(snapshot: Snapshot, pod: Pod, container: Container, record: ContainerRecord) -> bool:
     """Tell whether the next attempt gets other resources, such as more memory after an OOM kill."""
     had = actual(pod, record, snapshot.applied)
-    return not (had is None or same(had, container.resources) or snapshot.resize_pending(pod)[0])
+    return not (had is None or same(had, container.resources) or resize_pending(snapshot, pod)[0])
 
 
 def _why_killed(

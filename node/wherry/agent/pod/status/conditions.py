@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from wherry.agent.pod.lifecycle.plan import Snapshot
-from wherry.agent.pod.lifecycle.resize_plan import resize_conditions
+from wherry.agent.pod.lifecycle.resize import resize_conditions
 from wherry.agent.pod.lifecycle.restart import can_restart_all, superseded
 from wherry.agent.pod.lifecycle.state import (
     initialized,

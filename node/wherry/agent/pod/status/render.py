@@ -9,10 +9,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from wherry.agent.pod.lifecycle.crash_loop import restart_at
 from wherry.agent.pod.lifecycle.plan import Snapshot
-from wherry.agent.pod.lifecycle.resize_plan import resource_fields
-from wherry.agent.pod.lifecycle.restart import current_round, superseded, will_restart
+from wherry.agent.pod.lifecycle.resize import resource_fields
+from wherry.agent.pod.lifecycle.restart import current_round, restart_at, superseded, will_restart
 from wherry.agent.pod.lifecycle.state import (
     changed,
     ended_for_good,

@@ -23,9 +23,8 @@ from wherry.agent.storage.csi.calls import Calls, Can
 from wherry.agent.storage.csi.plugins import CSIPlugins
 from wherry.agent.storage.csi.record import Record, new_record, source_of, takes_group
 from wherry.agent.storage.interface import Mounted, Request, VolumeUsage
-from wherry.agent.storage.locks import Locks
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.threads import Locks, VolumeThreads
 from wherry.agent.storage.tokens import TokenSource
 from wherry.agent.storage.tree import file_system_usage, give_to_group, is_mount, remove_tree
 from wherry.api.errors import ForbiddenError, NotFoundError, UnavailableError, WherryError

@@ -9,10 +9,9 @@ from wherry.agent.spec.views import Pod
 from wherry.agent.storage.drivers.built_in import BuiltInDriver
 from wherry.agent.storage.drivers.local_path import LocalPathDirectories
 from wherry.agent.storage.interface import STATE, Mounted, Request, VolumeUsage
-from wherry.agent.storage.locks import Locks
 from wherry.agent.storage.mounts import Mounter
 from wherry.agent.storage.projection import MountError
-from wherry.agent.storage.threads import VolumeThreads
+from wherry.agent.storage.threads import Locks, VolumeThreads
 from wherry.agent.storage.tree import file_system_usage, give_to_group
 
 
