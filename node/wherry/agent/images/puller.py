@@ -10,6 +10,7 @@ from wherry.agent.runtime.interface import Image, ImageAuth, Runtime, RuntimeRef
 from wherry.agent.spec.views import Container
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
+from wherry.client.backoff import exponential_s
 
 FIRST_BACKOFF_S: Final = 10.0
 MOST_BACKOFF_S: Final = 300.0
@@ -45,7 +46,7 @@ def pull_policy(container: Container) -> str:
 
 @dataclass(slots=True)
 class _Backoff:
-    delay_s: float
+    failures: int
     until: float
 
 
@@ -125,8 +126,9 @@ class ImagePuller:
 
     def _failed(self, uid: str, name: str) -> None:
         old = self._backoffs.get((uid, name))
-        delay_s = FIRST_BACKOFF_S if old is None else min(old.delay_s * 2, MOST_BACKOFF_S)
-        self._backoffs[uid, name] = _Backoff(delay_s, self._clock.now() + delay_s)
+        earlier = 0 if old is None else old.failures
+        delay_s = exponential_s(earlier, first_s=FIRST_BACKOFF_S, most_s=MOST_BACKOFF_S)
+        self._backoffs[uid, name] = _Backoff(earlier + 1, self._clock.now() + delay_s)
 
     def retry_at(self, uid: str, name: str) -> float:
         """Return when a failed pull may be tried again."""

@@ -9,6 +9,7 @@ from wherry.agent.resources.allocatable import Offer, quantities
 from wherry.agent.resources.machine import MachineInfo
 from wherry.agent.runtime.interface import Image, RuntimeFeatures, RuntimeHealth, RuntimeVersion
 from wherry.api import local_path, version
+from wherry.api.conditions import transition_time
 from wherry.api.objects import Condition
 from wherry.api.times import format_micro_time, format_time
 
@@ -277,13 +278,11 @@ def _condition(
     now: float,
 ) -> Json:
     status = "True" if holds else "False"
-    old = known.get(kind)
-    since = old.last_transition_time if old is not None and old.status == status else None
     return {
         "type": kind,
         "status": status,
         "lastHeartbeatTime": format_time(now),
-        "lastTransitionTime": since or format_time(now),
+        "lastTransitionTime": transition_time(known.get(kind), status, now),
         "reason": reason,
         "message": message,
     }

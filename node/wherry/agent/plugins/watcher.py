@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from wherry.api.errors import WherryError
+from wherry.client.backoff import Backoff
 from wherry.client.plugin import PluginError, connect
 from wherry.wire.pluginregistration import registration_pb2 as pb
 from wherry.wire.pluginregistration import registration_pb2_grpc as rpc
@@ -80,7 +81,7 @@ class PluginWatcher:
                 await asyncio.sleep(SCAN_S)
 
     async def _keep_registered(self, path: str) -> None:
-        retry_s = SCAN_S
+        backoff = Backoff(None, first_s=SCAN_S, most_s=MOST_RETRY_S)
         while True:
             try:
                 with contextlib.ExitStack() as undo:
@@ -88,8 +89,7 @@ class PluginWatcher:
                     await asyncio.Event().wait()
             except WherryError as error:
                 log.warning("plugin at %r is not registered: %s", path, error)
-            await asyncio.sleep(retry_s)
-            retry_s = min(2 * retry_s, MOST_RETRY_S)
+            await asyncio.sleep(backoff.next_s())
 
     async def _register(self, path: str, undo: contextlib.ExitStack) -> None:
         async with connect(path) as channel:

@@ -16,6 +16,7 @@ from wherry.agent.pod.status.render import crash_loop_message
 from wherry.agent.runtime.interface import ContainerState, newest
 from wherry.agent.spec.views import Pod
 from wherry.api.clock import Clock
+from wherry.client.backoff import exponential_s
 
 PULL_FAILURE_SHOWN_S: Final = 1.0
 """How long the reason stays ErrImagePull before it becomes ImagePullBackOff."""
@@ -55,7 +56,9 @@ class Failures:
         """Add a failure; without `retry_at` the action is retried after 1, 2, 4 ... 64 seconds."""
         count = self._in_a_row.get(name, 0)
         self._in_a_row[name] = count + 1
-        again = retry_at or self._clock.now() + min(2**count, MOST_BACKOFF_S)
+        again = retry_at or self._clock.now() + exponential_s(
+            count, first_s=1.0, most_s=MOST_BACKOFF_S
+        )
         self._by_name[name] = Failure(reason, message, again)
 
     def add_pull(self, name: str, reason: str, message: str, retry_at: float) -> None:

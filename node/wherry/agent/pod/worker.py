@@ -49,6 +49,7 @@ from wherry.agent.spec.resources import NodeSize, as_reported, size_of
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.projection import MountError
 from wherry.api.errors import WherryError
+from wherry.client.backoff import Backoff
 
 log = logging.getLogger(__name__)
 RETRY_S: Final = 2.0
@@ -141,22 +142,22 @@ class PodWorker:
 
     async def run(self) -> None:
         """Work until the pod is gone."""
-        retry_s, said = RETRY_S, ""
+        backoff, said = Backoff(None, first_s=RETRY_S, most_s=MOST_RETRY_S), ""
         async with self._tasks:
             while True:
                 self._wake.clear()
                 try:
                     wake_at = await self._pass()
-                    retry_s, said = RETRY_S, ""
+                    backoff.reset()
+                    said = ""
                 except _ORDINARY as error:
-                    pod = f"{self.ref.namespace}/{self.ref.name}"
+                    pod, retry_s = f"{self.ref.namespace}/{self.ref.name}", backoff.next_s()
                     line = f"pod {pod}: {error}; again in {retry_s:.0f} s"
                     if said != (said := line):  # a lasting failure is not logged at each attempt
                         log.warning("%s", line)
                     if self._pod is not None:
                         self._events.pod("Warning", "FailedSync", str(error))
                     wake_at = self._node.clock.now() + retry_s
-                    retry_s = min(retry_s * 2, MOST_RETRY_S)
                 except Exception:  # a bug that one pod meets must not stop the others
                     log.exception("pod %s/%s", self.ref.namespace, self.ref.name)
                     wake_at = self._node.clock.now() + MOST_RETRY_S

@@ -17,11 +17,11 @@ from wherry.agent.spec.resources import (
     NodeSize,
     amount,
     as_reported,
-    format_bytes,
     pod_requests,
 )
 from wherry.agent.spec.views import Pod
 from wherry.api.objects import Node
+from wherry.api.quantity import format_bytes
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from wherry.agent.node.eviction.thresholds import Amount
 from wherry.agent.node.resources import ResourceSettings
 from wherry.agent.resources.allocatable import quantities
 from wherry.agent.server.access import ALLOWED_S, AUTHENTICATED_S, REFUSED_S
-from wherry.agent.spec.resources import format_bytes
+from wherry.api.quantity import format_bytes
 
 Json = dict[str, Any]
 

@@ -27,14 +27,6 @@ def amount(resource: str, quantity: Quantity) -> int:
     return cpu_millicores(str(quantity)) if resource == "cpu" else whole(str(quantity))
 
 
-def format_bytes(count: int) -> str:
-    """Write a quantity with the largest binary suffix that keeps it whole."""
-    for shift, suffix in ((40, "Ti"), (30, "Gi"), (20, "Mi"), (10, "Ki")):
-        if count and not count % (1 << shift):
-            return f"{count >> shift}{suffix}"
-    return str(count)
-
-
 def millicores(amounts: dict[str, Quantity]) -> int:
     """Return the cpu of a resource list, 0 where it is not named."""
     return cpu_millicores(str(amounts.get("cpu", "0")))

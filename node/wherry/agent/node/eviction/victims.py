@@ -10,7 +10,6 @@ from wherry.agent.spec.resources import (
     STORAGE,
     amount,
     as_reported,
-    format_bytes,
     pod_limits,
     pod_requests,
     qos_class,
@@ -19,6 +18,7 @@ from wherry.agent.spec.resources import (
 from wherry.agent.spec.views import Pod
 from wherry.agent.stats.model import PodStats
 from wherry.api.objects import Taint
+from wherry.api.quantity import format_bytes
 
 EVICTED: Final = "Evicted"
 _MEMORY_TAINT: Final = Taint(key="node.kubernetes.io/memory-pressure", effect="NoSchedule")

@@ -12,7 +12,7 @@ from wherry.agent.pod.lifecycle.state import (
 )
 from wherry.agent.pod.lifecycle.termination import alive
 from wherry.agent.spec.views import Pod
-from wherry.api.times import format_time
+from wherry.api.conditions import transition_time
 
 Json = dict[str, Any]
 
@@ -53,13 +53,11 @@ def render_conditions(
     result: list[Json] = []
     for kind, holds, reason, message in wanted:
         value = "True" if holds else "False"
-        old = before.get(kind)
-        since = old.last_transition_time if old is not None and old.status == value else None
         condition: Json = {
             "type": kind,
             "status": value,
             "lastProbeTime": None,
-            "lastTransitionTime": since or format_time(snapshot.now),
+            "lastTransitionTime": transition_time(before.get(kind), value, snapshot.now),
         }
         if pod.metadata.generation:
             condition["observedGeneration"] = pod.metadata.generation

@@ -16,7 +16,6 @@ from wherry.agent.spec.resources import (
     Qos,
     amounts_of,
     container_limits,
-    format_bytes,
     memory_bytes,
     millicores,
     peak_of,
@@ -26,7 +25,7 @@ from wherry.agent.spec.resources import (
     requested,
 )
 from wherry.agent.spec.views import Container, Pod
-from wherry.api.quantity import whole
+from wherry.api.quantity import format_bytes, whole
 
 MIN_SHARES: Final = 2
 MAX_SHARES: Final = 262_144
