@@ -2,9 +2,21 @@
 
     pods informer --> PodWorker (one task a pod) <-- runtime events, probe results, timers
                         |
-       snapshot --> sync_pod() --> actions --> Runtime (cri/client.py: containerd | hollow/runtime.py: memory)
+       snapshot --> sync_pod() --> actions --> Runtime (containerd, or hollow: in memory)
                  +--> render_status() --> PATCH pods/status
 
 The agent keeps restart counts and back-off in container annotations, and the last objects it saw in
 checkpoint files. So it may be killed at any moment, and a new one continues.
+
+Each line imports only from the lines below it; `lint-imports` checks that.
+
+    command                             the flags of `wherry agent`
+    real_node, hollow_fleet             assemble one real node, or many simulated ones
+    server                              port 10250: logs, exec, port-forward, metrics
+    node                                `Agent`, heartbeat, admission, eviction, shutdown, static pods
+    pod, stats                          a pod's worker, life cycle and status; resource usage
+    images, probe, resources, storage   pulls; probes and hooks; cgroups and devices; volumes
+    plugins                             how storage, devices and policies join a pod's start and end
+    runtime                             the interface, containerd by the CRI, the hollow runtime, logs
+    spec                                views of a pod, its requests and limits, its environment
 """

@@ -38,7 +38,7 @@ from wherry.process.side_task import keep_running
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What the command line says."""
+    """The flags of `wherry agent`."""
 
     client: ClientFlags
     storage: StorageFlags
@@ -179,7 +179,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
                 netns.cancel()
 
     gc.collect()
-    gc.freeze()  # collections skip what was imported
+    gc.freeze()  # garbage collections skip the imported modules
     run(real if flags.runtime == "cri" else hollow, process)
 
 
@@ -199,7 +199,7 @@ async def _reloading(
 
 
 def _names(node_name: str, prefix: str, count: int) -> list[str]:
-    """Return the names of hollow nodes: a prefix counts, a name alone is one node's."""
+    """Return the names of hollow nodes: numbered after a prefix, or the name of a single node."""
     if prefix:
         return [f"{prefix}{number}" for number in range(count)]
     if count == 1 and node_name:

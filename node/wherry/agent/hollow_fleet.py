@@ -3,7 +3,7 @@
     one pods informer -> by nodeName -> the node's Agent -> its HollowRuntime
     one nodes informer (pod subnets), one heartbeat scheduler, one status writer
 
-Tests pass the runtimes in when these are to outlive the agents, as containerd does.
+Tests pass in runtimes that outlive the agents, as containerd does.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ from wherry.client.informer import Informer
 class FleetConfig:
     """Settings of hollow nodes.
 
-    `quiet` writes no events of pods' containers (warnings always are); `tls` None: no server.
+    `quiet` drops the Normal events of pods; without `tls` no server starts.
     `gather_s`: how long a status waits for a newer one before it is written.
     """
 
@@ -56,13 +56,13 @@ class FleetConfig:
 
 
 class HollowFleet:
-    """Everything of `wherry agent --runtime hollow`.
+    """The hollow nodes of `wherry agent --runtime hollow`.
 
     Args:
         config: The nodes.
         api: The API server.
         clock: Time.
-        rng: Chance.
+        rng: The random source.
         runtimes: Runtimes by node name that exist already; the others are made.
     """
 
@@ -177,7 +177,7 @@ class _PodsOfNode:
 
     @property
     def synced(self) -> asyncio.Event:
-        """Return the shared event."""
+        """Return the shared informer's `synced` event."""
         return self._pods.synced
 
     def values(self) -> list[Pod]:

@@ -92,7 +92,7 @@ class NodeConfig:
 
 @dataclass(frozen=True, slots=True)
 class NodeAdapters:
-    """What touches the machine; tests may give others."""
+    """The adapters to the machine, its mounts and its cgroups; tests may pass fakes."""
 
     machine: Machine
     mounter: Mounter = field(default_factory=LinuxMounter)
@@ -100,14 +100,14 @@ class NodeAdapters:
 
 
 class NodeAgent:
-    """Everything of `wherry agent --runtime cri`.
+    """The node of `wherry agent --runtime cri`.
 
     Args:
         config: The node's settings.
         api: The API server.
         runtime: containerd; opened and closed by the caller.
         clock: Time.
-        rng: Chance.
+        rng: The random source.
         adapters: The machine; default: this one.
     """
 

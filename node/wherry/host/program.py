@@ -23,17 +23,17 @@ class Program:
         self._stdout = cast("asyncio.StreamReader", process.stdout)
 
     async def feed(self, data: bytes) -> None:
-        """Write to its input; what a program that has ended does not take is dropped."""
+        """Write to the program's input; the data is dropped if the program has ended."""
         if not self._stdin.is_closing():
             with contextlib.suppress(ConnectionError):
                 self._stdin.write(data)
                 await self._stdin.drain()
 
     async def finish(self) -> bytes:
-        """End its input, and return the rest of its output.
+        """Close the program's input, and return the rest of its output.
 
         Raises:
-            UnavailableError: it failed.
+            UnavailableError: the program failed.
         """
         self._stdin.close()
         output, errors = await self._process.communicate()
@@ -46,7 +46,7 @@ class Program:
         """Return the next output of a program that is meant to go on.
 
         Raises:
-            UnavailableError: it has ended.
+            UnavailableError: the program has ended.
         """
         if data := await self._stdout.read(1 << 16):
             return data
@@ -56,10 +56,10 @@ class Program:
 
 @contextlib.asynccontextmanager
 async def running(*command: str, env: Mapping[str, str] | None = None) -> AsyncIterator[Program]:
-    """Start a program, with `env` added to the agent's; kill it and its children in the end.
+    """Start a program, with `env` added to the caller's; kill it and its children in the end.
 
     Raises:
-        UnavailableError: it cannot be started.
+        UnavailableError: the program cannot be started.
     """
     try:
         process = await asyncio.create_subprocess_exec(
@@ -90,7 +90,7 @@ async def output_of(
     """Run a program with the input `given`.
 
     Raises:
-        UnavailableError: it failed, or took too long.
+        UnavailableError: the program failed, or took too long.
     """
     try:
         async with asyncio.timeout(timeout_s), running(*command, env=env) as program:

@@ -1,4 +1,4 @@
-"""Restarts a task that the node's pods can do without for a while.
+"""Restarts a task of the agent that the node's pods can do without for a while.
 
 Such tasks read what drivers, other programs and older masters have written. A bug that one of these
 inputs meets would otherwise end the agent, and each agent that is started after it.

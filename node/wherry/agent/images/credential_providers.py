@@ -105,10 +105,10 @@ class Provider:
 def load_providers(
     config: Path, directory: Path, clock: Clock, warn: Warn | None = None
 ) -> list[Provider]:
-    """Read a CredentialProviderConfig; `warn` is told of each repeated key.
+    """Read a CredentialProviderConfig; `warn` is called for each repeated key.
 
     Raises:
-        ConfigError: it is invalid, or a plugin is not in `directory`.
+        ConfigError: the file is invalid, or a plugin is not in `directory`.
     """
     try:
         entries = parse_config(config.read_bytes(), _Config, warn).providers

@@ -1,9 +1,9 @@
 """Picks the logins for an image's registry from a Docker configuration. Pure.
 
 A login names a registry as `docker login` writes it: `registry.example.com`, with a scheme, a port,
-a path (`https://index.docker.io/v1/`), or a pattern (`*.example.com`). It counts where every part of the
-host fits and its path begins the image's; the longest path goes first. Source: the kubelet's
-`credentialprovider` package.
+a path (`https://index.docker.io/v1/`), or a pattern (`*.example.com`). A login matches an image if
+every part of the host matches and its path is a prefix of the image's; the longest path goes first.
+Source: the kubelet's `credentialprovider` package.
 """
 
 import base64
@@ -96,10 +96,10 @@ def _split(server: str) -> tuple[str, str]:
 
 
 def login(username: str, password: str, auth: str, identity_token: str = "") -> ImageAuth:
-    """Return a login; `auth`, USER:PASSWORD in base64, goes before the two single fields.
+    """Return a login; `auth`, USER:PASSWORD in base64, overrides `username` and `password`.
 
     Raises:
-        ValueError: `auth` is not that.
+        ValueError: `auth` has another format.
     """
     if auth:
         username, colon, password = base64.b64decode(f"{auth}==").decode().partition(":")

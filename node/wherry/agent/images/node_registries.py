@@ -2,8 +2,8 @@
 
 registries.yaml comes from a Secret that all nodes watch, and from a file of the node, whose entries
 win. containerd reads its hosts.toml files at each pull, so a change needs no restart. While the
-configuration is invalid the last valid one stays, and the Node gets an event. So do the entries of a
-source that becomes empty, as under `generator > registries.yaml`.
+configuration is invalid the last valid one stays, and the Node gets an event. A source that becomes
+empty, as under `generator > registries.yaml`, also keeps its last entries.
 """
 
 import asyncio
@@ -55,7 +55,7 @@ class RegistryFlags:
 
 
 class NodeRegistries:
-    """See the module; `warn` records an event about the Node, with reason and message."""
+    """Keeps mirrors and logins current; `warn` records a Node event from reason and message."""
 
     def __init__(
         self,
@@ -192,7 +192,7 @@ def _write(directory: Path, files: Mapping[str, bytes]) -> None:
 
 
 def _remove_others(directory: Path, files: Mapping[str, bytes]) -> None:
-    """Remove what was written earlier, and put back what it had replaced."""
+    """Remove the agent's files that are not in `files`, and restore those that they replaced."""
     for path in sorted(directory.glob("*/*")):
         hosts = path.name == HOSTS_FILE and _read(path).startswith(HEADER)
         if str(path.relative_to(directory)) in files or not (

@@ -27,7 +27,7 @@ Report = Callable[[str, str, str], None]
 
 
 class ImageError(WherryError):
-    """The image is not there; `reason` is the waiting state's."""
+    """The image is not on the node; `reason` is that of the container's waiting state."""
 
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)
@@ -66,7 +66,7 @@ class ImagePuller:
         """Return the image, pulled if the policy asks for it.
 
         Raises:
-            ImageError: it is missing and cannot be pulled now.
+            ImageError: the image is missing and cannot be pulled now.
         """
         name = container.image
         if not _REFERENCE.fullmatch(name):
@@ -114,7 +114,7 @@ class ImagePuller:
         return image
 
     async def _pull_with(self, name: str, auths: Sequence[ImageAuth]) -> str:
-        """Pull with each login in turn; the last refusal counts."""
+        """Pull with each login in turn; if all fail, raise the last error."""
         if self._logins is not None:
             auths = [*auths, *await self._logins(name)]
         for auth in auths[:-1]:

@@ -75,7 +75,7 @@ class Tls(_Strict, frozen=True):
 
 
 class HostConfig(_Strict, frozen=True):
-    """How to talk to one registry or mirror."""
+    """The login and TLS settings of one registry or mirror."""
 
     auth: Auth | None = None
     tls: Tls = Tls()

@@ -14,7 +14,7 @@ from wherry.api.objects import ContainerPort, Node
 def admit(
     pod: Pod, others: Sequence[Pod], identity: NodeIdentity, node: Node | None
 ) -> Rejection | None:
-    """Return why the pod is refused, None if it is not."""
+    """Return why the node rejects the pod; None if it admits the pod."""
     active = [p for p in others if p.status.phase not in ("Succeeded", "Failed")]
     if len(active) >= identity.max_pods:
         return Rejection(

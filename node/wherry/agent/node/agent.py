@@ -1,11 +1,11 @@
-"""The agent of one node: a worker for each pod, and what they share.
+"""The agent of one node: a worker for each pod, and the services that the workers share.
 
     pods informer (or, before it has synced, the checkpoint) -> workers by uid
     `pleg`: changes in the runtime -> the worker of the pod; orphans, once the pods were listed
     heartbeats, garbage, log rotation, the HTTPS server
 
-`Agent` starts tasks and passes events to workers; it decides nothing. It may be killed at any moment
-(tests/integration/test_agent_*.py do that).
+`Agent` starts tasks and passes events to workers; it decides nothing. The agent may be killed at
+any time (tests/integration/test_agent_*.py do that).
 """
 
 import asyncio
@@ -106,7 +106,7 @@ class Agent:
         config: The node's settings.
         api: The API server.
         clock: Time.
-        rng: Chance.
+        rng: The random source.
         parts: The node's adapters.
         pods: The node's pods; the caller runs it, with `pod_changed` as listener.
         nodes: An informer whose items include the node; the caller runs it.
@@ -158,7 +158,7 @@ class Agent:
 
     @property
     def host(self) -> PodHost:
-        """Return the node's side of pods."""
+        """Return the `PodHost`: the volumes, cgroups and log files of pods."""
         return self._parts.host
 
     @property
@@ -188,12 +188,12 @@ class Agent:
         ]
 
     def reject(self, uid: str, rejection: Rejection) -> None:
-        """Stop a pod and make it Failed."""
+        """Stop a pod and set its phase to Failed."""
         if worker := self._workers.get(uid):
             worker.reject(rejection)
 
     async def stopped(self, uid: str) -> None:
-        """Wait until nothing of the pod runs any more."""
+        """Wait until the pod's containers have stopped and its resources are released."""
         if worker := self._workers.get(uid):
             await worker.released.wait()
 
@@ -298,7 +298,7 @@ class Agent:
                 PodEvents(worker.ref, self._parts.event).pod("Warning", rejection.reason, why)
                 worker.reject(rejection)
         elif worker.pod is None:
-            return  # it was deleted, and this event is late
+            return  # the pod was deleted, and this event is late
         worker.update(pod)
 
     def _admit(self, pod: Pod) -> Rejection | None:
@@ -341,7 +341,9 @@ class Agent:
         self._pleg.seen(runtime)
 
     def _orphan(self, ref: PodRef) -> None:
-        if self._pods.synced.is_set():  # its pod is gone, so nothing else stops it
+        if (
+            self._pods.synced.is_set()
+        ):  # the pod is gone from the API, so no worker stops its sandbox
             log.info("orphan %s/%s", ref.namespace, ref.name)
             self._new_worker(ref).update(None)
 

@@ -1,7 +1,7 @@
 """Keeps Node objects, their status and their Leases up to date.
 
 One `Heartbeats` serves every node of a process, each on its own ticks: every 10 s the Lease is
-renewed and the status looked at, and written if it means something new or is 5 minutes old.
+renewed and the status computed. The status is written if it has changed or is 5 minutes old.
 
 An agent registers its node once for each start, as the kubelet does. A Node that is deleted later
 stays away; the heartbeat resumes only if somebody creates it again.
@@ -64,9 +64,9 @@ class Heartbeat:
         identity: Name, address and labels of the node.
         api: The API server.
         clock: Dates.
-        observe: Looks at the node.
+        observe: Returns the node's current state.
         event: Records an event about the node: (type, reason, message).
-        current: The Node as the watch last had it.
+        current: Returns the Node from the informer's cache.
     """
 
     def __init__(
@@ -116,7 +116,7 @@ class Heartbeat:
             raise
 
     async def _read_node(self, uid: str) -> bool:
-        """Read the Node, which had this uid, from an API server; tell whether it exists."""
+        """Read the Node from an API server; return whether it exists. `uid` is its last known uid."""
         try:
             raw = await self._api.get(NODE, self.identity.name)
         except NotFoundError:

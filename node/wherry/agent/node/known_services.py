@@ -39,7 +39,7 @@ class KnownServices:
         """Return the Services.
 
         Raises:
-            UnavailableError: neither has them; a container must not start without them.
+            UnavailableError: neither informer nor checkpoint has the Services; containers wait.
         """
         synced = self._informer.synced
         try:

@@ -24,7 +24,7 @@ FLAG_LABELS: Final = "wherry.io/node-labels"
 
 @dataclass(frozen=True, slots=True)
 class NodeIdentity:
-    """What the user says about the node."""
+    """The node's name, addresses, labels and taints, from the agent's flags."""
 
     name: str
     ip: str
@@ -43,7 +43,7 @@ class NodeIdentity:
 
 @dataclass(frozen=True, slots=True)
 class NodeState:
-    """What a node status is rendered from; `messages` say what is not ready."""
+    """The observed state from which the Node's status is rendered."""
 
     info: MachineInfo
     offer: Offer
@@ -223,7 +223,7 @@ def _foreign(condition: Condition) -> Json:
 
 
 def same_conditions(rendered: Iterable[Json], known: Iterable[Condition]) -> bool:
-    """Tell whether the server's conditions say what ours do (another may have set Unknown)."""
+    """Tell whether the stored conditions equal the rendered ones; a controller may have set Unknown."""
     theirs = {c.type: (c.status, c.reason, c.message) for c in known}
     return theirs == {
         c["type"]: (c["status"], c.get("reason", ""), c.get("message", "")) for c in rendered
@@ -231,7 +231,7 @@ def same_conditions(rendered: Iterable[Json], known: Iterable[Condition]) -> boo
 
 
 def not_ready(health: RuntimeHealth) -> str:
-    """Return what keeps the node from being ready, "" if nothing does."""
+    """Return the message of Ready=False for the runtime; "" if the runtime is ready."""
     parts = []
     if health.runtime_message:
         parts.append(
@@ -289,7 +289,7 @@ def _condition(
 
 
 def meaning(status: Json) -> Json:
-    """Return a status without its heartbeats: if this changes, it is worth writing at once."""
+    """Return a status without its heartbeat times; a change in the rest is written at once."""
     conditions = [
         {k: v for k, v in c.items() if k != "lastHeartbeatTime"} for c in status["conditions"]
     ]
@@ -297,7 +297,7 @@ def meaning(status: Json) -> Json:
 
 
 def new_lease(identity: NodeIdentity, node_uid: str, now: float) -> Json:
-    """Return the Lease that says that the node lives."""
+    """Return the node's heartbeat Lease."""
     owner = {"apiVersion": "v1", "kind": "Node", "name": identity.name, "uid": node_uid}
     return {
         "metadata": {
@@ -314,5 +314,5 @@ def new_lease(identity: NodeIdentity, node_uid: str, now: float) -> Json:
 
 
 def lease_renewal(now: float) -> Json:
-    """Return what a heartbeat changes."""
+    """Return the fields of the Lease's spec that a heartbeat changes."""
     return {"renewTime": format_micro_time(now)}

@@ -1,4 +1,4 @@
-"""Removes what is left of pods that are gone: an agent may die in the middle of a clean-up."""
+"""Removes the cgroups, logs and directories of deleted pods: an agent may die during a clean-up."""
 
 import asyncio
 import logging
@@ -55,7 +55,7 @@ class Orphans:
         """Remove cgroups, logs, directories and checkpoint files.
 
         Raises:
-            WherryError: the runtime does not answer, or something stays; the rest is gone.
+            WherryError: the runtime does not answer, or a pod's files cannot be removed.
         """
         contained = {p.pod.uid for p in await self._runtime.list_pods()}
         await self._cgroups.sweep(lambda: contained.union(self._alive()))

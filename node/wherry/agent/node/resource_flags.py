@@ -22,7 +22,7 @@ _RESERVABLE: Final = ("cpu", "memory", STORAGE, "pid")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ResourceFlags:
-    """What the command line says."""
+    """The resource flags of `wherry agent`."""
 
     system_reserved: Annotated[str, "Kept from pods: cpu=500m,memory=1Gi,pid=1000."] = ""
     kube_reserved: Annotated[str, "Added to --system-reserved."] = ""
@@ -46,10 +46,10 @@ class ResourceFlags:
     container_log_max_files: Annotated[int, click.IntRange(min=2), "For each container."] = 5
 
     def settings(self) -> ResourceSettings:
-        """Return what the flags mean.
+        """Parse the flags.
 
         Raises:
-            click.BadParameter: one of them cannot be read.
+            click.BadParameter: a flag cannot be parsed.
         """
         if self.image_gc_low_threshold > self.image_gc_high_threshold:
             raise click.BadParameter("--image-gc-low-threshold: must not be above the high one")

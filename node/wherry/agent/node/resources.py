@@ -24,7 +24,7 @@ from wherry.process.side_task import keep_running
 
 @dataclass(frozen=True, slots=True)
 class ResourceSettings:
-    """See `ResourceFlags`."""
+    """The parsed values of `ResourceFlags`."""
 
     system_reserved: Counter[str] = field(default_factory=Counter)
     kube_reserved: Counter[str] = field(default_factory=Counter)
@@ -36,7 +36,7 @@ class ResourceSettings:
     log_files: int = MOST_LOG_FILES
 
     def offer(self, info: MachineInfo) -> Offer:
-        """Return what the reservations and the hard thresholds leave of a machine."""
+        """Return the capacity, and as allocatable that minus reservations and hard thresholds."""
         withheld = self.system_reserved + self.kube_reserved
         withheld["memory"] += self.eviction.hard("memory.available", info.memory_bytes)
         withheld[STORAGE] += self.eviction.hard("nodefs.available", info.disk_bytes)
@@ -93,7 +93,7 @@ class NodeResources:
         agent.plugins += [self._evictor, self._devices]
 
     def offer(self) -> Offer:
-        """Return what the Node's status says now."""
+        """Return capacity, allocatable and pressures for the Node's status, devices included."""
         own, plugins = self.settings.offer(self._machine.info()), self._devices.registry.plugins
         return Offer(
             {**own.capacity, **{name: len(p.listed) for name, p in plugins.items()}},

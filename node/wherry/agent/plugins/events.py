@@ -17,7 +17,7 @@ class PodEvents:
         self._record = record
 
     def pod(self, type_: str, reason: str, message: str, path: str = "") -> None:
-        """Record an event; `path` names the part of the pod that it is about."""
+        """Record an event; `path` is the event's `fieldPath`."""
         ref = {
             "apiVersion": "v1",
             "kind": "Pod",
@@ -36,7 +36,7 @@ class PodEvents:
 
 
 def _field(pod: Pod, container: Container) -> str:
-    """Return the list of the pod's spec that the container stands in."""
+    """Return the field of the pod's spec that lists the container."""
     if any(c.name == container.name for c in pod.spec.init_containers):
         return "initContainers"
     ephemeral = any(c.name == container.name for c in pod.spec.ephemeral_containers)

@@ -3,7 +3,7 @@
 
     admit -> prepare -> sandbox_ready -> edits -> container ... containers have ended -> release
 
-The agent may die between any two calls. A plugin therefore keeps on disk what it must undo, and it
+The agent may die between any two calls. A plugin therefore records on disk each step to undo, and it
 expects `edits` and `release` for pods that an earlier agent prepared.
 """
 
@@ -50,7 +50,7 @@ class SandboxError(PrepareError):
 
 
 class StartError(WherryError):
-    """The runtime refused to create or start a container; `retry_at` 0 means: by back-off."""
+    """A container cannot be created or started; with `retry_at` 0 the back-off sets the retry."""
 
     def __init__(self, reason: str, message: str, retry_at: float) -> None:
         super().__init__(message)
@@ -60,7 +60,7 @@ class StartError(WherryError):
 
 @dataclass(frozen=True, slots=True)
 class ContainerEdits:
-    """What a plugin adds to a container; `cdi_devices` are names like `vendor.com/gpu=0`."""
+    """A plugin's additions to a container; `cdi_devices` are names like `vendor.com/gpu=0`."""
 
     env: Mapping[str, str] = field(default_factory=dict)
     mounts: tuple[Mount, ...] = ()
@@ -70,7 +70,7 @@ class ContainerEdits:
     groups: tuple[int, ...] = ()
 
     def apply(self, config: ContainerConfig) -> ContainerConfig:
-        """Return `config` with the additions; its own variables and annotations win."""
+        """Return `config` with the additions; the container's own variables and annotations win."""
         groups = tuple(dict.fromkeys((*config.security.supplemental_groups, *self.groups)))
         return replace(
             config,
@@ -84,7 +84,7 @@ class ContainerEdits:
 
 
 class PodPlugin:
-    """Does nothing; a subclass overrides what it needs, idempotently."""
+    """Hooks that do nothing by default; a subclass overrides those it needs, idempotently."""
 
     def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:
         """Return why a new pod is refused; `others` are the admitted pods that have not ended."""
@@ -94,7 +94,7 @@ class PodPlugin:
         """Prepare for a sandbox; the pod's deletion cancels the call.
 
         Raises:
-            PrepareError: not now.
+            PrepareError: the sandbox cannot be made yet; the worker retries.
         """
 
     async def sandbox_ready(self, pod: Pod, sandbox: Sandbox) -> None:
@@ -105,12 +105,12 @@ class PodPlugin:
         """
 
     async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
-        """Return what is added to a container that is about to be created.
+        """Return the plugin's additions to a container that is about to be created.
 
         Raises:
-            ContainerConfigError: not now.
+            ContainerConfigError: the container cannot be created yet; the worker retries.
         """
         return None
 
     async def release(self, pod: PodRef) -> None:
-        """Free what the pod held; its final phase and its deletion wait until this has succeeded."""
+        """Free the pod's resources; the pod's final phase and deletion wait until this succeeds."""

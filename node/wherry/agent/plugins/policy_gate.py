@@ -34,7 +34,7 @@ class PolicyGate(PodPlugin):
         """Return when containers may start in the sandbox.
 
         Raises:
-            StartError: they may not yet.
+            StartError: the proxy does not enforce the pod's NetworkPolicies yet.
         """
         meta, spec = pod.metadata, pod.spec
         if spec.host_network or self._enforced.get(meta.uid) == sandbox.id:

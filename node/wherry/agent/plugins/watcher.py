@@ -52,12 +52,12 @@ class PluginHandler(Protocol):
         ...
 
     def deregister(self, plugin: Plugin) -> None:
-        """Stop using it; another plugin of the same name may have registered meanwhile."""
+        """Stop using a plugin; another of the same name may have registered meanwhile."""
         ...
 
 
 class PluginWatcher:
-    """See the module; `handlers` are by type, as `CSIPlugin` or `DRAPlugin`."""
+    """Watches the plugins' sockets; `handlers` are by plugin type, as `CSIPlugin` or `DRAPlugin`."""
 
     def __init__(self, root: Path, handlers: Mapping[str, PluginHandler]) -> None:
         self._directory = root / "plugins_registry"

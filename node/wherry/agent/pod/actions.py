@@ -1,6 +1,6 @@
 """Starts and stops sandboxes and containers, with their hooks and events.
 
-`sync` decides which container, which attempt and which grace period.
+`sync_pod` decides which container, which attempt and which grace period.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ from wherry.api.clock import Clock
 
 @dataclass(frozen=True, slots=True)
 class NodeServices:
-    """What the workers of a node share."""
+    """The adapters and settings that the pod workers of a node share."""
 
     runtime: Runtime
     runtime_name: str
@@ -102,7 +102,7 @@ class ContainerActions:
 
         Raises:
             ImageError: the image cannot be pulled.
-            ContainerConfigError: what it refers to is missing, or a mount is not possible.
+            ContainerConfigError: a referenced object is missing, or a mount is not possible.
             StartError: the runtime refused.
         """
         node = self._node
@@ -170,11 +170,11 @@ class ContainerActions:
             await self.kill(pod, kill, pod_ip)
 
     async def kill(self, pod: Pod | None, action: KillContainer, pod_ip: str) -> None:
-        """Run preStop and stop the container, both within the grace period; None: without hooks.
+        """Run preStop and stop the container, both within the grace period; no `pod`, no hook.
 
         Raises:
             RuntimeRefusedError: the runtime refused.
-            UnavailableError: it does not answer.
+            UnavailableError: the runtime does not answer.
         """
         container = pod.container(action.name) if pod is not None else None
         began = self._node.clock.monotonic()
@@ -197,7 +197,7 @@ class ContainerActions:
             self._pre_stops[container_id] = self._tasks.create_task(running)
 
     def keep_pre_stops(self, container_ids: set[str]) -> None:
-        """Cancel the hooks of all other containers, which have ended."""
+        """Cancel the preStop hooks of all containers but these; the others have ended."""
         for ended in [known for known in self._pre_stops if known not in container_ids]:
             self._pre_stops.pop(ended).cancel()
 

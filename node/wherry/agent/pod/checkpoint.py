@@ -1,10 +1,10 @@
 # ruff: noqa: ARG002 - NoCheckpoint's arguments are those of the protocol
 """Checkpoint files with the last objects seen, for a start while every master is dead.
 
-    <root>/checkpoints/pods/<uid>.json               the node's pods as they came, and why it ends them
-    <root>/checkpoints/configmaps/<ns>_<name>.json   what their environment is made from
-    <root>/checkpoints/services.json                 all Services, for the same
-    <root>/secrets/<ns>_<name>.json                  the same for Secrets, on a tmpfs
+    <root>/checkpoints/pods/<uid>.json               each pod's JSON, and its rejection if it has one
+    <root>/checkpoints/configmaps/<ns>_<name>.json   the ConfigMaps that pods refer to
+    <root>/checkpoints/services.json                 all Services, for environment variables
+    <root>/secrets/<ns>_<name>.json                  the Secrets that pods refer to, on a tmpfs
 
 A file is whole or absent (written aside, fsynced, renamed). Secrets never touch the disk, so
 they are lost when the machine restarts; pods then wait for a master.
@@ -61,11 +61,11 @@ class Checkpoint(Protocol):
         ...
 
     async def load_config_map(self, namespace: str, name: str) -> ConfigMap | None:
-        """Return it as last seen."""
+        """Return the ConfigMap as last seen."""
         ...
 
     async def load_secret(self, namespace: str, name: str) -> Secret | None:
-        """Return it as last seen."""
+        """Return the Secret as last seen."""
         ...
 
     async def save_services(self, services: Sequence[Service]) -> None:
@@ -119,7 +119,7 @@ class NoCheckpoint:
 class DiskCheckpoint:
     """Checkpoint files below `root`; a thread reads and writes them.
 
-    No call fails for the disk's sake, because pods must still be stopped and evicted when it is full.
+    No call raises a disk error, because pods must still be stopped and evicted on a full disk.
     A file that cannot be read counts as missing. `run` repeats the writes that failed.
     """
 
@@ -158,9 +158,9 @@ class DiskCheckpoint:
         return await asyncio.to_thread(_read_pods, self._pods)
 
     async def save_pod(self, pod: Pod, rejection: Rejection | None = None) -> None:
-        """Remember a pod; its status changes often and is left out of the comparison."""
+        """Save a pod; its status changes often and is left out of the comparison."""
         meta = pod.metadata
-        if pod.static:  # it gets another chance, above all after a shutdown
+        if pod.static:  # a static pod starts again, above all after a shutdown
             rejection = None
         compared = (pod.spec, meta.generation, meta.labels, meta.annotations, _end(pod), rejection)
         content = msgspec.json.encode(compared)
@@ -175,16 +175,16 @@ class DiskCheckpoint:
         await self._put(self._pods / f"{uid}.json", None)
 
     async def save_object(self, obj: ConfigMap | Secret) -> None:
-        """Remember an object."""
+        """Save a ConfigMap or Secret."""
         if isinstance(obj, ConfigMap) or self._keeps_secrets:
             await self._put(self._path(type(obj), obj.metadata.key), msgspec.json.encode(obj))
 
     async def load_config_map(self, namespace: str, name: str) -> ConfigMap | None:
-        """Return it as last seen."""
+        """Return the ConfigMap as last seen."""
         return await _load(self._path(ConfigMap, f"{namespace}/{name}"), ConfigMap)
 
     async def load_secret(self, namespace: str, name: str) -> Secret | None:
-        """Return it as last seen."""
+        """Return the Secret as last seen."""
         return await _load(self._path(Secret, f"{namespace}/{name}"), Secret)
 
     async def save_services(self, services: Sequence[Service]) -> None:
@@ -196,7 +196,7 @@ class DiskCheckpoint:
             self._saved["services"] = data
 
     async def load_services(self) -> list[Service] | None:
-        """Return them as last seen."""
+        """Return the Services as last seen."""
         return await _load(self._services, list[Service])
 
     async def forget_object(self, obj_type: type[ConfigMap] | type[Secret], key: str) -> None:

@@ -53,7 +53,7 @@ MOST_SEARCHES: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class PodSettings:
-    """What the node adds to every pod.
+    """The node's settings that apply to every pod.
 
     `host_dns` is the node's own resolv.conf; `log_root` is where pod log directories go.
     Hollow nodes have no volumes to refresh.
@@ -98,7 +98,7 @@ def sandbox_config(
     """Return the configuration of the pod's sandbox.
 
     Raises:
-        SandboxError: its host name is too long.
+        SandboxError: the pod's host name is too long.
     """
     spec = pod.spec
     name = hostname(pod)
@@ -150,9 +150,7 @@ def dns_settings(pod: Pod, settings: PodSettings) -> DnsSettings:
     """Return the pod's resolv.conf, by its dnsPolicy."""
     policy = pod.spec.dns_policy
     if policy == "ClusterFirst" and pod.spec.host_network:
-        policy = (
-            "Default"  # a pod on the host's network says ClusterFirstWithHostNet if it means it
-        )
+        policy = "Default"  # cluster DNS on the host's network needs ClusterFirstWithHostNet
     if policy in ("ClusterFirst", "ClusterFirstWithHostNet") and settings.cluster_dns:
         domain = settings.cluster_domain
         searches = (f"{pod.metadata.namespace}.svc.{domain}", f"svc.{domain}", domain)

@@ -45,7 +45,7 @@ class Failures:
 
     @property
     def all(self) -> dict[str, Failure]:
-        """Return a copy: by container, "" for the sandbox, `resize/ID` for a resize."""
+        """Return a copy of the failures by container name; "" is the sandbox, `resize/ID` a resize."""
         now = self._clock.now()
         for name, failure in self._by_name.items():
             if failure.retry_at > now + _LONGEST_WAIT_S:  # the clock has been set back since
@@ -76,7 +76,7 @@ class Failures:
         self._by_name = {n: f for n, f in self._by_name.items() if f.reason not in _CURABLE}
 
     def failed_pulls(self) -> Iterator[tuple[str, float]]:
-        """Yield the containers whose reason is ErrImagePull, and until when it stays."""
+        """Yield each container in ErrImagePull, and when ImagePullBackOff replaces that reason."""
         for name, failure in self.all.items():
             if failure.reason == "ErrImagePull":
                 yield name, min(self._pull_failed_at[name], failure.retry_at) + PULL_FAILURE_SHOWN_S

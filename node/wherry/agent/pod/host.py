@@ -63,7 +63,7 @@ class Prepared:
 
 
 class PodHost(Protocol):
-    """The node's side of a pod. All calls are idempotent."""
+    """The files and the cgroup of a pod on its node. All calls are idempotent."""
 
     async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         """Make, or bring up to date, the pod's volumes.
@@ -79,7 +79,7 @@ class PodHost(Protocol):
         """Return environment and mounts of an attempt.
 
         Raises:
-            ContainerConfigError: a ConfigMap, Secret or key that it refers to is missing.
+            ContainerConfigError: a ConfigMap, Secret or key that the container needs is missing.
             MountError: a mount is not possible.
         """
         ...
@@ -93,7 +93,7 @@ class PodHost(Protocol):
         ...
 
     async def limit(self, pod: Pod, before: Pod) -> None:
-        """Make the pod's cgroup, large enough also for what it had `before` a resize."""
+        """Make the pod's cgroup, with limits that also cover the pod `before` a resize."""
         ...
 
     def link_logs(self, runtime: RuntimePod) -> None:
@@ -111,7 +111,7 @@ class PodHost(Protocol):
         options: LogOptions,
         running: Callable[[], Awaitable[bool]],
     ) -> AsyncGenerator[bytes, None]:
-        """Yield a container's log; following it ends when `running` says no."""
+        """Yield a container's log; with `follow`, until `running` returns False."""
         ...
 
     async def cleanup(self, ref: PodRef) -> None:
@@ -120,7 +120,7 @@ class PodHost(Protocol):
 
 
 class HollowPodHost:
-    """Nothing to prepare."""
+    """The `PodHost` of a hollow node, which has no files or cgroups."""
 
     async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         """Do nothing."""
@@ -155,13 +155,13 @@ class HollowPodHost:
         options: LogOptions,
         running: Callable[[], Awaitable[bool]],
     ) -> AsyncGenerator[bytes, None]:
-        """Yield what is wanted of one line, written when the container started."""
+        """Yield a log of one line, dated at the container's start and filtered by `options`."""
         text = f"hollow container {record.name} of pod {pod.namespace}/{pod.name}"
         line = f"{format_micro_time(record.started_at)} stdout F {text}\n".encode()
         wanted, full = select([line], options)
         if wanted:
             yield wanted
-        while options.follow and not full and await running():  # noqa: ASYNC110 - nobody could set an event
+        while options.follow and not full and await running():  # noqa: ASYNC110 - no task could set an event
             await asyncio.sleep(HOLLOW_POLL_S)
 
     async def cleanup(self, ref: PodRef) -> None:
@@ -172,8 +172,8 @@ class HollowPodHost:
 class _Gathered:
     """The objects that a pod's volumes are made from; `missing` names one that could not be read.
 
-    Everything is `required` but ServiceAccount tokens after a reboot while every master is dead:
-    they are in no checkpoint, and most pods never use theirs. A later refresh adds them.
+    `required` is False if only ServiceAccount tokens are missing while every master is dead:
+    tokens are in no checkpoint, and most pods never use theirs. A later refresh adds them.
     """
 
     sources: Sources
@@ -186,13 +186,13 @@ class LinuxPodHost:
 
     Args:
         volumes: The pods' directories.
-        cgroups: Those of the node's pods.
+        cgroups: The cgroups of the node's pods.
         references: ConfigMaps and Secrets.
         services: All Services.
         tokens: ServiceAccount tokens.
-        settings: What the node adds to every pod.
-        node: What pods may ask about the node.
-        alone: Tells that no master has answered since the agent began, and that it is no use to wait.
+        settings: The node's settings for every pod.
+        node: The node's facts for the downward API.
+        alone: Tells whether the agent has waited too long for its first answer from a master.
     """
 
     def __init__(
@@ -224,7 +224,7 @@ class LinuxPodHost:
         fresh, written = self._before_sandbox.pop(pod.metadata.uid, {}), {}
         failures = []  # a volume that fails must not keep the token in another from being renewed
         for volume in pod.spec.volumes:
-            # While no master answers, what was written before still holds.
+            # While no master answers, the volume keeps its earlier files.
             keep = gathered.missing != "" and self._volumes.written(pod, volume)
             try:
                 files = None if keep else _render(volume, pod, gathered)
@@ -278,7 +278,7 @@ class LinuxPodHost:
         try:
             references = replace(references, services=await self._services())
         except UnavailableError:
-            if not pod.static:  # which must start on a node that has never seen a master
+            if not pod.static:  # a static pod must start on a node that has never seen a master
                 raise
         if any(v.value_from and v.value_from.file_key_ref for v in container.env):
             references = replace(references, files=await self._env_files(pod, container))
@@ -324,7 +324,7 @@ class LinuxPodHost:
         self._logs.link(runtime)
 
     async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
-        """Delete `<attempt>.log`, what was rotated from it, and the termination message."""
+        """Delete `<attempt>.log`, its rotated files, and the termination message."""
         await asyncio.to_thread(self._logs.remove, pod, container, attempt)
         message = self._volumes.message_file(pod.uid, container, attempt)
         await asyncio.to_thread(message.unlink, missing_ok=True)
@@ -336,7 +336,7 @@ class LinuxPodHost:
         options: LogOptions,
         running: Callable[[], Awaitable[bool]],
     ) -> AsyncGenerator[bytes, None]:
-        """Yield the log of an attempt, with what was rotated from it."""
+        """Yield the log of an attempt, its rotated files included."""
         return read_log(self._logs.path(pod, record.name, record.attempt), options, running)
 
     async def cleanup(self, ref: PodRef) -> None:

@@ -1,4 +1,4 @@
-"""The pod lifecycle event generator: wakes a pod's worker when the runtime's state of it changes.
+"""The pod lifecycle event generator: wakes a pod's worker when the pod's containers change.
 
 The runtime's events do that within milliseconds. Because they can be lost, all pods are also listed:
 every `RELIST_S`, and every second for a while after a sign of trouble.
@@ -29,7 +29,7 @@ QUICK_RELISTS: Final = 5
 
 
 class Pleg:
-    """See the module; `workers` is the agent's table by uid, `orphan` is told of pods without one."""
+    """Wakes `workers`, the agent's table by uid; calls `orphan` for each pod without a worker."""
 
     def __init__(
         self,

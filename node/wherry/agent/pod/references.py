@@ -35,7 +35,7 @@ class _Held(Generic[T]):
 
 
 class ReferenceCache:
-    """Holds objects for pods.
+    """The ConfigMaps and Secrets that the node's pods refer to.
 
     Args:
         api: The API server.
@@ -145,7 +145,7 @@ class ReferenceCache:
         return held.informer.get(key)
 
     async def release(self, uid: str) -> None:
-        """Stop watching what only this pod held."""
+        """Stop watching the objects that only this pod refers to."""
         await self._release(self._config_maps, ConfigMap, uid)
         await self._release(self._secrets, Secret, uid)
 

@@ -21,14 +21,14 @@ from wherry.api.objects import ResourceRequirements
 
 
 class Resizer:
-    """See the module; `applied` is what the runtime was told, by container id."""
+    """Resizes one pod; `applied` has the resources that the runtime was given, by container id."""
 
     def __init__(self, node: NodeServices, events: PodEvents, failures: Failures) -> None:
         self._node = node
         self._events = events
         self._failures = failures
         self.granted: Pod | None = None
-        """The pod of the last plan without a pending resize: a restart does not get around that."""
+        """The pod with its granted resources, which a restarted container gets, too."""
         self._replaced: set[str] = set()
         self.applied: dict[str, ResourceRequirements] = {}
 

@@ -41,7 +41,7 @@ class PodVolumes:
         return self._prepared_for == sandbox.id
 
     async def prepare(self, pod: Pod, sandbox: Sandbox | None, pod_ips: tuple[str, ...]) -> None:
-        """Make the pod's volumes; what stands in the way becomes an event, and is raised.
+        """Make the pod's volumes; a failure is recorded as an event, and raised.
 
         Raises:
             MountError: a volume cannot be made.
@@ -87,7 +87,7 @@ class PodVolumes:
     async def refresh(
         self, pod: Pod, sandbox: Sandbox, pod_ips: tuple[str, ...], now: float
     ) -> float:
-        """Make the volumes again if it is time or the clock was set back; return the next time."""
+        """Update the volumes if that is due or the clock was set back; return the next due time."""
         set_back = now < self._prepared_at - REFRESH_S
         if self._outdated or set_back or now >= self._prepared_at + REFRESH_S:
             with contextlib.suppress(MountError):  # the event has been written

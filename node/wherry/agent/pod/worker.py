@@ -2,7 +2,7 @@
 
 A change of the pod in the API, an event of the runtime, a probe's result or a timer wakes the worker,
 and it reads the whole state again. Its actions can be interrupted when the pod is deleted (a pull may
-take minutes) or its grace period becomes shorter; the next pass finds what was half done.
+take minutes) or its grace period becomes shorter; the next pass finishes a half-done action.
 """
 
 import asyncio
@@ -59,7 +59,7 @@ _ORDINARY: Final = (WherryError, OSError)
 
 
 class PodWorker:
-    """See the module; `run` ends when the pod is gone from the API and from the node."""
+    """Runs one pod; `run` ends when the pod is gone from the API and from the node."""
 
     def __init__(self, ref: PodRef, node: NodeServices, seen: Callable[[RuntimePod], None]) -> None:
         self.ref = ref
@@ -83,7 +83,7 @@ class PodWorker:
         self.probe_counts = self._prober.counts
         self._reporter = PodReporter(ref, node, self._prober, self.wake)
         self.runtime = RuntimePod(ref)
-        self.released = asyncio.Event()  # nothing of the pod runs, and the plugins have released it
+        self.released = asyncio.Event()  # the pod has stopped, and the plugins have released it
         self._removed = False
         self.cache = RuntimeCache(node.runtime, ref)
 
@@ -204,7 +204,7 @@ class PodWorker:
             self._seen(self.runtime)
 
     def _observe(self) -> Snapshot:
-        """Start and stop probes and hooks to fit what runs; return the snapshot after that."""
+        """Start and stop probes and hooks for the running containers; return a new snapshot."""
         snapshot, pod = self._snapshot(), self._last_seen
         why = ending(snapshot)
         if self._ending_since is not None:  # the clock may have been set back
@@ -283,7 +283,7 @@ class PodWorker:
         while not self._interrupt.is_set():
             await self._wake.wait()
             self._wake.clear()
-            with contextlib.suppress(*_ORDINARY):  # the next pass meets it again
+            with contextlib.suppress(*_ORDINARY):  # the next pass meets the error again
                 # A container that is being started must not be seen before its postStart hook ends.
                 if all(isinstance(action, KillContainer) for action in plan.actions):
                     await self._look()

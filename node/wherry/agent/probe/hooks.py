@@ -40,7 +40,7 @@ async def run_hook(
 
 
 async def _tell(action: HttpGetAction, host: str, port: int) -> None:
-    """Any status will do. As the kubelet, repeat HTTPS as HTTP if the server answered in HTTP."""
+    """Send a hook's request; any status is a success. As the kubelet, fall back from HTTPS to HTTP."""
     try:
         await http_get(action, host, port, TIMEOUT_S, "lifecycle")
     except UnavailableError as error:

@@ -34,7 +34,7 @@ class Prober:
     """Runs the probes of one pod's containers.
 
     Args:
-        runner: How a probe is run.
+        runner: Runs one probe.
         clock: For delays since a container's start.
         rng: Spreads first probes of containers that an agent finds running.
         report: Records an event about a container: type, reason, message.
@@ -75,7 +75,7 @@ class Prober:
     def reconcile(
         self, tasks: asyncio.TaskGroup, pod: Pod, runtime: RuntimePod, pod_ip: str, *, stop: bool
     ) -> None:
-        """Start and stop probes to fit what runs now; with `stop`, only readiness probes go on."""
+        """Run the probes of the running containers; with `stop`, only the readiness probes."""
         self._pod_ip = pod_ip
         pod = self._runner.adapt(pod)
         running: dict[str, tuple[Container, ContainerRecord]] = {}
@@ -164,7 +164,7 @@ class Prober:
             await asyncio.sleep(max(period_s - took_s, 0.0))
 
     def _apply(self, container: Container, container_id: str, kind: ProbeKind, ok: bool) -> bool:  # noqa: FBT001
-        """Take a verdict; tell whether it changed anything."""
+        """Record a verdict; return whether the container's state changed."""
         if container_id not in self._seen:
             return False
         if kind is ProbeKind.READINESS:

@@ -9,7 +9,7 @@ from wherry.agent.spec.views import Container, Pod
 
 
 class ProbeKind(StrEnum):
-    """Which question a probe answers."""
+    """The type of a probe."""
 
     LIVENESS = "Liveness"
     READINESS = "Readiness"
@@ -18,9 +18,9 @@ class ProbeKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ProbeResult:
-    """One answer; `success` None means that the probe could not be run, which changes no state.
+    """One probe's result; `success` is None if the probe could not be run, which changes no state.
 
-    The message is for an event; that of a success is a warning.
+    `message` goes into an Event. A probe that succeeds with a message gets a Warning.
     """
 
     success: bool | None
@@ -40,7 +40,7 @@ class ProbeResult:
 
 @dataclass(frozen=True, slots=True)
 class ProbeCounter:
-    """How often in a row the same answer came; thresholds decide when it counts."""
+    """Counts consecutive equal results; a verdict needs as many as the threshold."""
 
     success_threshold: int
     failure_threshold: int
@@ -48,7 +48,7 @@ class ProbeCounter:
     run: int = 0
 
     def step(self, success: bool) -> "tuple[ProbeCounter, bool | None]":  # noqa: FBT001
-        """Count an answer; return the new counter and the verdict, None while undecided."""
+        """Count a result; return the new counter and the verdict, None while undecided."""
         run = self.run + 1 if success == self.last else 1
         counter = ProbeCounter(self.success_threshold, self.failure_threshold, success, run)
         needed = self.success_threshold if success else self.failure_threshold
@@ -56,7 +56,7 @@ class ProbeCounter:
 
 
 class ProbeCounts:
-    """Results by (container, probe type, result); seconds by (container, probe type)."""
+    """One pod's counts for `/metrics/probes`, by container and probe type; `results` also by result."""
 
     def __init__(self) -> None:
         self.results = Counter[tuple[str, str, str]]()

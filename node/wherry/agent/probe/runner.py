@@ -39,7 +39,7 @@ class ProbeRunner(Protocol):
     async def run(
         self, pod: Pod, container: Container, record: ContainerRecord, probe: Probe, pod_ip: str
     ) -> ProbeResult:
-        """Return the answer; never raises for an unhealthy container."""
+        """Return the result; never raises for an unhealthy container."""
         ...
 
     def adapt(self, pod: Pod) -> Pod:
@@ -219,7 +219,7 @@ async def http_get(
 
 async def _ask(url: SplitResult, headers: list[tuple[str, str]], purpose: str) -> tuple[int, str]:
     request, context = _request(url, headers, purpose), None
-    if url.scheme == "https":  # a probe asks whether the server is up, not who it is
+    if url.scheme == "https":  # a probe checks that the server is up, not its identity
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

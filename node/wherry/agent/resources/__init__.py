@@ -1,1 +1,1 @@
-"""What the node offers and its pods get: allocatable resources, cgroups and devices."""
+"""The node's resources: the machine's capacity, what is allocatable, cgroups and devices."""

@@ -1,4 +1,4 @@
-"""What a node offers to pods, and the check that a new pod fits into it. Pure.
+"""A node's capacity and allocatable resources, and the check that a new pod fits. Pure.
 
     allocatable = capacity - kube-reserved - system-reserved - hard eviction threshold
 
@@ -39,7 +39,7 @@ class Offer:
 
 
 def machine_offer(info: MachineInfo, withheld: Mapping[str, int]) -> Offer:
-    """Return what is left of a machine for pods."""
+    """Return a machine's capacity, and as allocatable that minus `withheld` and huge pages."""
     pages = {f"{HUGEPAGES}{format_bytes(size)}": size * count for size, count in info.hugepages}
     capacity = {
         "cpu": info.cpu_millicores,
@@ -76,14 +76,14 @@ def advertised(node: Node) -> dict[str, str | None]:
 
 
 class Fit(PodPlugin):
-    """Refuses a pod that came without the scheduler, or by two schedulers, and has no room."""
+    """Rejects a pod that does not fit: it bypassed the scheduler, or two schedulers raced."""
 
     def __init__(self, offer: Callable[[], Offer], node: Callable[[], Node | None]) -> None:
         self._offer = offer
         self._node = node
 
     def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:
-        """Compare requests; an extended resource that the node does not list is not its matter."""
+        """Compare requests with allocatable; extended resources that the node lacks are ignored."""
         asked = {name: value for name, value in pod_requests(pod).items() if value}
         if not asked or pod.critical:
             return None

@@ -15,7 +15,7 @@ from wherry.host.resolver import ResolvConf
 
 @dataclass(frozen=True, slots=True)
 class MachineInfo:
-    """What rarely changes while the machine is up."""
+    """The machine's facts that rarely change while it is up."""
 
     cpu_millicores: int
     memory_bytes: int
@@ -33,7 +33,7 @@ class MachineInfo:
 
 
 class Supply(NamedTuple):
-    """How much there is of something, and how much of it is left."""
+    """The capacity of a resource, and the amount that is available."""
 
     capacity: int
     available: int
@@ -58,14 +58,14 @@ def filesystem(path: Path) -> Filesystem:
 
 
 class Machine(Protocol):
-    """Where the agent runs."""
+    """The machine on which the agent runs."""
 
     def info(self) -> MachineInfo:
-        """Return its facts."""
+        """Return the machine's facts."""
         ...
 
     def memory(self) -> Supply:
-        """Return its memory in bytes."""
+        """Return the machine's memory in bytes."""
         ...
 
     def disk(self) -> Filesystem:
@@ -73,11 +73,11 @@ class Machine(Protocol):
         ...
 
     def pids(self) -> Supply:
-        """Return its process ids; each thread takes one."""
+        """Return the machine's process ids; each thread takes one."""
         ...
 
     def cpu_usage_ns(self) -> int | None:
-        """Return the cpu time used since the machine is up; None: that of its containers counts."""
+        """Return the cpu time used since the machine is up; None: sum that of the containers."""
         ...
 
     def dns(self) -> DnsSettings:
@@ -102,11 +102,11 @@ class HollowMachine:
         )
 
     def info(self) -> MachineInfo:
-        """Return its facts."""
+        """Return the machine's facts."""
         return self._info
 
     def memory(self) -> Supply:
-        """Return that all is free."""
+        """Return all memory as available."""
         return Supply(self._info.memory_bytes, self._info.memory_bytes)
 
     def disk(self) -> Filesystem:
@@ -115,7 +115,7 @@ class HollowMachine:
         return Filesystem(Supply(size, size), Supply(1 << 26, 1 << 26))
 
     def pids(self) -> Supply:
-        """Return that all are free."""
+        """Return all process ids as available."""
         return Supply(1 << 22, 1 << 22)
 
     def cpu_usage_ns(self) -> int | None:
@@ -143,7 +143,7 @@ class LinuxMachine:
         self._resolv_conf = resolv_conf or ResolvConf()
 
     def info(self) -> MachineInfo:
-        """Read its facts."""
+        """Read the machine's facts."""
         uname = os.uname()
         return MachineInfo(
             cpu_millicores=(os.cpu_count() or 1) * 1000,
@@ -174,7 +174,7 @@ class LinuxMachine:
         return Supply(most, most - _number_after("/", "/proc/loadavg"))
 
     def cpu_usage_ns(self) -> int | None:
-        """Read /proc/stat: all that is not idle."""
+        """Read /proc/stat: all time that is not idle."""
         return cpu_ns_of_stat(read_text("/proc/stat"), os.sysconf("SC_CLK_TCK"))
 
     def dns(self) -> DnsSettings:

@@ -5,7 +5,7 @@ from wherry.agent.runtime.interface import Runtime, RuntimePod
 
 
 class RuntimeCache:
-    """A pod that starts costs one CRI call for each thing made, where a full read takes three."""
+    """Reads only a new sandbox or container, with one CRI call; a full read takes three."""
 
     def __init__(self, runtime: Runtime, ref: PodRef) -> None:
         self._runtime = runtime
@@ -26,7 +26,7 @@ class RuntimeCache:
         self._made.append(new_id)
 
     def acted(self, actions: int) -> None:
-        """Note the end of a plan; unless each action made something, all is read again."""
+        """Note the end of a plan; unless `made` noted each action, the whole pod is read again."""
         if actions != len(self._made):
             self.outdate()
 

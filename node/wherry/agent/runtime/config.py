@@ -111,7 +111,7 @@ class SeLinuxLabel:
 
 @dataclass(frozen=True, slots=True)
 class SandboxConfig:
-    """What `run_sandbox` needs."""
+    """The configuration for `run_sandbox`."""
 
     pod: PodRef
     attempt: int
@@ -128,7 +128,7 @@ class SandboxConfig:
     selinux: SeLinuxLabel | None = None
     runtime_handler: str = ""
     resources: Resources | None = None
-    """Those of all containers together, by which a runtime of virtual machines sizes the sandbox."""
+    """The sum over all containers, by which a runtime of virtual machines sizes the sandbox."""
     overhead: Resources | None = None
 
 
@@ -180,7 +180,7 @@ class Security:
 
 @dataclass(frozen=True, slots=True)
 class ContainerConfig:
-    """What `create_container` needs; `log_path` is below the sandbox's log directory."""
+    """The configuration for `create_container`; `log_path` is below the sandbox's log directory."""
 
     name: str
     attempt: int

@@ -1,11 +1,11 @@
 """`Runtime`, the interface to the container runtime, and its values. Pure.
 
-Two implementations, one contract suite (tests/contract/test_runtime.py): `cri.CriRuntime`
-(containerd) and `hollow.HollowRuntime` (memory). Times are seconds since the epoch, 0.0
-where a thing has not happened. Stopping and removing what is gone already succeeds.
+Two implementations, one contract suite (tests/contract/test_runtime.py): `CriRuntime`
+(containerd) and `HollowRuntime` (memory). Times are seconds since the epoch, 0.0
+for an event that has not happened. Stopping or removing a container that is gone succeeds.
 
 Errors: `UnavailableError` when the runtime does not answer (retry), `RuntimeRefusedError`
-when it answered no; its text is what users see, as `rpc error: code = X desc = Y`.
+when the runtime refuses; users see its text, as `rpc error: code = X desc = Y`.
 """
 
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -34,7 +34,7 @@ class RuntimeRefusedError(WherryError):
 
 
 class ContainerState(StrEnum):
-    """The life of a container, one way."""
+    """The state of a container; an exited container never runs again."""
 
     CREATED = "created"
     RUNNING = "running"
@@ -83,7 +83,7 @@ class ContainerRecord:
     user: tuple[int, ...] = ()
     """uid, gid and supplemental groups of its first process, where the runtime reports them."""
     replaced: bool = False
-    """Set by the agent: it was stopped for a resize."""
+    """Set by the agent: the container was stopped for a resize."""
 
     @property
     def backoff_s(self) -> float:
@@ -98,7 +98,7 @@ class ContainerRecord:
 
 @dataclass(frozen=True, slots=True)
 class RuntimePod:
-    """All that the runtime has of one pod; sandboxes and containers newest first."""
+    """The sandboxes and containers of one pod, newest first."""
 
     pod: PodRef
     sandboxes: tuple[Sandbox, ...] = ()
@@ -150,7 +150,7 @@ class Image:
 
 @dataclass(frozen=True, slots=True)
 class ImageAuth:
-    """A registry login; with `server`, a URL, the runtime shows it to no other mirror or registry."""
+    """A registry login; with `server`, a URL, the runtime sends the login to that server only."""
 
     username: str
     password: str = field(repr=False)
@@ -160,7 +160,7 @@ class ImageAuth:
 
 @dataclass(frozen=True, slots=True)
 class ExecResult:
-    """What a command printed and how it ended."""
+    """The exit code and output of a command."""
 
     exit_code: int
     stdout: bytes = b""
@@ -169,7 +169,7 @@ class ExecResult:
 
 @dataclass(frozen=True, slots=True)
 class ContainerStats:
-    """Use of one running container."""
+    """The resource usage of one running container."""
 
     id: str
     name: str
@@ -191,7 +191,7 @@ class RuntimeVersion:
 
 @dataclass(frozen=True, slots=True)
 class RuntimeHealth:
-    """The runtime's readiness; a message names what is not ready, "" if everything is."""
+    """The runtime's readiness; a message is "" if that part is ready, else the reason."""
 
     runtime_message: str = ""
     network_message: str = ""
@@ -199,7 +199,7 @@ class RuntimeHealth:
 
 @dataclass(frozen=True, slots=True)
 class HandlerFeatures:
-    """What one runtime handler (runc, runsc ...) can do."""
+    """The features of one runtime handler, such as runc or runsc."""
 
     recursive_readonly_mounts: bool = False
     user_namespaces: bool = False
@@ -207,7 +207,7 @@ class HandlerFeatures:
 
 @dataclass(frozen=True, slots=True)
 class RuntimeFeatures:
-    """What the runtime can do; it would ignore the fields of anything else without an error."""
+    """The runtime's features; a runtime silently ignores the fields of a feature that it lacks."""
 
     handlers: Mapping[str, HandlerFeatures] = field(default_factory=dict)
     """By name, "" for the default one. containerd lists them since 2.0."""
@@ -217,7 +217,7 @@ class RuntimeFeatures:
     cdi: bool = False
     selinux: bool = False
     registry_directory: str = ""
-    """Where it looks for mirrors and authorities of registries."""
+    """The directory in which the runtime looks for the mirrors and certificates of registries."""
 
     def of(self, handler: str = "") -> HandlerFeatures:
         """Return the features of a handler."""
@@ -225,7 +225,7 @@ class RuntimeFeatures:
 
 
 class RuntimeEventKind(StrEnum):
-    """What happened in the runtime."""
+    """The type of a runtime event."""
 
     STARTED = "started"
     EXITED = "exited"
@@ -242,7 +242,7 @@ class RuntimeEvent:
 
 
 class Runtime(Protocol):
-    """Verbs of the container runtime, after the CRI's."""
+    """The operations of a container runtime, modelled on the CRI."""
 
     async def version(self) -> RuntimeVersion:
         """Return the runtime's name and version."""
@@ -253,7 +253,7 @@ class Runtime(Protocol):
         ...
 
     async def features(self) -> RuntimeFeatures:
-        """Return what the runtime can do."""
+        """Return the runtime's features."""
         ...
 
     async def cgroup_driver(self) -> CgroupDriver:
@@ -277,11 +277,11 @@ class Runtime(Protocol):
         ...
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
-        """Kill its containers, free its address."""
+        """Kill the sandbox's containers, and free its address."""
         ...
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
-        """Remove it and its containers."""
+        """Remove the sandbox and its containers."""
         ...
 
     async def create_container(
@@ -291,15 +291,15 @@ class Runtime(Protocol):
         ...
 
     async def start_container(self, container_id: str) -> None:
-        """Start it; a command that cannot run is refused, and the container EXITED 128."""
+        """Start the container; if its command cannot run, the call fails and it is EXITED with 128."""
         ...
 
     async def stop_container(self, container_id: str, grace_s: float) -> None:
-        """Signal it, kill it after `grace_s`, return when it has ended."""
+        """Signal the container, kill it after `grace_s`, and return when it has ended."""
         ...
 
     async def remove_container(self, container_id: str) -> None:
-        """Remove it."""
+        """Remove the container."""
         ...
 
     async def update_resources(self, container_id: str, resources: Resources) -> None:
@@ -372,7 +372,7 @@ class Runtime(Protocol):
         ...
 
     async def stats(self) -> list[ContainerStats]:
-        """Return the use of every running container."""
+        """Return the resource usage of every running container."""
         ...
 
     def events(self) -> AsyncIterator[RuntimeEvent]:

@@ -161,7 +161,7 @@ class LogRotator:
 
 
 def rotate(path: Path, stamp: str, most_files: int = MOST_LOG_FILES) -> Path:
-    """Rename a log away, delete the oldest beyond what is kept, return its new name."""
+    """Rename a log away, delete the oldest beyond `most_files`, return the new name."""
     moved = path.with_name(f"{path.name}.{stamp}")
     # Names from a time when the clock was ahead would sort last, and outlive all newer files.
     if (earlier := rotated(path)) and earlier[-1] > moved:

@@ -3,7 +3,7 @@
 A line is `2026-01-01T00:00:00.000000000Z stdout F text`; tag P marks a part of a line that goes
 on in the next record. One file an attempt, `<container>/<attempt>.log`; a rotated one is
 renamed to `<attempt>.log.<date>`, and the runtime opens a new file. A reader keeps its files open, so
-it reaches the end of each one whatever becomes of its name.
+it reaches the end of each one even after a rename or deletion.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ def parse_record(line: bytes) -> LogRecord | None:
 
 
 def format_record(record: LogRecord, *, timestamps: bool, begins: bool = True) -> bytes:
-    """Return what a client sees of a record; a time only where a line begins."""
+    """Return a record as the client gets it; a timestamp stands only at the start of a line."""
     stamp = record.time + b" " if timestamps and begins else b""
     return stamp + record.text + (b"\n" if record.full else b"")
 
@@ -138,7 +138,7 @@ class _Selection:
 
 
 def select(lines: list[bytes], options: LogOptions) -> tuple[bytes, bool]:
-    """Return what is wanted of a log in memory, and whether limitBytes is used up by it."""
+    """Filter a log in memory by `options`; return the output, and whether limitBytes is used up."""
     tail = lines if options.tail_lines < 0 else lines[max(len(lines) - options.tail_lines, 0) :]
     selection = _Selection(options)
     return b"".join(selection.take(tail)), selection.full
@@ -158,7 +158,7 @@ async def read_log(
 
     Args:
         path: The current file.
-        options: What is wanted.
+        options: The request's options.
         running: Tells whether the container may still write.
 
     Raises:
@@ -210,7 +210,7 @@ def _open_after(path: Path, last: BinaryIO | None) -> list[BinaryIO]:
 
 
 def _open(paths: list[Path]) -> list[tuple[int | None, BinaryIO]]:
-    """Return those that exist, with their inodes."""
+    """Open the files that exist; return each with its inode."""
     files: list[BinaryIO] = []
     for path in paths:
         with suppress(FileNotFoundError):

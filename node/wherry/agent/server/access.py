@@ -48,7 +48,7 @@ _SUBRESOURCES: Final = {
 
 
 class Access:
-    """Checks requests for the node of that name; "" asks for the right to all nodes."""
+    """Checks requests to the named node; with the name "", a client needs access to all nodes."""
 
     def __init__(self, api: Api, clock: Clock, node: str) -> None:
         self._api = api
@@ -60,7 +60,7 @@ class Access:
         """Return if the request may use `route`, the first segment of its path.
 
         Raises:
-            StatusError: it names no user (401), the user may not (403), or a review failed (503).
+            StatusError: no user is known (401), the user is forbidden (403), or a review failed (503).
             UnavailableError: no API server answers.
         """
         user = await self._authenticate(request)

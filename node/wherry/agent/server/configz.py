@@ -44,7 +44,7 @@ def _resources(agent: Agent, settings: ResourceSettings) -> Json:
     soft = [t for t in eviction.thresholds if t.grace_s is not None]
 
     def shown(signal: str, value: Amount) -> str:
-        """Of a default's percentage and cap, show the one that holds on the node's disk."""
+        """Return the threshold's percentage or its cap, whichever applies to the node's disk."""
         size = (disk.inodes if signal.endswith("inodesFree") else disk.bytes).capacity
         capped = value.percent is None or value.of(size) == value.quantity
         return format_bytes(value.quantity or 0) if capped else f"{value.percent:g}%"

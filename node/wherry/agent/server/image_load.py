@@ -23,7 +23,7 @@ def load_images(request: Request, size: str, runtime: Runtime) -> Upgrade:
     """Return the reply that takes an archive of `size` bytes.
 
     Raises:
-        StatusError: the request is not as the module says.
+        StatusError: the request is no POST with an upgrade and a size.
     """
     if request.method != "POST":  # a GET needs only the right to read
         raise MethodNotAllowedError("images are loaded by POST")

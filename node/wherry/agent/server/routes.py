@@ -7,7 +7,7 @@
     GET  /pods /stats/summary /configz /healthz
     GET  /metrics /metrics/resource /metrics/cadvisor /metrics/probes
 
-Where one process is several nodes, ?node or X-Node-Name chooses. `access` decides who gets in.
+Where one process is several nodes, ?node or X-Node-Name chooses. `access.py` checks each client.
 Refusals are Kubernetes Status objects.
 """
 
@@ -62,7 +62,7 @@ _PROMETHEUS: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class Asked:
-    """A request with its path and its parameters read."""
+    """A request with its parsed path and query parameters."""
 
     def __init__(self, request: Request) -> None:
         path, _, query = request.target.partition("?")
@@ -81,18 +81,18 @@ class Asked:
         return self._query.texts(name)
 
     def flag(self, *names: str) -> bool:
-        """Tell whether one of the parameters says yes."""
+        """Tell whether one of the parameters is `1` or `true`."""
         return any(self.text(name).lower() in ("1", "true") for name in names)
 
 
 class AgentServer:
-    """Answers for the agents of one process.
+    """Serves the requests for the agents of one process.
 
     Args:
-        agents: All of them; pods are found by name among them.
+        agents: The process's agents; a pod is looked up by name in each.
         api: For reviews of clients.
         clock: For `sinceSeconds`.
-        resources: Those of a real node.
+        resources: The resources of a real node; None for hollow nodes.
     """
 
     def __init__(
@@ -148,7 +148,7 @@ class AgentServer:
     async def _pod_route(
         self, request: Asked, verb: str, namespace: str, pod: str, rest: list[str]
     ) -> Reply:
-        """Route what is about one pod; the kubelet's paths may name its uid before the container."""
+        """Route a request about one pod; the kubelet's paths may name its uid before the container."""
         match verb, rest:
             case "containerLogs", [container]:
                 if request.method != "GET":
@@ -289,7 +289,7 @@ def log_options(request: Asked, now: float) -> LogOptions:
     """Read the parameters of a log request.
 
     Raises:
-        BadRequestError: one of them makes no sense.
+        BadRequestError: a parameter cannot be parsed.
     """
     try:
         since = 0.0

@@ -18,7 +18,7 @@ from wherry.api.objects import ObjectMeta
 
 
 class StatsPages:
-    """See the module; what asks the runtime raises `UnavailableError` while that does not answer."""
+    """Renders the pages; a page that needs the runtime raises `UnavailableError` while that is down."""
 
     def __init__(self, agent: Agent, inspector: Inspector, clock: Clock) -> None:
         self._agent = agent
@@ -78,7 +78,7 @@ class StatsPages:
         )
 
     async def _placed(self, containers: Sequence[ContainerStats]) -> list[Placed]:
-        """Return the containers' pods; also those that no worker knows yet, or the API any more."""
+        """Return the containers' pods, also those without a worker or gone from the API."""
         workers = {w.ref: w for w in self._agent.workers()}
         placed = []
         for ref in dict.fromkeys(c.pod for c in containers):

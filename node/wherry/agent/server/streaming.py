@@ -69,7 +69,7 @@ async def dial(host: str, port: int) -> Callable[[Tunnel], Awaitable[None]]:
 async def _join(
     upstream: asyncio.StreamReader, downstream: asyncio.StreamWriter, client: Tunnel
 ) -> None:
-    """Copy both ways until the server's side ends, then close it."""
+    """Copy both ways until the server's side ends, then close the connection."""
     try:
         async with asyncio.TaskGroup() as tasks:
             up = tasks.create_task(_send(client, downstream))
@@ -82,7 +82,7 @@ async def _join(
 
 
 async def _send(client: Tunnel, downstream: asyncio.StreamWriter) -> None:
-    """Pass on what the client sends, and then its end."""
+    """Copy the client's bytes to the server, and then its EOF."""
     with suppress(OSError):
         while data := await client.read():
             downstream.write(data)

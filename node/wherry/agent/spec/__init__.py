@@ -1,1 +1,1 @@
-"""What a pod's spec says: the agent's views of it, its requests and limits, its environment."""
+"""A pod's spec: the agent's views of it, its requests and limits, its environment variables."""

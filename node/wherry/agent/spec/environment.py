@@ -1,7 +1,7 @@
 """The environment variables of a container, and its command line after expansion. Pure.
 
-Order, later wins: Services of the namespace, `envFrom`, `env`. `$(NAME)` is replaced by what
-was defined before it, `$$` is a dollar sign, an unknown name stays as it is written.
+Order, later wins: Services of the namespace, `envFrom`, `env`. `$(NAME)` is replaced by a
+variable defined earlier, `$$` is a dollar sign, an unknown name stays as it is written.
 """
 
 import base64

@@ -48,7 +48,7 @@ def container_limits(pod: Pod, container: Container) -> dict[str, Quantity]:
 
 
 def pod_requests(pod: Pod) -> Counter[str]:
-    """Return what a pod reserves: its own requests, else its containers', and its overhead."""
+    """Return the pod's own requests, else the sum of its containers' requests, plus its overhead."""
     own = pod.spec.resources or NO_RESOURCES
     return Counter({**peak_of(pod, requested), **amounts_of(own.requests)}) + amounts_of(
         pod.spec.overhead
@@ -68,7 +68,7 @@ def amounts_of(quantities: Mapping[str, Quantity]) -> Counter[str]:
 
 
 def peak_of(pod: Pod, of: Callable[[Container], Mapping[str, Quantity]]) -> Counter[str]:
-    """Return the most at any one time; init containers run one by one, beside earlier sidecars."""
+    """Return the highest sum at any time; init containers run one by one, beside earlier sidecars."""
     running, peak = Counter[str](), Counter[str]()
     for container in pod.spec.init_containers:
         if container.sidecar:
@@ -123,7 +123,7 @@ class NodeSize:
 def with_compute(
     resources: ResourceRequirements, of: ResourceRequirements | None
 ) -> ResourceRequirements:
-    """Return `resources` with the cpu and memory `of` others; itself where that changes nothing."""
+    """Return `resources` with the cpu and memory from `of`; the same object if nothing changes."""
     if of is None or same(resources, of):
         return resources
     requests, limits = (
@@ -134,7 +134,7 @@ def with_compute(
 
 
 def with_resources(pod: Pod, by_name: Mapping[str, ResourceRequirements | None]) -> Pod:
-    """Return the pod with other cpu and memory for containers; itself where that changes nothing."""
+    """Return the pod with new cpu and memory by container name; the same object if nothing changes."""
     spec = pod.spec
     every = (*spec.containers, *spec.init_containers)
     if all(with_compute(c.resources, by_name.get(c.name)) is c.resources for c in every):

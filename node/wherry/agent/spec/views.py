@@ -208,7 +208,7 @@ class PodSpec(View, frozen=True, kw_only=True):
 
 
 class ContainerStatus(View, frozen=True, kw_only=True):
-    """What was last said of a container; states stay as they were written."""
+    """A container's last reported status; states stay as JSON."""
 
     name: str = ""
     ready: bool = False
@@ -237,13 +237,13 @@ class PodStatus(View, frozen=True, kw_only=True):
 
 
 class Pod(View, frozen=True, kw_only=True):
-    """A Pod as the agent sees it; `.status` is what it (or an earlier agent) last wrote."""
+    """A Pod as the agent sees it; `.status` is the last one that an agent wrote."""
 
     metadata: ObjectMeta = ObjectMeta()
     spec: PodSpec = PodSpec()
     status: PodStatus = PodStatus()
     raw: bytes = b""
-    """The JSON that it was decoded from: see `pod_json`."""
+    """The JSON that the pod was decoded from: see `decode_pod`."""
 
     @property
     def static(self) -> bool:
@@ -267,7 +267,7 @@ class Pod(View, frozen=True, kw_only=True):
         return next((c for c in every if c.name == name), None)
 
     def container_status(self, name: str) -> ContainerStatus | None:
-        """Return what was last said of the container of that name."""
+        """Return the last reported status of the container of that name."""
         said = self.status
         every = (
             *said.container_statuses,
@@ -290,7 +290,7 @@ def decode_pod(raw: bytes) -> Pod:
 
 
 def pod_json(pod: Pod) -> dict[str, Any]:
-    """Return the pod as it came; hollow nodes keep only the fields of the view."""
+    """Return the pod's JSON as received; hollow nodes keep only the fields of the view."""
     whole: dict[str, Any] = msgspec.json.decode(pod.raw or msgspec.json.encode(pod))
     parts = {key: part for key, part in whole.items() if key not in ("raw", "rejection")}
     return {"kind": "Pod", "apiVersion": "v1", **parts}

@@ -1,1 +1,1 @@
-"""What the node and its pods use: measured on request, for the server's routes and for eviction."""
+"""The resource usage of the node and its pods, measured on request for the server and eviction."""

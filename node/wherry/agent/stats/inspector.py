@@ -33,7 +33,7 @@ MOST_REST_S: Final = 120.0
 
 
 class Inspector:
-    """What a hollow node knows."""
+    """Measures pods by the runtime's figures alone, as a hollow node does."""
 
     async def pods(self, pods: Sequence[Placed], stats: Iterable[ContainerStats]) -> list[PodStats]:
         """Return the figures of these pods, without those of volumes and logs."""
@@ -63,7 +63,7 @@ class Inspector:
         return [replace(p, files=await self.files(p.pod, fresh=fresh)) for p in pods]
 
     async def files(self, pod: Pod, *, fresh: bool = False) -> Files:
-        """Return what a pod's volumes and logs take; unless `fresh`, maybe an earlier figure."""
+        """Return the disk usage of a pod's volumes and logs; unless `fresh`, perhaps from a cache."""
         return Files()
 
     async def all_pods(self) -> CgroupStats | None:
@@ -80,7 +80,7 @@ class Inspector:
 
 
 class LinuxInspector(Inspector):
-    """What a real node knows; `volumes` measures those of a pod."""
+    """Also reads cgroups, interfaces and files; `volumes` measures a pod's volumes."""
 
     def __init__(
         self,
@@ -138,7 +138,7 @@ class LinuxInspector(Inspector):
         return self._kernel.cgroup(driver_path(cgroup_of_class("Guaranteed", self._root), driver))
 
     async def image_filesystem(self) -> Filesystem | None:
-        """Read it where the runtime says; None if the agent does not see that directory."""
+        """Read the file system of the runtime's image directory; None if the agent cannot see it."""
         self._images = self._images or await self._runtime.image_directory()
         try:
             return filesystem(Path(self._images)) if self._images else None

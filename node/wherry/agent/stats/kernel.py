@@ -1,6 +1,6 @@
 """Reads the counters of cgroups (v1 and v2) and of network interfaces.
 
-A container may end between two reads, and a machine may lack a controller: what is missing counts as 0.
+A container may end between two reads, and a machine may lack a controller: a missing counter is 0.
 """
 
 from pathlib import Path
@@ -85,7 +85,7 @@ class KernelCounters:
 
 
 def interfaces(pid: str = "self") -> list[Interface]:
-    """Return the interfaces of a process, without loopback and the node's ends of pods' cables."""
+    """Return the interfaces of a process, without loopback and the node's ends of veth pairs."""
     found = []
     for line in read_text(f"/proc/{pid}/net/dev").splitlines()[2:]:
         name, _, rest = line.strip().rpartition(":")

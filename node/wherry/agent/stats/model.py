@@ -1,4 +1,4 @@
-"""What is measured of pods, as values. Pure."""
+"""The measured resource usage of pods, as values. Pure."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -48,7 +48,7 @@ class Interface(NamedTuple):
 
 
 class Space(NamedTuple):
-    """What files take on a disk."""
+    """The disk usage of files."""
 
     bytes: int = 0
     inodes: int = 0
@@ -68,7 +68,7 @@ class Files:
 
     @property
     def ephemeral(self) -> Space:
-        """Return what they take on the node's disk."""
+        """Return the usage of logs and ephemeral volumes on the node's disk."""
         local = (Space(v.used_bytes, v.inodes_used) for v in self.volumes if v.ephemeral)
         return total(*local, *self.logs.values())
 
@@ -94,12 +94,12 @@ class PodStats:
 
     @property
     def rootfs(self) -> Space:
-        """Return what the writable layers take."""
+        """Return the disk usage of the writable layers."""
         return total(*(c.rootfs for c in self.containers))
 
     @property
     def ephemeral(self) -> Space:
-        """Return what counts as ephemeral storage."""
+        """Return the pod's ephemeral storage usage."""
         return total(self.rootfs, self.files.ephemeral)
 
     def ephemeral_bytes(self, container: RunningContainer) -> int:

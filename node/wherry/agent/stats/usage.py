@@ -24,7 +24,7 @@ class Counting(Protocol):
     """A runtime with counters of its containers' usage."""
 
     async def stats(self) -> list[ContainerStats]:
-        """Return the use of every running container."""
+        """Return the resource usage of every running container."""
         ...
 
 
@@ -32,7 +32,7 @@ class CountingMachine(Protocol):
     """A machine with a counter of its cpu time."""
 
     def cpu_usage_ns(self) -> int | None:
-        """Return the cpu time used since the machine is up; None: that of its containers counts."""
+        """Return the cpu time used since the machine is up; None: sum that of the containers."""
         ...
 
 
@@ -52,7 +52,7 @@ class Sample:
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """Use over the last `window_s`; rates in billionths of a core, by container id."""
+    """CPU usage over the last `window_s`; rates in billionths of a core, by container id."""
 
     at: float
     window_s: float
@@ -93,7 +93,7 @@ class UsageMeter:
         self._one = asyncio.Lock()
 
     async def measure(self) -> Usage:
-        """Return the use, after a second at most.
+        """Return the CPU usage, after a second at most.
 
         Raises:
             UnavailableError: the runtime does not answer.

@@ -1,1 +1,1 @@
-"""Volume drivers, one for each kind of volume; `wherry.agent.storage.volumes` chooses among them."""
+"""The volumes of pods: `volumes.py` chooses a driver for each, from `drivers/` or `csi/`."""

@@ -29,7 +29,7 @@ _REMEDIES: Final = {
 
 
 class DiskCheck:
-    """See the module."""
+    """Writes a temporary file in each directory periodically, and reports a failure as a problem."""
 
     def __init__(self, directories: Sequence[Path]) -> None:
         self._directories = directories

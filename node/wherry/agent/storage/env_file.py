@@ -19,7 +19,7 @@ def read_env_file(volume: Path, path: str) -> dict[str, str]:
     """Return the variables, none if the file does not exist.
 
     Raises:
-        ContainerConfigError: it is not such a file.
+        ContainerConfigError: the file cannot be read or parsed.
     """
     try:
         return _parse(decode(_read(volume, path)))

@@ -11,7 +11,7 @@ from wherry.agent.storage.projection import VolumeFile
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeSpec
 
 STATE: Final = "volume-state"
-"""The directory beside a pod's `volumes` for what the agent must remember about them."""
+"""The directory beside a pod's `volumes` for the agent's state about those volumes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,7 +22,7 @@ class Request:
         pod: The pod.
         volume: The entry of its `.spec.volumes`.
         directory: `<root>/pods/<uid>/volumes/<plugin>/<name>`, which the driver makes if it needs it.
-        files: The content of a volume that is made from API objects; None keeps what is there.
+        files: The content of a volume that is made from API objects; None keeps the files.
         persistent: The PersistentVolume behind a claim.
     """
 

@@ -96,7 +96,7 @@ class LinuxMounter:
             raise MountError(f"mount failed: exit status {code}: {output}")
 
     async def format(self, device: Path, fs_type: str) -> None:
-        """Run mkfs if blkid finds nothing; it prints a message if it cannot read the device."""
+        """Run mkfs if blkid finds nothing; blkid prints a message if it cannot read the device."""
         if await _run(MOUNT_TIMEOUT_S, "blkid", "-p", str(device)) != (_NO_SIGNATURE, ""):
             return
         if not fs_type.isalnum():

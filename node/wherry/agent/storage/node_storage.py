@@ -33,7 +33,7 @@ from wherry.process.side_task import keep_running
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StorageFlags:
-    """Where volumes are; None is a place in the agent's own directory."""
+    """The flags for the directories of volumes; None is a place in the agent's own directory."""
 
     kubelet_dir: Annotated[
         Path | None, "Where CSI and DRA drivers register, and CSI drivers mount volumes."
@@ -44,10 +44,10 @@ class StorageFlags:
 
 
 class NodeStorage(PodPlugin):
-    """See the module.
+    """The volume drivers of a real node, and the plugin that tears a pod's volumes down.
 
     Args:
-        flags: Where volumes are.
+        flags: The directories of volumes.
         root: The agent's directory.
         node: The node's name.
         api: The API server.

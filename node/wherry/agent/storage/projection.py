@@ -1,6 +1,6 @@
 """The files of a ConfigMap, Secret, downward API or token volume.
 
-Pure: the objects are given. The adapter that writes them is `storage.projected`.
+Pure: the objects are given. The adapter that writes them is `drivers/projected.py`.
 """
 
 import base64
@@ -44,7 +44,7 @@ class Wanted:
 
 @dataclass(frozen=True, slots=True)
 class Sources:
-    """What volumes are rendered from; `tokens` by their projection."""
+    """The input from which volumes are rendered; `tokens` are by their projection."""
 
     references: References
     node: NodeFacts
@@ -104,7 +104,7 @@ def wanted_tokens(pod: Pod) -> list[TokenProjection]:
 
 
 def render_volume(volume: Volume, pod: Pod, sources: Sources) -> list[VolumeFile] | None:
-    """Return the files of a volume; None where it is of another sort.
+    """Return the files of a volume; None for a type of volume that has no rendered files.
 
     Raises:
         MountError: an object or key that is not optional is missing.
@@ -141,8 +141,8 @@ def _projected(source: Projection, mode: int, pod: Pod, sources: Sources) -> lis
     if source.service_account_token is not None:
         token = source.service_account_token
         if token not in sources.tokens:
-            return []  # it comes later: see the pod's host
-        # It is private to the pod's user and group, if either is known.
+            return []  # a later refresh adds the token: see `pod/host.py`
+        # The token is private to the pod's user and group, if either is known.
         owner = _only_user(pod)
         if owner is not None or pod.spec.security_context.fs_group is not None:
             mode = 0o600

@@ -25,7 +25,7 @@ async def for_runtime(
     """Return a container's mounts with the ids of their images, and recursive where asked for.
 
     Raises:
-        ContainerConfigError: the runtime would ignore what a mount needs.
+        ContainerConfigError: the runtime lacks a feature that a mount needs.
         ImageError: the image of a volume cannot be pulled.
     """
     images = {volume.name: volume.image for volume in pod.spec.volumes}
@@ -40,7 +40,9 @@ async def for_runtime(
                     f'volume "{asked.name}" is an image volume, but those are not supported by '
                     "the runtime: they need containerd 2.1"
                 )
-            if mount.image_sub_path and not features.image_sub_paths:  # it would mount all of it
+            if (
+                mount.image_sub_path and not features.image_sub_paths
+            ):  # the runtime would mount the whole image
                 raise ContainerConfigError(
                     f'volume "{asked.name}" is an image volume with a subPath, which is not '
                     "supported by the runtime: it needs containerd 2.2"
@@ -66,7 +68,7 @@ def _recursive(mount: VolumeMount) -> bool:
 
 
 def mount_annotations(mounts: Sequence[Mount]) -> dict[str, str]:
-    """Return the annotations from which `mount_statuses` reads what became of `IfPossible`."""
+    """Return the annotations from which `mount_statuses` reads whether `IfPossible` was enabled."""
     return {_RECURSIVE: "true"} if any(mount.recursive_readonly for mount in mounts) else {}
 
 

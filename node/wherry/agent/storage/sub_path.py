@@ -21,7 +21,7 @@ def bind_sub_path(volume: Path, sub_path: str, target: Path, mounter: Mounter) -
 
     Raises:
         MountError: the path leads out of the volume.
-        OSError: it cannot be opened or made.
+        OSError: the path cannot be opened or made.
     """
     root, resolved = (Path(os.path.realpath(path)) for path in (volume, volume / sub_path))
     if not resolved.is_relative_to(root):
@@ -38,7 +38,7 @@ def bind_sub_path(volume: Path, sub_path: str, target: Path, mounter: Mounter) -
                 raise MountError("it has a symbolic link that cannot be resolved")
             if made and path_of(fd).is_dir():
                 path_of(fd).chmod(mode)
-        discard(target, mounter)  # that of the container's last run
+        discard(target, mounter)  # the mount of the container's last run
         target.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
         if path_of(fd).is_dir():
             target.mkdir()

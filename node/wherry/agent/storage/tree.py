@@ -68,7 +68,7 @@ class _Level:
 
 
 def _walk(directory: Path, only: str = "") -> Iterator[_Entry]:
-    """Yield what is in a directory, or its entry `only` with what is below; children come first."""
+    """Yield a directory's entries at any depth, or only the tree named `only`; children come first."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         mount = _mount_id(fd)
@@ -112,7 +112,7 @@ def remove_tree(path: Path) -> None:
     """Remove `path` with all that is below it, as `rm -rf --one-file-system` does.
 
     Raises:
-        OSError: something stays, for example a mount point.
+        OSError: an entry cannot be removed, for example a mount point.
     """
     with contextlib.suppress(FileNotFoundError):
         for entry in _walk(path.parent, path.name):

@@ -1,8 +1,8 @@
 """The directories of pods, in the kubelet's layout, and the choice of a driver for each volume.
 
-    <root>/pods/<uid>/volumes/kubernetes.io~<plugin>/<name>/      a driver's; see `storage`
+    <root>/pods/<uid>/volumes/kubernetes.io~<plugin>/<name>/      belongs to the volume's driver
     <root>/pods/<uid>/volume-subpaths/<name>/<container>/<n>      the n-th mount, if it has a subPath
-    <root>/pods/<uid>/volume-state/                               the volumes of its claims
+    <root>/pods/<uid>/volume-state/                               the PersistentVolumes of claims
     <root>/pods/<uid>/containers/<name>/<attempt>                 termination message
     <root>/pods/<uid>/etc-hosts
 
@@ -106,7 +106,7 @@ class Volumes:
         """Make one volume, once; with `files`, bring its content up to date.
 
         Raises:
-            MountError: it cannot be made; the message is for the user.
+            MountError: the volume cannot be made; the message is for the user.
         """
         ready = self._ready.setdefault(pod.metadata.uid, {})
         if volume.image is not None or (files is None and volume.name in ready):

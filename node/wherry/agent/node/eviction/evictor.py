@@ -1,7 +1,7 @@
 """The loop that keeps a node from running out of memory, disk, inodes and pids.
 
 Each pass reads a few totals. Pods are measured only if a threshold is due, or if they have a limit on
-local storage. For a threshold one pod is evicted at a time, and the next pass sees what that has freed.
+local storage. For a threshold one pod is evicted at a time, and the next pass measures again.
 """
 
 import asyncio
@@ -40,13 +40,13 @@ CLEANUP_S: Final = 30.0
 SETTLE_S: Final = 2.0
 """containerd deletes the files of a container or image after it has answered."""
 LIMITS_EVERY: Final = 3
-"""Limits on local storage are checked in every third period: an idle node pays for that."""
+"""Limits on local storage are checked in every third period: the check costs an idle node CPU."""
 _EVICTIONS: Final = Counter("kubelet_evictions", "Evicted pods.", ["eviction_signal"])
 
 
 @dataclass(frozen=True, slots=True)
 class EvictionPolicy:
-    """`most_grace_s` bounds a pod's grace period for soft thresholds; negative: it does not."""
+    """Eviction settings; `most_grace_s`, unless negative, caps grace periods at soft thresholds."""
 
     thresholds: tuple[Threshold, ...] = tuple(Threshold(*pair) for pair in DEFAULTS.items())
     transition_s: float = 300.0
@@ -60,7 +60,7 @@ class EvictionPolicy:
 
 
 class Evictor(PodPlugin):
-    """See the module."""
+    """Evicts pods under node pressure, and rejects new pods while the pressure lasts."""
 
     def __init__(
         self,
@@ -101,7 +101,7 @@ class Evictor(PodPlugin):
             await asyncio.sleep(self._policy.period_s)
 
     async def _pass(self) -> bool:
-        """Tell whether a pod was evicted."""
+        """Check limits and thresholds once; return whether a pod was evicted."""
         supplies = await self._observe()
         if await self._enforce_limits():
             return True
@@ -180,7 +180,7 @@ class Evictor(PodPlugin):
         return await self._inspector.pods(pods, await self._agent.runtime.stats()) if pods else []
 
     async def _evict(self, pods: Sequence[tuple[Pod, Rejection]], signal: str) -> None:
-        """End pods, and wait until what they used is free."""
+        """Evict pods, and wait until their resources are free."""
         for pod, rejection in pods:
             log.warning("evicting pod %s: %s", pod.full_name, rejection.message)
             self._agent.reject(pod.metadata.uid, rejection)

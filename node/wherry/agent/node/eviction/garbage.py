@@ -77,7 +77,7 @@ def _used(image: Image, in_use: Collection[str]) -> bool:
 
 
 class GarbageCollector:
-    """See the module."""
+    """Removes a node's unused images and dead containers."""
 
     def __init__(
         self, policy: ImagePolicy, agent: Agent, inspector: Inspector, clock: Clock
@@ -101,7 +101,7 @@ class GarbageCollector:
                 trouble.failed(f"garbage collection: {error}; again every {PERIOD_S:.0f} s")
 
     async def reclaim(self) -> bool:
-        """Remove all that can go, and tell whether there was anything."""
+        """Remove all unused images and dead containers; return whether any were removed."""
         try:
             containers = await self.remove_containers(pressure=True)
             everything = replace(self._policy, high_percent=0, low_percent=0)
@@ -113,8 +113,8 @@ class GarbageCollector:
     async def remove_containers(self, *, pressure: bool = False) -> bool:
         """Remove dead containers with their logs, and tell whether there were any.
 
-        A container's last attempt decides whether it runs again, so it stays until the pod's end is
-        known without it.
+        A container's last attempt decides whether the container restarts, so that attempt stays
+        until the pod is evicted or has a final phase.
         """
         removed = False
         for worker in self._agent.workers():

@@ -26,7 +26,7 @@ class Signal(NamedTuple):
 
 
 PODS_MEMORY: Final = "allocatableMemory.available"
-"""What the memory limit of all pods leaves; the thresholds of `memory.available` hold for it, too."""
+"""The memory left below the limit of `kubepods`; the thresholds of `memory.available` apply too."""
 SIGNALS: Final = {
     "memory.available": Signal("memory", "MemoryPressure"),
     PODS_MEMORY: Signal("memory", "MemoryPressure"),
@@ -53,7 +53,7 @@ class Amount:
 
 @dataclass(frozen=True, slots=True)
 class Threshold:
-    """Less than `least` must not be left; `grace_s` is None for a hard threshold."""
+    """Met when less than `least` is available; `grace_s` is None for a hard threshold."""
 
     signal: str
     least: Amount
@@ -74,7 +74,11 @@ DEFAULTS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Pressure:
-    """Since when thresholds are met; those `due`, the most urgent first; when a condition last held."""
+    """The pressure state of a node.
+
+    `met_since` has the time since which each threshold is met, `due` the thresholds whose grace period
+    is over (most urgent first), and `conditions` the last time at which each condition held.
+    """
 
     met_since: Mapping[Threshold, float] = field(default_factory=dict)
     due: tuple[Threshold, ...] = ()

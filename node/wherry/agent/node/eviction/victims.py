@@ -40,8 +40,8 @@ def rank(pods: Iterable[PodStats], signal: str, *, one_disk: bool = True) -> lis
     """Return the pods in the order of their eviction; critical pods are never evicted.
 
     Pods that use more than they request go first, then those of lower priority, then those that are
-    furthest above their request. Inodes and pids cannot be requested. Unless images are on the
-    node's `one_disk`, only the files on the disk that is full count.
+    furthest above their request. Inodes and pids cannot be requested. With `one_disk`, images share
+    the node's disk; otherwise only the files on the disk that is full count.
     """
     resource = SIGNALS[signal].resource
 

@@ -38,7 +38,7 @@ class ShutdownFlags:
 
 
 class GracefulShutdown(PodPlugin):
-    """See the module."""
+    """Delays a shutdown of the machine, stops the pods, and rejects new ones."""
 
     def __init__(self, flags: ShutdownFlags, agent: Agent, logind: Logind) -> None:
         try:

@@ -19,7 +19,7 @@ _SIGNAL: Final = f"type='signal',interface='{_MANAGER[2]}',member='PrepareForShu
 
 
 class Logind:
-    """All methods raise `UnavailableError` if logind cannot be asked."""
+    """A client of systemd-logind; each method raises `UnavailableError` if logind does not answer."""
 
     async def most_delay_s(self) -> float:
         """Return InhibitDelayMaxSec, after which logind goes on in spite of a lock."""

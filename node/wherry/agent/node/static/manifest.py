@@ -33,7 +33,7 @@ def static_pod(
 ) -> Pod:
     """Return the pod `NAME-NODE`. Its uid is a hash of the manifest, so a change makes another pod.
 
-    `warn` is told of each repeated key.
+    `warn` is called for each repeated key.
 
     Raises:
         ConfigError: the manifest is no valid static pod.

@@ -1,7 +1,7 @@
 """Keeps a mirror pod in the API for each static pod, for `kubectl` and for the scheduler's sums.
 
-A mirror pod has its static pod's name, spec and status, and that pod's uid in an annotation. Nothing
-runs for it: whoever deletes it only gets a new one.
+A mirror pod has its static pod's name, spec and status, and that pod's uid in an annotation.
+No container runs for a mirror pod, and the agent recreates one that is deleted.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ class WithoutMirrors:
 
 
 class MirrorPods:
-    """See the module."""
+    """Creates and deletes the mirror pods of one node."""
 
     def __init__(self, api: Api, pods: Informer[Pod], agent: Agent, statuses: StatusWriter) -> None:
         self._api = api
@@ -68,7 +68,7 @@ class MirrorPods:
         self._agent.pod_changed(None if _is_mirror(old) else old, None if _is_mirror(new) else new)
 
     def wake(self) -> None:
-        """Have the mirror pods compared with the agent's static pods."""
+        """Schedule a comparison of the mirror pods with the agent's static pods."""
         self._wake.set()
 
     async def run(self) -> None:

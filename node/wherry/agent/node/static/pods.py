@@ -26,7 +26,7 @@ _SUFFIXES: Final = (".yaml", ".yml", ".json", ".manifest")
 
 @dataclass(frozen=True, slots=True)
 class _File:
-    """A file's content, its pod unless it is invalid, and what is wrong with it."""
+    """A manifest's content, its pod (None if the manifest is invalid), and its problems."""
 
     data: bytes | None
     pod: Pod | None
@@ -34,7 +34,7 @@ class _File:
 
 
 class StaticPods:
-    """See the module."""
+    """Polls the manifest directory, and passes its pods to the agent."""
 
     def __init__(self, directory: Path, agent: Agent, mirrors: MirrorPods) -> None:
         self._directory = directory
@@ -60,7 +60,7 @@ class StaticPods:
                 await asyncio.sleep(POLL_S)
 
     def _reconcile(self) -> set[str]:
-        """Start and stop pods; return what is wrong with files."""
+        """Start and stop static pods; return the problems of the manifests."""
         actual = {
             p.metadata.annotations[FILE_ANNOTATION]: p for p in self._agent.pods() if p.static
         }

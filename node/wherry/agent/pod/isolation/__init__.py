@@ -1,4 +1,4 @@
-"""What a pod asks for to be kept apart from others: given by the runtime, or refused with a reason.
+"""A pod's security settings: the runtime enforces them, or the node rejects the pod with a reason.
 
 security   users, capabilities and profiles of one container
 sysctls    the safe list

@@ -1,6 +1,6 @@
-"""Gives a sandbox its runtime handler and user namespace, and refuses what the node lacks.
+"""Gives a sandbox its runtime handler and user namespace, or rejects the pod if the node cannot.
 
-Both are kept with the sandbox in the runtime, so the agent needs no file for them, and a sandbox that
+The runtime stores handler and ids with the sandbox, so the agent needs no file, and a sandbox that
 is replaced while every master is dead gets those of its predecessor.
 """
 
@@ -41,7 +41,7 @@ def isolated(config: SandboxConfig, handler: str, root_id: int) -> SandboxConfig
 
 
 class Isolation(PodPlugin):
-    """See the module."""
+    """Admits pods by their security settings, and assigns runtime handlers and user namespaces."""
 
     def __init__(self, api: Api, runtime: Runtime, settings: PodSettings) -> None:
         self._api = api
@@ -51,11 +51,11 @@ class Isolation(PodPlugin):
         self.features = RuntimeFeatures()
 
     async def refresh(self) -> None:
-        """Ask the runtime what it can do."""
+        """Read the runtime's features."""
         self.features = await self._runtime.features()
 
     def admit(self, pod: Pod, others: Sequence[Pod]) -> Rejection | None:  # noqa: ARG002
-        """Refuse unsafe sysctls, and what neither kernel nor runtime would enforce."""
+        """Reject unsafe sysctls, and settings that neither kernel nor runtime would enforce."""
         spec = pod.spec
         if why := why_forbidden(pod, self._settings.allowed_unsafe_sysctls):
             return Rejection("SysctlForbidden", f"Pod was rejected: forbidden sysctl: {why}")
@@ -70,7 +70,7 @@ class Isolation(PodPlugin):
         return None
 
     def ignores_selinux(self, pod: Pod) -> bool:
-        """Tell whether the pod has a label and the node no SELinux; Kubernetes runs such pods."""
+        """Tell whether the pod's SELinux label has no effect here; Kubernetes runs such pods."""
         spec = pod.spec
         options = [
             c.security_context.se_linux_options for c in (*spec.init_containers, *spec.containers)

@@ -39,7 +39,7 @@ def parse_allowed(texts: Iterable[str]) -> tuple[str, ...]:
     """Read comma-separated names, which may end in `*`.
 
     Raises:
-        ConfigError: one of them would change the whole node.
+        ConfigError: a sysctl is not namespaced, and would change the whole node.
     """
     patterns = tuple(dotted(p.strip()) for text in texts for p in text.split(",") if p.strip())
     for pattern in patterns:
@@ -49,7 +49,7 @@ def parse_allowed(texts: Iterable[str]) -> tuple[str, ...]:
 
 
 def why_forbidden(pod: Pod, allowed: Sequence[str]) -> str:
-    """Return what is wrong with the first sysctl that the pod may not set, "" if there is none."""
+    """Return why the pod's first forbidden sysctl is forbidden; "" if all are allowed."""
     for sysctl in pod.spec.security_context.sysctls:
         name = dotted(sysctl.name)
         if name not in SAFE and not any(fnmatchcase(name, pattern) for pattern in allowed):

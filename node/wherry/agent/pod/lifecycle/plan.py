@@ -33,7 +33,7 @@ class Snapshot:
     `stopped` are the ids of sandboxes that the worker has stopped: one that is not ready, but was not
     stopped either (a reboot, a killed pause container), still holds its address and host ports.
     `last_seen` is a pod that is gone; `ending_since` is when the worker saw that the pod must end.
-    `applied`, `size` and `others` are what resizes are decided on: see `resize`.
+    `applied`, `size` and `others` are the input of a resize decision: see `resize.py`.
     """
 
     pod: Pod | None
@@ -74,7 +74,7 @@ class RemoveSandbox:
 
 @dataclass(frozen=True, slots=True)
 class StartContainer:
-    """Pull if needed, create and start; `backoff_s` is what the attempt after this will wait."""
+    """Pull if needed, create and start; `backoff_s` is the delay before the next attempt."""
 
     name: str
     attempt: int
@@ -126,7 +126,7 @@ Action = (
 class Plan:
     """The actions to perform, in order; `wake_at` is when to decide again at the latest.
 
-    `settled`: nothing of the pod runs any more and nothing will.
+    `settled`: the pod's containers and sandboxes have stopped, and none will start.
     """
 
     actions: tuple[Action, ...] = ()

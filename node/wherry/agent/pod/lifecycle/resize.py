@@ -43,12 +43,12 @@ RESOURCES_ANNOTATION: Final = "wherry.io/resources"
 """On a container: the requests and limits that it was created with, as JSON."""
 _decode = msgspec.json.Decoder(ResourceRequirements).decode
 DEFERRED_S: Final = 10.0
-"""How often a resize for which there is no room is looked at again."""
+"""How often a Deferred resize is tried again."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """A running container that should have other resources than it has."""
+    """A running container whose resources differ from those of the spec."""
 
     record: ContainerRecord
     container: Container
@@ -86,7 +86,7 @@ def wanted(pod: Pod, runtime: RuntimePod, applied: Applied) -> list[Wanted]:
 
 
 def resize_key(container_id: str) -> str:
-    """Return where `Snapshot.failures` has the failure of a container's resize."""
+    """Return the key of a container's resize in `Snapshot.failures`."""
     return f"resize/{container_id}"
 
 
@@ -106,10 +106,10 @@ def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[
     """Return reason and message why the node refuses a resize; ("", "") if it does not.
 
     Args:
-        pod: Which asks.
-        has: What it has reserved (`promised`): a smaller request is always granted.
-        size: What the node has.
-        others: What its other pods have reserved.
+        pod: The pod with the new requests.
+        has: The pod's reserved resources (`promised`); a smaller request is always granted.
+        size: The node's allocatable resources.
+        others: The resources that the node's other pods have reserved.
     """
     asked = size_of(pod)
     deferred = ""

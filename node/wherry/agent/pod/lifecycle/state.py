@@ -34,7 +34,7 @@ def deadline(pod: Pod) -> float | None:
 def ending(snapshot: Snapshot) -> Rejection | None:
     """Return why the pod is to be stopped, None while it shall run.
 
-    A pod that is deleted, or has come to its end, has no reason of its own: both are "".
+    For a pod that is deleted or has finished, reason and message are "".
     """
     pod = snapshot.pod
     if snapshot.rejection is not None:
@@ -72,7 +72,7 @@ def ended_for_good(pod: Pod, snapshot: Snapshot, container: Container) -> bool:
         return False
     policy = container.restart_policy or pod.spec.restart_policy
     if record.id in snapshot.unhealthy and policy != "Never":
-        return False  # it has failed a probe, even if it answered SIGTERM with exit code 0
+        return False  # the container failed a probe, even if it answered SIGTERM with exit code 0
     replaced = changed(container, record) and container in pod.spec.containers
     if replaced and not record.replaced:
         replaced = not _reported_ended(pod, record)
@@ -80,7 +80,7 @@ def ended_for_good(pod: Pod, snapshot: Snapshot, container: Container) -> bool:
 
 
 def _reported_ended(pod: Pod, record: ContainerRecord) -> bool:
-    """Tell whether it ended before its image changed: one stopped for that is shown as waiting."""
+    """Tell whether the container ended before its image changed; one stopped for that is waiting."""
     said = pod.container_status(record.name)
     return said is not None and "terminated" in said.state and said.container_id.endswith(record.id)
 
@@ -130,7 +130,7 @@ def initialized(pod: Pod, runtime: RuntimePod, started: frozenset[str]) -> bool:
 def init_done(
     pod: Pod, container: Container, runtime: RuntimePod, sandbox: Sandbox, started: frozenset[str]
 ) -> bool:
-    """Tell whether an init container has done its part in this sandbox; a sidecar, whether it is up."""
+    """Tell whether an init container has succeeded in this sandbox, or a sidecar has started."""
     record = newest(runtime, container.name)
     if record is None or record.sandbox_id != sandbox.id or superseded(pod, runtime, record):
         return False
@@ -140,7 +140,7 @@ def init_done(
 
 
 def ends_sooner(old: Pod, new: Pod | None) -> bool:
-    """Tell whether a new request should interrupt the present action."""
+    """Tell whether the pod was deleted or its grace period shortened, which interrupts an action."""
     if new is None:
         return True
     if new.metadata.deleting and not old.metadata.deleting:
@@ -150,19 +150,19 @@ def ends_sooner(old: Pod, new: Pod | None) -> bool:
 
 
 def only_status(old: Pod | None, new: Pod | None) -> bool:
-    """Tell whether a change asks nothing of the runtime, as when a written status comes back."""
+    """Tell whether an update leaves spec and deletion alone, as the echo of a status write does."""
     return (
         old is not None and new is not None and old.spec == new.spec and not new.metadata.deleting
     )
 
 
 def other_images(old: Pod, new: Pod) -> list[str]:
-    """Return the containers whose image is another than it was."""
+    """Return the names of the containers whose image has changed."""
     before = {c.name: c.image for c in (*old.spec.containers, *old.spec.init_containers)}
     now = (*new.spec.containers, *new.spec.init_containers)
     return [c.name for c in now if before.get(c.name, c.image) != c.image]
 
 
 def volatile(pod: Pod) -> tuple[Mapping[str, str], Mapping[str, str]]:
-    """Return what the downward API shows and users may change."""
+    """Return labels and annotations: the fields of the downward API that users may change."""
     return pod.metadata.labels, pod.metadata.annotations

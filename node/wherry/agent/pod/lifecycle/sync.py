@@ -1,13 +1,13 @@
 """`sync_pod`, which decides what to do next for one pod. Pure.
 
 Its input is the pod as the API server has it (None: it is gone), the pod's containers in the
-runtime, and what the worker has kept; its output is a list of actions and the time of the next
+runtime, and the worker's own state; its output is a list of actions and the time of the next
 pass. It recomputes everything each time, so a lost or repeated event is harmless.
 
     gone ------------------------> kill containers, stop and remove sandboxes
     ending (deleted, finished,
       deadline, rejected) -------> kill containers (see `termination`), stop sandboxes
-    no ready sandbox ------------> kill what is left of the old one, run the next attempt
+    no ready sandbox ------------> kill the old one's containers, run the next attempt
     ready sandbox ---------------> init containers in order, then app containers,
                                    each restarted as `restart` says
 
@@ -162,7 +162,7 @@ def _ephemeral_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: C
         return Plan()
     target = container.target_container_name
     if record is None and target and not _runs(newest(snapshot.runtime, target)):
-        return Plan()  # its processes are what is to be looked at
+        return Plan()  # the debugger needs the target's processes
     plan = _container_step(snapshot, pod, sandbox, container, init=False)
     aimed = newest(snapshot.runtime, target) if target else None
     if aimed is None:

@@ -136,5 +136,5 @@ def _ready(pod: Pod, phase: str, apps: list[Json]) -> Verdict:
 
 
 def _go(names: Iterable[str]) -> str:
-    """Print a list as Go's %v does, which is what users know."""
+    """Format a list as Go's %v does, as in the kubelet's messages."""
     return f"[{' '.join(names)}]"

@@ -34,11 +34,11 @@ LOST_EXIT_CODE: Final = 137
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """What a status needs besides the snapshot.
+    """The input of a status besides the snapshot.
 
     `ready`: ids of running containers whose readiness probe passes, or that have none.
     `messages`: termination messages by container id. `runtime_name`: prefix of container ids.
-    `settled`: nothing of the pod runs any more.
+    `settled`: the pod's containers and sandboxes have stopped.
     """
 
     host_ips: tuple[str, ...]
@@ -77,7 +77,7 @@ def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
     if why is not None and why.reason:
         status |= {"reason": why.reason, "message": why.message}
         if not pod.status.container_statuses and not snapshot.runtime.sandboxes:
-            # It was not admitted. `kubectl get` would show a container's reason in place of this one.
+            # The pod was rejected. `kubectl get` would show a container's reason in place of this one.
             del status["containerStatuses"]
             status.pop("initContainerStatuses", None)
     return status
@@ -236,7 +236,7 @@ def _lost(before: ContainerStatus | None) -> Json:
 
 
 def crash_loop_message(name: str, pod: Pod, backoff_s: float) -> str:
-    """Return the kubelet's words, the delay as Go prints durations."""
+    """Return the kubelet's CrashLoopBackOff message, with the delay as Go prints durations."""
     minutes, seconds = divmod(int(backoff_s), 60)
     delay = f"{minutes}m{seconds}s" if minutes else f"{seconds}s"
     return f"back-off {delay} restarting failed container={name} pod={pod.full_name}"

@@ -1,4 +1,4 @@
-"""Reports a pod's status to the API server, and remembers what it reported.
+"""Reports a pod's status to the API server, and keeps the last one reported.
 
 A written status comes back by the watch some time later. Until then the reporter's copy is used, so
 that no decision is based on a status older than the last one.
@@ -19,7 +19,7 @@ from wherry.agent.spec.views import Pod, PodStatus
 
 
 class PodReporter:
-    """Reports one pod's status; `conflicted` is called when it was rendered from an old pod."""
+    """Reports one pod's status; `conflicted` is called if a status came from an outdated pod."""
 
     def __init__(
         self, ref: PodRef, node: NodeServices, prober: Prober, conflicted: Callable[[], None]
@@ -47,7 +47,7 @@ class PodReporter:
         return msgspec.structs.replace(pod, status=status)
 
     async def report(self, snapshot: Snapshot, pod: Pod, plan: Plan) -> None:
-        """Render the status, and have it written."""
+        """Render the status, and pass it to the `StatusWriter`."""
         await self._read_messages(pod, snapshot.runtime)
         observed = Observed(
             host_ips=self._node.host_ips,

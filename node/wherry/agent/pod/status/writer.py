@@ -51,7 +51,7 @@ class _Entry:
 
 
 class StatusWriter:
-    """One for all pods of a process.
+    """Writes the statuses of all pods of a process.
 
     Args:
         api: The API server.
@@ -79,12 +79,12 @@ class StatusWriter:
         static: bool = False,
         conflicted: Callable[[], None],
     ) -> None:
-        """Have `status` written; with `remove`, the pod deleted for good after that.
+        """Queue a write of `status`; with `remove`, the pod is deleted from the API after it.
 
         Args:
-            pod: Whose.
-            status: All of it.
-            revision: resourceVersion that it was rendered from, "" not to insist.
+            pod: The pod.
+            status: The whole status.
+            revision: The resourceVersion that the write requires; "" for any.
             remove: The pod has ended and is being deleted.
             starting: The agent is starting the pod, so a newer status will follow.
             static: The status is for the pod's mirror pod, once there is one.
@@ -110,11 +110,11 @@ class StatusWriter:
             self._queue.add(uid)
 
     def seen(self, uid: str, revision: int, conditions: Mapping[str, str]) -> None:
-        """Compare what the API server has with what was written.
+        """Compare the stored conditions with the written ones, and write again if they differ.
 
         Args:
             uid: The pod.
-            revision: The resourceVersion at which it was seen.
+            revision: The resourceVersion at which the pod was seen.
             conditions: Status by type, of the conditions that are the agent's.
         """
         entry = self._entries.get(uid)
@@ -126,7 +126,7 @@ class StatusWriter:
             entry.conflicted()
 
     def forget(self, uid: str) -> None:
-        """The pod is gone."""
+        """Forget a pod that is gone."""
         self._entries.pop(uid, None)
         self._mirrors.pop(uid, None)
 

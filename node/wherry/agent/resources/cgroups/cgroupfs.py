@@ -1,6 +1,6 @@
 """The cgroups of pods: `<root>/kubepods/<qos>/pod<uid>`, on cgroup v1 and v2.
 
-The runtime makes the container's own cgroup below it. A cgroup whose name ends in `.slice` is
+The runtime makes a container's cgroup below its pod's. A cgroup whose name ends in `.slice` is
 made by systemd (see `systemd`), every other one here. A limit that cannot be set (no such controller,
 no permission in a nested machine) is logged once; the containers' own limits still hold.
 """
@@ -31,7 +31,7 @@ class Cgroups(Protocol):
         ...
 
     def remove(self, path: str) -> None:
-        """Remove the cgroup and what is left below it."""
+        """Remove the cgroup and the cgroups below it."""
         ...
 
     def kill(self, path: str) -> None:
@@ -136,7 +136,7 @@ class LinuxCgroups:
         return sorted({f"{path}/{child.name}" for child in found if child.is_dir()})
 
     def kill(self, path: str) -> None:
-        """Kill until none is left, for a few seconds; what survives keeps `remove` from succeeding."""
+        """Kill the processes, for a few seconds at most; one that survives makes `remove` fail."""
         directories = [d for top in self._directories(path) for d, _, _ in os.walk(top)]
         for _ in range(_KILL_ROUNDS):
             listed = {pid for d in directories for pid in read_text(f"{d}/cgroup.procs").split()}

@@ -1,6 +1,6 @@
 """The cgroups of all pods of a node, and of the QoS classes above them.
 
-    kubepods                 what the node has beyond its reservations
+    kubepods                 the node's capacity minus its reservations
       pod<uid>               Guaranteed pods
       burstable/pod<uid>     as much cpu as all Burstable pods ask for together
       besteffort/pod<uid>    the least share
@@ -28,14 +28,14 @@ from wherry.agent.spec.views import Pod
 
 
 class NodeCgroups:
-    """See the module.
+    """Keeps the cgroups of a node's pods and QoS classes up to date.
 
     Args:
-        cgroups: The kernel's, or systemd's.
+        cgroups: Makes cgroups, in cgroupfs or through systemd.
         driver: Returns the runtime's cgroup driver.
         pods: Returns the pods that are to run here.
-        root: What stands before `/kubepods`.
-        limits: What pods may use.
+        root: The prefix of `/kubepods`.
+        limits: The limits of all pods together, and the pids of each.
     """
 
     def __init__(
@@ -88,7 +88,7 @@ class NodeCgroups:
         there = await asyncio.to_thread(
             lambda: [c for p in parents for c in self._cgroups.children(p)]
         )
-        # Asked for after the look at what is there: a pod that begins now must not lose its own.
+        # `alive` is called after the listing, so that a pod that starts now keeps its cgroup.
         wanted = {path for uid in alive() for path in pod_cgroups(uid, self._root)}
         of_pods = (p for p in there if "pod" in p.rpartition("/")[2].replace("kubepods", ""))
         await self._change(remove=[path for path in of_pods if path not in wanted])

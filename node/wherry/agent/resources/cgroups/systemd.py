@@ -1,9 +1,9 @@
 """Slices: the cgroups of pods where the runtime leaves cgroups to systemd.
 
 systemd makes a slice by itself when a container's scope begins in it, but without limits, and
-undoes what others write into its files at the next `daemon-reload`. So the agent asks systemd
+undoes direct writes to the slice's files at the next `daemon-reload`. So the agent asks systemd
 for a transient slice with the pod's limits, as the kubelet does, by systemd's own `busctl`.
-systemd keeps it, empty or not, until the agent stops it or the machine goes down.
+systemd keeps the slice, empty or not, until the agent stops it or the machine goes down.
 """
 
 import subprocess
@@ -46,7 +46,7 @@ class Slices:
         """Make the slice, or give it other limits.
 
         Raises:
-            SystemdError: neither is possible.
+            SystemdError: systemd can neither make nor change the slice.
         """
         name = unit_name(cgroup.path)
         limits = self._limits(cgroup)
@@ -62,14 +62,14 @@ class Slices:
             self._call(
                 ["StartTransientUnit", "ssa(sv)a(sa(sv))", name, "replace", *properties, "0"]
             )
-        except SystemdError:  # it is there already, maybe since an agent before this one
+        except SystemdError:  # the slice exists, perhaps from an earlier agent
             self._call(["SetUnitProperties", "sba(sv)", name, "true", *_counted(limits)])
 
     def stop(self, path: str) -> None:
-        """Let systemd remove the slice with all that is in it.
+        """Let systemd remove the slice with its processes and cgroups.
 
         Raises:
-            SystemdError: it has no such slice, or will not.
+            SystemdError: systemd has no such slice, or refuses.
         """
         self._call(["StopUnit", "ss", unit_name(path), "replace"])
 

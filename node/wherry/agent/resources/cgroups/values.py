@@ -1,4 +1,4 @@
-"""Converts requests and limits to QoS class, cgroup values and cgroup paths. Pure.
+"""Converts requests and limits to cgroup values, and QoS classes to cgroup paths. Pure.
 
 Source of the figures: the kubelet's `cm` and `qos` packages (MilliCPUToShares,
 MilliCPUToQuota, GetContainerOOMScoreAdjust).
@@ -101,8 +101,8 @@ def _hugepages(limits: Counter[str], sizes: Iterable[int] = ()) -> tuple[tuple[s
 def oom_score_adj(pod: Pod, container: Container, node_memory_bytes: int) -> int:
     """Return oom_score_adj: the smaller the memory request, the earlier the kernel kills.
 
-    A sidecar goes no earlier than the first app container. What a pod requests beyond the requests
-    of its containers counts for all of them in equal parts.
+    A sidecar goes no earlier than the first app container. A pod-level request beyond the requests
+    of the containers is divided equally among them.
     """
     qos, spec = qos_class(pod), pod.spec
     if qos == "Guaranteed" or spec.priority_class_name == "system-node-critical":
@@ -121,7 +121,7 @@ def oom_score_adj(pod: Pod, container: Container, node_memory_bytes: int) -> int
 
 @dataclass(frozen=True, slots=True)
 class NodeLimits:
-    """What all pods together may use, and the pids of each (0: no limit); the node's huge pages."""
+    """The limits of all pods together, the pids of each pod (0: no limit), and the huge page sizes."""
 
     cpu_millicores: int = 0
     memory_bytes: int = 0

@@ -38,12 +38,12 @@ class Allocation(msgspec.Struct, frozen=True):
 
 class _Checkpoint(msgspec.Struct):
     resources: list[str] = []
-    """Those that had a plugin: their pods wait for it, and do not start without devices."""
+    """The resources that had a plugin; their pods wait for the plugin instead of starting without."""
     allocations: list[Allocation] = []
 
 
 class DeviceAllocator(PodPlugin):
-    """See the module; `directory` has the plugins' sockets, `file` the allocations."""
+    """Allocates devices; `directory` has the plugins' sockets, `file` the allocations."""
 
     def __init__(self, directory: Path, file: Path) -> None:
         self.registry = DeviceRegistry(directory, self._registered)
@@ -54,7 +54,7 @@ class DeviceAllocator(PodPlugin):
         self.registry.plugins |= {name: DevicePlugin() for name in saved.resources}
 
     async def prepare(self, pod: Pod) -> None:
-        """Allocate what the pod's containers lack."""
+        """Allocate the devices that the pod's containers do not have yet."""
         containers = (*pod.spec.init_containers, *pod.spec.containers)
         named = {name for c in containers for name in c.resources.limits}
         for resource in sorted(named & self.registry.plugins.keys()):
@@ -108,7 +108,7 @@ class DeviceAllocator(PodPlugin):
         return (reused + free)[:count]
 
     async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
-        """Return what the plugins answered, after PreStartContainer where they ask for it."""
+        """Return the plugins' Allocate responses, after PreStartContainer where that is required."""
         allocations = self._of(pod.metadata.uid, container)
         if not allocations:
             return None

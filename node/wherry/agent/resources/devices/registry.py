@@ -42,7 +42,10 @@ class DevicePlugin:
 
 
 class DeviceRegistry(rpc.RegistrationServicer):
-    """`plugins` are by resource name; `registered` is called before a plugin's devices count."""
+    """Serves `kubelet.sock`, and keeps `plugins` by resource name.
+
+    `registered` is called before a new plugin's devices count.
+    """
 
     def __init__(self, directory: Path, registered: Callable[[], None]) -> None:
         self._directory = directory.absolute()

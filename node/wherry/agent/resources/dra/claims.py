@@ -2,7 +2,7 @@
 
 A claim is prepared for its first pod on the node and unprepared after its last. Its file in
 `<root>/dra` is written before the first call to a driver and removed after the last, so a restarted
-agent undoes whatever may have happened. Source: the kubelet's `cm/dra`.
+agent can undo every call that may have been made. Source: the kubelet's `cm/dra`.
 """
 
 import asyncio
@@ -48,7 +48,7 @@ class _Record(msgspec.Struct):
 
 
 class ResourceClaims(PodPlugin):
-    """See the module."""
+    """Prepares and unprepares the ResourceClaims of the node's pods."""
 
     def __init__(self, root: Path, api: Api, drivers: Drivers, runtime: Runtime) -> None:
         self._directory = root / "dra"
@@ -57,7 +57,7 @@ class ResourceClaims(PodPlugin):
         self._runtime = runtime
         self._records: dict[str, _Record] = {}
         self._prepared: set[str] = set()
-        """By this process: after a reboot the files are there, but the devices are not prepared."""
+        """The claims that this process prepared: files outlive a reboot, prepared devices do not."""
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         for path in self._directory.glob("*.json"):
             try:

@@ -54,7 +54,7 @@ class Drivers:
         raise PluginError(f"DRA driver {driver} is not registered")
 
     async def prepare(self, driver: str, claim: ObjectReference) -> list[pb.Device]:
-        """Let a driver prepare its devices of a claim; it reads the allocation itself."""
+        """Let a driver prepare its devices of a claim; the driver reads the allocation itself."""
         return list((await self._call(driver, "NodePrepareResources", claim)).devices)
 
     async def unprepare(self, driver: str, claim: ObjectReference) -> None:

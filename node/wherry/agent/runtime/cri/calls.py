@@ -15,7 +15,7 @@ from wherry.wire.cri import runtime_pb2_grpc as rpc
 QUICK_TIMEOUT_S: Final = 10.0
 MOST_SETTLE_S: Final = 0.6
 _OWN_DEADLINE: Final = "Deadline Exceeded"
-"""What gRPC says when a call's timeout runs out here; containerd's own timeouts say more."""
+"""gRPC's message when a call times out in the client; containerd's own timeouts have longer ones."""
 _STARTING: Final = "server is not initialized yet"
 """The CRI plugin's answer while containerd restores its containers after a start."""
 
@@ -47,7 +47,7 @@ async def uninterrupted(call: "grpc.aio.UnaryUnaryCall[Any, T]") -> T:
 
 
 async def gone_is_fine(call: Awaitable[pb.Empty]) -> None:
-    """Wait for a call that stops or removes something."""
+    """Wait for a call that stops or removes something; NotFound counts as success."""
     try:
         await reply_of(call)
     except RuntimeRefusedError as error:
@@ -70,7 +70,7 @@ def _refusal(error: grpc.aio.AioRpcError) -> UnavailableError | RuntimeRefusedEr
 
 
 async def exit_shown(runtime: "rpc.RuntimeServiceAsyncStub", subject: str) -> bool:
-    """Wait until the CRI shows the exit, too: its plugin learns of it by the same events.
+    """Wait until the CRI shows the exit, too: containerd's CRI plugin reads the same events.
 
     That takes a few milliseconds, sometimes 30. A worker that was woken before would find the
     container running, and nothing would wake it again. Returns False if it takes too long.

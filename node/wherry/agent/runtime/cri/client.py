@@ -2,8 +2,8 @@
 
 One gRPC channel carries the CRI and containerd's own event stream; the channel re-connects by
 itself when containerd returns. Exits and OOM kills come from the event stream (containerd 1.6
-does not serve CRI's own); it loses what happens while it is cut off, so it begins with RESYNC.
-gRPC's errors are mapped in `cri_calls`. Conversions: `cri_values`, `cri_requests`.
+does not serve CRI's own); the stream loses events while it is cut off, so it begins with RESYNC.
+gRPC's errors are mapped in `calls.py`; `values.py` and `requests.py` convert the messages.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -68,7 +68,7 @@ class CriRuntime:
 
     Args:
         endpoint: `unix:///run/containerd/containerd.sock`.
-        cgroup_driver: None: that of the runtime's configuration.
+        cgroup_driver: The driver to use; None reads it from the runtime.
     """
 
     def __init__(self, endpoint: str, cgroup_driver: CgroupDriver | None = None) -> None:
@@ -121,7 +121,7 @@ class CriRuntime:
         return RuntimeHealth(bad.get("RuntimeReady", ""), bad.get("NetworkReady", ""))
 
     async def features(self) -> RuntimeFeatures:
-        """Return what the runtime reports, and what its configuration and version imply."""
+        """Return the features that the runtime reports, or that its configuration and version imply."""
         if self._features is None:
             reply = await reply_of(
                 self._runtime.Status(pb.StatusRequest(), timeout=QUICK_TIMEOUT_S)
@@ -134,7 +134,7 @@ class CriRuntime:
     async def cgroup_driver(self) -> CgroupDriver:
         """Return the driver that was given, else the runtime's own.
 
-        containerd 2 has a call for it; 1.6 and 1.7 do not, but show their configuration.
+        containerd 2 has the call RuntimeConfig; 1.6 and 1.7 show the driver in their configuration.
         """
         if self._driver is None:
             try:
@@ -166,7 +166,7 @@ class CriRuntime:
         return next((p for p in found if p.pod.uid == pod.uid), RuntimePod(pod))
 
     async def pod_status_after(self, known: RuntimePod, made: Sequence[str]) -> RuntimePod:
-        """Read only what is new."""
+        """Add the sandbox or containers in `made` to `known`, without reading the rest again."""
         return await self._pods.add(known, made)
 
     async def sandbox_details(self) -> list[str]:
@@ -191,7 +191,7 @@ class CriRuntime:
         await gone_is_fine(self._runtime.StopPodSandbox(request, timeout=CALL_TIMEOUT_S))
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
-        """Remove it; succeed if it is gone."""
+        """Remove the sandbox; succeed if it is gone."""
         request = pb.RemovePodSandboxRequest(pod_sandbox_id=sandbox_id)
         await gone_is_fine(self._runtime.RemovePodSandbox(request, timeout=CALL_TIMEOUT_S))
 
@@ -208,22 +208,22 @@ class CriRuntime:
         return reply.container_id
 
     async def start_container(self, container_id: str) -> None:
-        """Start it."""
+        """Start the container."""
         request = pb.StartContainerRequest(container_id=container_id)
         await uninterrupted(self._runtime.StartContainer(request, timeout=CALL_TIMEOUT_S))
 
     async def stop_container(self, container_id: str, grace_s: float) -> None:
-        """Stop it, waiting a little longer than the grace period."""
+        """Stop the container, waiting a little longer than the grace period."""
         request = pb.StopContainerRequest(container_id=container_id, timeout=int(grace_s))
         await gone_is_fine(self._runtime.StopContainer(request, timeout=CALL_TIMEOUT_S + grace_s))
 
     async def remove_container(self, container_id: str) -> None:
-        """Remove it; succeed if it is gone."""
+        """Remove the container; succeed if it is gone."""
         request = pb.RemoveContainerRequest(container_id=container_id)
         await gone_is_fine(self._runtime.RemoveContainer(request, timeout=CALL_TIMEOUT_S))
 
     async def update_resources(self, container_id: str, resources: Resources) -> None:
-        """Change the limits of its cgroup."""
+        """Change the limits of the container's cgroup."""
         request = pb.UpdateContainerResourcesRequest(container_id=container_id)
         write_resources(resources, request.linux)
         await reply_of(self._runtime.UpdateContainerResources(request, timeout=QUICK_TIMEOUT_S))
@@ -289,7 +289,7 @@ class CriRuntime:
         return (await reply_of(self._images.PullImage(request, timeout=PULL_TIMEOUT_S))).image_ref
 
     async def import_images(self, archive: AsyncIterator[bytes]) -> None:
-        """Pass the archive to containerd's `ctr`: the CRI has no call for it."""
+        """Pass the archive to containerd's `ctr`: the CRI cannot import images."""
         ctr = ("ctr", "--address", self._endpoint.removeprefix("unix://"), "--namespace", NAMESPACE)
         async with running(*ctr, "images", "import", "-") as program:
             async for piece in archive:
@@ -317,12 +317,12 @@ class CriRuntime:
         await gone_is_fine(self._images.RemoveImage(request, timeout=CALL_TIMEOUT_S))
 
     async def image_directory(self) -> str:
-        """Return that of the snapshotter."""
+        """Return the snapshotter's directory."""
         reply = await reply_of(self._images.ImageFsInfo(pb.Empty(), timeout=QUICK_TIMEOUT_S))
         return next((fs.fs_id.mountpoint for fs in reply.image_filesystems), "")
 
     async def stats(self) -> list[ContainerStats]:
-        """Return the use of every running container."""
+        """Return the resource usage of every running container."""
         request = pb.ListContainerStatsRequest()
         reply = await reply_of(self._runtime.ListContainerStats(request, timeout=CALL_TIMEOUT_S))
         return [values.stats(s) for s in reply.stats if s.HasField("cpu")]  # the rest has ended

@@ -14,7 +14,7 @@ log = logging.getLogger(__name__)
 
 
 class ForgottenNamespaces:
-    """One is removed when two sweeps in a row find no process in it, and no sandbox names it.
+    """Removes a namespace that no sandbox names, once two sweeps in a row find no process in it.
 
     Only a directory of containerd's own is swept: other runtimes use /var/run/netns too.
     """

@@ -17,11 +17,11 @@ from wherry.wire.cri import runtime_pb2_grpc as rpc
 
 
 class PodReader:
-    """See the module."""
+    """Lists pods, and caches the statuses of ready sandboxes and running containers."""
 
     def __init__(self, runtime: "rpc.RuntimeServiceAsyncStub") -> None:
         self._runtime = runtime
-        # The status of what runs does not change until a list shows another state.
+        # A cached status stays valid until a list shows another state.
         self._networks: dict[str, pb.PodSandboxNetworkStatus] = {}
         self._running: dict[str, ContainerRecord] = {}
 

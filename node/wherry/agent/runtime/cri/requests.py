@@ -132,7 +132,7 @@ def container_message(config: ContainerConfig, sandbox_config: SandboxConfig) ->
 
 
 def write_resources(resources: Resources, message: pb.LinuxContainerResources) -> None:
-    """Write cgroup values; 0 leaves what is there."""
+    """Write cgroup values; 0 leaves a value unchanged."""
     message.cpu_shares = resources.cpu_shares
     message.cpu_quota = resources.cpu_quota_us
     message.cpu_period = resources.cpu_period_us

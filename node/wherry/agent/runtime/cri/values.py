@@ -126,7 +126,7 @@ class Configuration:
     cdi: bool = False
     registry_directory: str = ""
     netns_directory: str = ""
-    """Where the network namespaces of sandboxes are mounted, if nothing else is."""
+    """The directory of the sandboxes' network namespaces; "" if other programs use it too."""
 
 
 def configuration(text: str) -> Configuration:
@@ -154,7 +154,7 @@ def configuration(text: str) -> Configuration:
 def features(
     status: pb.StatusResponse, config: Configuration, version: RuntimeVersion, endpoint: str = ""
 ) -> RuntimeFeatures:
-    """Read what the runtime can do; what the CRI does not report is assumed of all but containerd."""
+    """Read the runtime's features; all but containerd are assumed to have the unreported ones."""
     other = version.name != "containerd"
     release = tuple(int(number) for number in re.findall(r"\d+", version.version)[:2])
     # containerd 2 does not show the settings of its image service; this is their default. A
@@ -193,7 +193,7 @@ def image(message: pb.Image) -> Image:
 
 
 def stats(message: pb.ContainerStats) -> ContainerStats:
-    """Read a container's use."""
+    """Read a container's resource usage."""
     return ContainerStats(
         id=message.attributes.id,
         name=message.attributes.metadata.name,

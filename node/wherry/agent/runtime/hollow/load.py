@@ -6,8 +6,8 @@ An autoscaler can thus find the number of pods that the load needs. The pods may
 node of the process.
 
 A container's counter of CPU time has to grow evenly while the number of pods changes. Each group
-therefore counts what one container would have used since the first began; a container's own is what
-was added since its start. Example: 3 CPUs, one pod for 10 s, then two for 10 s: one container has
+therefore counts the CPU time of one container that ran from the beginning; a container's own is the
+increase since its start. Example: 3 CPUs, one pod for 10 s, then two for 10 s: one container has
 30 s + 15 s = 45 s, so the first pod used 45 s and the second 15 s.
 """
 
@@ -34,7 +34,7 @@ Group = frozenset[tuple[str, str]]
 
 
 def load_of(annotations: Mapping[str, str]) -> float | None:
-    """Return the CPUs that a pod's group uses, None where nothing is said.
+    """Return the CPUs that a pod's group uses, None without the annotation.
 
     Raises:
         RuntimeRefusedError: the annotation is no quantity.
@@ -53,7 +53,7 @@ def load_of(annotations: Mapping[str, str]) -> float | None:
 
 
 def group_of(config: SandboxConfig) -> Group:
-    """Return with which pods a pod shares its load."""
+    """Return the labels that identify the pods which share a load."""
     return frozenset(each for each in config.labels.items() if each[0] not in _OF_ONE_POD)
 
 
@@ -80,14 +80,14 @@ class SharedLoad:
         self._groups: dict[Group, _Use] = {}
 
     def start(self, group: Group, cpus: float, now: float) -> float:
-        """Let one more container take part; return the group's time, from which on its own counts."""
+        """Add a container to a group; return the group's CPU time, where its own count begins."""
         use = self._groups.setdefault(group, _Use())
         began = use.advance(now)
         use.cpus, use.running = cpus, use.running + 1
         return began
 
     def end(self, group: Group, now: float) -> None:
-        """Let one container less take part."""
+        """Remove a container from a group."""
         use = self._groups[group]
         use.advance(now)
         use.running -= 1

@@ -2,8 +2,8 @@
 """The runtime of hollow nodes: simulates pods in memory, without containers.
 
 Made for tests, for CI of operators, and for a thousand nodes on a laptop. All images exist,
-except those whose name begins with `does-not-exist/`. What a container does can be said by
-annotations of its pod (`hollow_life`). A killed container ends at once, with 137.
+except those whose name begins with `does-not-exist/`. A pod's annotations say how its containers
+end (`life.py`). A killed container ends at once, with 137.
 """
 
 import asyncio
@@ -53,7 +53,7 @@ ALL_FEATURES: Final = RuntimeFeatures(
 
 @dataclass(slots=True)
 class _Box:
-    """A sandbox, its configuration, its containers and what they may use."""
+    """A sandbox, its configuration, its containers and their resources."""
 
     sandbox: Sandbox
     config: SandboxConfig
@@ -62,7 +62,7 @@ class _Box:
     containers: dict[str, ContainerRecord] = field(default_factory=dict)
     resources: dict[str, Resources] = field(default_factory=dict)
     loads: dict[str, float] = field(default_factory=dict)
-    """Containers that share a load, and since when: see `hollow_load`."""
+    """Containers that share a load, and since when: see `load.py`."""
 
 
 class HollowRuntime(HollowImages):
@@ -74,7 +74,7 @@ class HollowRuntime(HollowImages):
         pod_cidr: Where addresses come from until `use_pod_cidr` gives the node's own.
         start_latency_s: How long a container takes to start.
         load: Shared with the runtimes of other nodes.
-        features: What it claims to be able to do.
+        features: The features that the runtime reports.
     """
 
     def __init__(
@@ -111,11 +111,11 @@ class HollowRuntime(HollowImages):
         return RuntimeVersion("hollow", "0.1.0")
 
     async def health(self) -> RuntimeHealth:
-        """Return that all is well."""
+        """Report a healthy runtime."""
         return RuntimeHealth()
 
     async def features(self) -> RuntimeFeatures:
-        """Return those that were given."""
+        """Return the features given to the constructor."""
         return self._features
 
     async def cgroup_driver(self) -> CgroupDriver:
@@ -179,7 +179,7 @@ class HollowRuntime(HollowImages):
         return f"{self._name}-{self._serial:x}"
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
-        """Kill its containers, free its address."""
+        """Kill the sandbox's containers, and free its address."""
         box = self._boxes.get(sandbox_id)
         if box is None:
             return
@@ -191,7 +191,7 @@ class HollowRuntime(HollowImages):
         self._not_ready(box)
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
-        """Forget it."""
+        """Stop and forget the sandbox."""
         await self.stop_sandbox(sandbox_id)
         box = self._boxes.pop(sandbox_id, None)
         if box is None:
@@ -235,7 +235,7 @@ class HollowRuntime(HollowImages):
         return container_id
 
     async def start_container(self, container_id: str) -> None:
-        """Start it; it ends when its pod's annotations say."""
+        """Start the container; it ends when its pod's annotations say."""
         if self._start_latency_s:
             await asyncio.sleep(self._start_latency_s)
         box, record = self._find(container_id)
@@ -300,11 +300,11 @@ class HollowRuntime(HollowImages):
             self._publish(RuntimeEventKind.EXITED, box.sandbox.id)
 
     async def stop_container(self, container_id: str, grace_s: float) -> None:
-        """End it at once: no process in it needs the grace period."""
+        """End the container at once: it has no process that needs the grace period."""
         self._end(container_id, KILLED, "Error")
 
     async def remove_container(self, container_id: str) -> None:
-        """Forget it."""
+        """End and forget the container."""
         self._end(container_id, KILLED, "Error")
         home = self._homes.pop(container_id, None)
         if home is not None:
@@ -312,7 +312,7 @@ class HollowRuntime(HollowImages):
             self._boxes[home].resources.pop(container_id, None)
 
     async def update_resources(self, container_id: str, resources: Resources) -> None:
-        """Keep them: `stats` is computed from them."""
+        """Store the container's resources, from which `stats` is computed."""
         box, _ = self._find(container_id)
         box.resources[container_id] = resources
 
@@ -375,7 +375,7 @@ class HollowRuntime(HollowImages):
         return None if began is None else self._load.used_s(group_of(box.config), began, now)
 
     async def events(self) -> AsyncIterator[RuntimeEvent]:
-        """Yield what happens from now on."""
+        """Yield RESYNC, then each later event."""
         queue: asyncio.Queue[RuntimeEvent] = asyncio.Queue()
         self._subscribers.add(queue)
         try:

@@ -29,7 +29,7 @@ _TOKENS: Final = "csi.storage.k8s.io/serviceAccount.tokens"
 
 @dataclass(frozen=True, slots=True)
 class Calls:
-    """See the module. A call raises `PluginError`, or an error of the API."""
+    """The CSI calls for one volume; each raises `PluginError`, or an error of the API."""
 
     api: Api
     tokens: TokenSource
@@ -73,7 +73,7 @@ class Calls:
             await node.NodePublishVolume(message, timeout=CALL_TIMEOUT_S)
 
     async def expand(self) -> bool:
-        """Grow the file system if the claim waits for that; tell whether it did."""
+        """Grow the file system if the claim waits for that; return whether it was grown."""
         meta, source = self.request.pod.metadata, self.record.source
         name = self.request.volume.claim_name(meta.name)
         if not name or self.request.read_only or Can.EXPAND_VOLUME not in self.plugin.can:

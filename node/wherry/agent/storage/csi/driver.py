@@ -3,7 +3,7 @@
     set up:     record -> volumesInUse -> wait for the VolumeAttachment -> stage -> publish -> fsGroup
     tear down:  unpublish -> unstage, if no other record has the volume -> remove the record
 
-CSI's calls are idempotent, so an agent that died in between starts the row again. A volume that is
+CSI's calls are idempotent, so an agent that died in between repeats the sequence. A volume that is
 still mounted needs neither driver nor master. After a reboot an attachable volume waits for a master,
 because it may have moved to another node.
 """
@@ -48,16 +48,16 @@ _RECORD: Final = "volume.json"
 
 
 class CSIVolumes:
-    """See the module.
+    """Stages, publishes and tears down the node's CSI volumes.
 
     Args:
         api: The API server.
         node: The node's name.
         nodes: An informer whose items include the node; the caller runs it.
         root: The agent's directory, which has the records.
-        kubelet_dir: Below which drivers mount.
+        kubelet_dir: The directory below which drivers mount.
         tokens: ServiceAccount tokens.
-        threads: Those of the node's volumes.
+        threads: Run the file system calls on volumes.
         event: Records an event about a pod: (pod, type, reason, message).
     """
 
@@ -260,7 +260,7 @@ def _make_directory(path: Path) -> None:
 
 
 def _remove(path: Path, parents: int) -> None:
-    """Remove a path that the driver has unmounted, and so many directories above it if empty.
+    """Remove a path that the driver has unmounted, and up to `parents` empty directories above it.
 
     Files in it are an error: if the driver's mount never reached the node, they are the pod's data.
     """

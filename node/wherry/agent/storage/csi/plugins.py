@@ -1,4 +1,4 @@
-"""The CSI drivers that have registered with this node, and what the API is told about them.
+"""The CSI drivers that have registered with this node, and their entries in the API.
 
 The CSINode lists the drivers, the Node's labels have their topology, and its `status.volumesInUse`
 keeps the attach-detach controller from detaching a mounted volume.
@@ -41,7 +41,7 @@ class NodePlugin:
 
     @contextlib.asynccontextmanager
     async def service(self) -> AsyncIterator["rpc.NodeAsyncStub"]:
-        """Connect to its Node service."""
+        """Connect to the driver's Node service."""
         async with connect(self.plugin.endpoint) as channel:
             yield rpc.NodeStub(channel)
 
@@ -108,7 +108,7 @@ class CSIPlugins:
         """Return a driver.
 
         Raises:
-            PluginError: it has not registered.
+            PluginError: the driver has not registered.
         """
         try:
             async with asyncio.timeout(REGISTRATION_S), self._arrived:
@@ -129,7 +129,7 @@ class CSIPlugins:
         self._outdated.set()
 
     def use_changed(self) -> None:
-        """Have `volumesInUse` written soon."""
+        """Schedule a write of `volumesInUse`."""
         self._outdated.set()
 
     async def report_use(self) -> None:

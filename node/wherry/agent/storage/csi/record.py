@@ -1,4 +1,4 @@
-"""What the agent keeps on disk about a pod's CSI volume, and the rules that follow from it. Pure.
+"""The agent's on-disk record of a pod's CSI volume, and the rules that read the record. Pure.
 
 Source of paths, keys and rules: kubernetes `pkg/volume/csi`.
 """
@@ -20,12 +20,12 @@ class Record(msgspec.Struct, frozen=True, rename="camel"):
 
     Attributes:
         source: The volume.
-        driver: Its CSIDriver, as it was at the first mount.
-        target: Where the driver publishes it for this pod.
-        staging: Where the driver stages it for all pods; "" if it does not.
-        attached: It needs a VolumeAttachment.
-        publish_context: What the driver answered when it attached the volume.
-        published: The set-up came to its end.
+        driver: The CSIDriver, as it was at the first mount.
+        target: Where the driver publishes the volume for this pod.
+        staging: Where the driver stages the volume for all pods; "" without staging.
+        attached: The volume needs a VolumeAttachment.
+        publish_context: The driver's answer to the attachment.
+        published: The set-up has completed.
     """
 
     source: CSISource

@@ -1,4 +1,4 @@
-"""What the drivers share that mount by themselves, as opposed to CSI."""
+"""The base class of the drivers that mount volumes themselves, without CSI."""
 
 from pathlib import Path
 
@@ -33,7 +33,7 @@ class BuiltInDriver:
 
 
 def discard(directory: Path, mounter: Mounter) -> None:
-    """Remove a directory of a pod; what is mounted in it is unmounted, and keeps its files."""
+    """Remove a directory of a pod; mounts in it are unmounted first, and keep their files."""
     mounter.unmount(directory)
     try:
         remove_tree(directory)

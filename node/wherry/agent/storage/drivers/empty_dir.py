@@ -1,6 +1,6 @@
 """emptyDir volumes: on the node's disk, in memory, or of huge pages.
 
-The kernel bounds those in memory. On disk, `sizeLimit` is enforced by eviction.
+The kernel limits a volume in memory. On disk, `sizeLimit` is enforced by eviction.
 """
 
 from collections.abc import Callable
@@ -18,7 +18,7 @@ from wherry.api.quantity import whole
 
 
 class EmptyDirDriver(BuiltInDriver):
-    """See the module; `memory_bytes` tells how much memory a pod may use, 0 if that is unknown."""
+    """Makes emptyDir volumes; `memory_bytes` returns the memory that a pod may use, 0 if unknown."""
 
     def __init__(
         self, mounter: Mounter, threads: VolumeThreads, memory_bytes: Callable[[Pod], int]

@@ -16,7 +16,7 @@ from wherry.agent.storage.tree import file_system_usage, give_to_group
 
 
 class LocalDriver(BuiltInDriver):
-    """See the module; `event` records one about a pod: (pod, type, reason, message)."""
+    """Sets up local volumes; `event` records an event about a pod: (pod, type, reason, message)."""
 
     def __init__(
         self,

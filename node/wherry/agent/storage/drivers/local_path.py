@@ -38,13 +38,13 @@ class LocalPathDirectories:
         return path if ours and source is not None and Path(source.path) == path else None
 
     def make(self, volume: PersistentVolume) -> None:
-        """Make the directory, if the volume is one of these."""
+        """Make the directory, if the volume is one of this node's local-path volumes."""
         if (path := self._path(volume)) is not None:
             self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
             make_open_directory(path, durable=True)
 
     def remove(self, volume: PersistentVolume) -> str:
-        """Remove the directory if the volume itself says so; return the answer to the provisioner."""
+        """Remove the directory if the volume is reclaimable; return the answer to the provisioner."""
         path = self._path(volume)
         if path is None:
             return f"the volume is not one of those in {self.root}"
@@ -66,7 +66,7 @@ class Reclaimer:
         names: The nodes.
         directories: None for hollow nodes, which have no files.
         rng: Jitter of retries.
-        threads: Those of the node's volumes.
+        threads: Run the file system calls on volumes.
     """
 
     def __init__(

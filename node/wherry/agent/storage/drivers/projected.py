@@ -4,7 +4,7 @@
     ..data -> ..1a2b3c4d    swapped by rename: readers see one version or the other
     key -> ..data/key
 
-The driver compares with what is there, and writes only what differs.
+The driver writes a new version only if the files differ from the current one.
 """
 
 import hashlib
@@ -26,7 +26,7 @@ _DATA: Final = "..data"
 
 
 class ProjectedDriver(BuiltInDriver):
-    """See the module; `in_memory` keeps secrets off the disk."""
+    """Writes a volume's files; `in_memory` keeps secrets off the disk."""
 
     def __init__(self, mounter: Mounter, threads: VolumeThreads, *, in_memory: bool) -> None:
         super().__init__(mounter, threads)
