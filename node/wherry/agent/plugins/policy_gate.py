@@ -8,8 +8,7 @@ from typing import Final
 
 import msgspec
 
-from wherry.agent.plugins.interface import PodPlugin
-from wherry.agent.pod.actions import StartError
+from wherry.agent.plugins.interface import PodPlugin, StartError
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import Sandbox
 from wherry.agent.spec.views import Pod
@@ -35,7 +34,7 @@ class PolicyGate(PodPlugin):
         """Return when containers may start in the sandbox.
 
         Raises:
-            StartError: they may not yet.
+            StartError: the proxy does not enforce the pod's NetworkPolicies yet.
         """
         meta, spec = pod.metadata, pod.spec
         if spec.host_network or self._enforced.get(meta.uid) == sandbox.id:

@@ -1,23 +1,22 @@
 """`sync_pod`, which decides what to do next for one pod. Pure.
 
 Its input is the pod as the API server has it (None: it is gone), the pod's containers in the
-runtime, and what the worker has kept; its output is a list of actions and the time of the next
+runtime, and the worker's own state; its output is a list of actions and the time of the next
 pass. It recomputes everything each time, so a lost or repeated event is harmless.
 
     gone ------------------------> kill containers, stop and remove sandboxes
     ending (deleted, finished,
       deadline, rejected) -------> kill containers (see `termination`), stop sandboxes
-    no ready sandbox ------------> kill what is left of the old one, run the next attempt
+    no ready sandbox ------------> kill the old one's containers, run the next attempt
     ready sandbox ---------------> init containers in order, then app containers,
                                    each restarted as `restart` says
 
-How long a crashed container waits (CrashLoopBackOff) is decided in `crash_loop`.
+`restart` also decides how long a crashed container waits (CrashLoopBackOff).
 """
 
 from collections.abc import Iterator
 from dataclasses import replace
 
-from wherry.agent.pod.lifecycle.crash_loop import next_backoff_s, restart_at
 from wherry.agent.pod.lifecycle.plan import (
     Action,
     KillContainer,
@@ -29,23 +28,34 @@ from wherry.agent.pod.lifecycle.plan import (
     StartContainer,
     StopSandbox,
 )
-from wherry.agent.pod.lifecycle.resize import actual, same
-from wherry.agent.pod.lifecycle.resize_plan import resize_step
-from wherry.agent.pod.lifecycle.restart import current_round, rule_action, superseded
+from wherry.agent.pod.lifecycle.resize import actual, resize_pending, resize_step
+from wherry.agent.pod.lifecycle.restart import (
+    current_round,
+    next_backoff_s,
+    restart_at,
+    rule_action,
+    superseded,
+)
 from wherry.agent.pod.lifecycle.state import (
     changed,
     deadline,
-    ended,
     ended_for_good,
     ending,
     init_done,
     initialized,
-    newest,
     usable_sandbox,
 )
 from wherry.agent.pod.lifecycle.termination import alive, next_kills
-from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, Sandbox
+from wherry.agent.runtime.interface import (
+    ContainerRecord,
+    ContainerState,
+    RuntimePod,
+    Sandbox,
+    ended,
+    newest,
+)
 from wherry.agent.spec.lifecycle_views import Probe
+from wherry.agent.spec.resources import same
 from wherry.agent.spec.views import Container, Pod
 
 
@@ -152,7 +162,7 @@ def _ephemeral_step(snapshot: Snapshot, pod: Pod, sandbox: Sandbox, container: C
         return Plan()
     target = container.target_container_name
     if record is None and target and not _runs(newest(snapshot.runtime, target)):
-        return Plan()  # its processes are what is to be looked at
+        return Plan()  # the debugger needs the target's processes
     plan = _container_step(snapshot, pod, sandbox, container, init=False)
     aimed = newest(snapshot.runtime, target) if target else None
     if aimed is None:
@@ -203,7 +213,7 @@ def _container_step(
 def _resized(snapshot: Snapshot, pod: Pod, container: Container, record: ContainerRecord) -> bool:
     """Tell whether the next attempt gets other resources, such as more memory after an OOM kill."""
     had = actual(pod, record, snapshot.applied)
-    return not (had is None or same(had, container.resources) or snapshot.resize_pending(pod)[0])
+    return not (had is None or same(had, container.resources) or resize_pending(snapshot, pod)[0])
 
 
 def _why_killed(
