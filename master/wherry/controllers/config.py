@@ -1,4 +1,4 @@
-"""What the flags of the controller manager say. Pure."""
+"""The settings of the controller manager, from its flags. Pure."""
 
 from dataclasses import dataclass, field
 from pathlib import Path

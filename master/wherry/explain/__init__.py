@@ -1,1 +1,1 @@
-"""Explanations: why an object is as it is, and what would help."""
+"""The answers of `wherry why`: the cause of an object's state, and the remedy."""

@@ -1,4 +1,4 @@
-"""From `pod/web` to an answer: finds the kind, reads the object, asks who knows about it. Pure."""
+"""From `pod/web` to an answer: finds the kind, reads the object, calls the kind's explainer. Pure."""
 
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -86,7 +86,7 @@ MOST_OWNERS: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """A kind that the cluster serves, with its short names."""
+    """A kind that the cluster serves, with the names by which users may call it."""
 
     kind: Kind
     names: frozenset[str]

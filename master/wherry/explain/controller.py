@@ -1,4 +1,4 @@
-"""What a controller does next about an object: its own `reconcile`, asked without acting. Pure.
+"""A controller's next step for an object, found by calling its `reconcile` without acting. Pure.
 
 A controller decides with caches, a date and few other inputs (`wherry.control.framework`).
 Here the caches hold what was read for the answer. `reconcile` then never waits, so that its

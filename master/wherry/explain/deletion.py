@@ -1,4 +1,4 @@
-"""Why an object that was deleted is still there: its finalizers, and who removes them. Pure."""
+"""Why a deleted object still exists: its finalizers, and the components that remove them. Pure."""
 
 from collections.abc import Sequence
 from typing import Final

@@ -1,4 +1,4 @@
-"""Why a node, namespace, claim or object of any other kind is as it is. Pure."""
+"""Explains nodes, namespaces, claims, and objects of any other kind. Pure."""
 
 import re
 from collections.abc import Mapping, Sequence

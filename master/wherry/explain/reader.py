@@ -1,4 +1,4 @@
-"""What `wherry why` has read of a cluster, each thing once. Pure but for its reader."""
+"""Reads the cluster for `wherry why`, and caches each list. Pure but for its reader."""
 
 from collections.abc import Sequence
 from typing import Protocol, TypeVar

@@ -1,4 +1,4 @@
-"""What `wherry why` reads of objects beyond the views of scheduler and controllers. Pure."""
+"""The views of `wherry why`, beyond those of scheduler and controllers. Pure."""
 
 from contextlib import suppress
 from typing import Any

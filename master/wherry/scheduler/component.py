@@ -1,4 +1,4 @@
-"""The scheduler as a component: informers, leader election, and one `SchedulingLoop` while it leads."""
+"""The scheduler as a component: informers, leader election, and the loop while it leads."""
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence

@@ -76,7 +76,7 @@ def claimants(waiting: Iterable[Queued], kind: Kind, old: Any, new: Any) -> list
 
 
 def related(pod: PodInfo, other: PodInfo, cluster: Cluster, profile: Profile) -> bool:
-    """Tell whether a scheduling rule of `pod` concerns `other`, whose change may then help."""
+    """Tell whether a claim or a scheduling rule ties two pods, so that `other`'s change may help."""
     if not set(pod.claims).isdisjoint(other.claims):
         return True
     mine = (*pod.terms.near, *pod.terms.apart)

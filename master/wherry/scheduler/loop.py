@@ -1,4 +1,4 @@
-"""The scheduling loop of one term of leadership: decides one by one, binds in parallel.
+"""The scheduling loop, which runs while this process leads: decides one by one, binds in parallel.
 
     pods, nodes, ... --watch--> Cache, SchedulingQueue
     queue.pop -> schedule(pod, cache, profile) -> Bind          -> assume, reserve -> task: pre-bind, bind

@@ -73,7 +73,7 @@ def _asked(info: PodInfo) -> tuple[object, ...]:
 
 
 class SchedulingQueue:
-    """The pending pods by uid; each is active, backing off or parked.
+    """The pending pods by uid; each is active, backing off, unschedulable or gated.
 
     Args:
         first_backoff_s: How long a pod waits that was tried once in vain.

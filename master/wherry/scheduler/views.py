@@ -1,4 +1,4 @@
-"""What the scheduler reads of objects beyond the shared views (`wherry.api.objects`). Pure.
+"""The scheduler's views of objects, beyond the shared ones in `wherry.api.objects`. Pure.
 
 `matchLabelKeys` and `mismatchLabelKeys` are missing on purpose: the API server adds what they
 mean to the selectors when it creates a pod.

@@ -207,7 +207,7 @@ async def _settle(replica: Replica) -> None:
 
 
 async def _tidy(replica: Replica) -> None:
-    """Return memory to the system that compaction and the log have freed.
+    """Return to the system the memory that compaction and the log have freed.
 
     Only once it is swept, for nothing may follow: memory would stay until the next compaction.
     """

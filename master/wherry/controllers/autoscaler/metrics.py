@@ -1,4 +1,4 @@
-"""What the metrics of an autoscaler ask for: the largest proposal, or why there is none. Pure.
+"""Combines an autoscaler's metrics: the largest proposal, or why there is none. Pure.
 
 Metrics that cannot be read do not stop the others, except from scaling down: the workload may be
 needed for what is not known. Texts, and the order in which they are nested, are upstream's.

@@ -1,4 +1,4 @@
-"""How far and how fast an autoscaler may follow what its metrics ask for. Pure.
+"""The rules that limit how far and how fast an autoscaler follows its metrics. Pure.
 
     asked for -> stabilisation window -> rate, minimum and maximum -> replicas
 

@@ -1,4 +1,4 @@
-"""Approves or denies requests for nodes' certificates (`csrapproving`); see `csr` for who gets what.
+"""Approves or denies requests for nodes' certificates (`csrapproving`), by `policy.py`.
 
 Pure. Source: kubernetes `pkg/controller/certificates/approver`.
 """

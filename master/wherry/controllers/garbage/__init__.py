@@ -1,1 +1,1 @@
-"""Deletion of what has lost its owner, its namespace or its node."""
+"""Deletes objects that have lost their owner, their namespace or their node."""

@@ -1,4 +1,4 @@
-"""Lets go of pods that wait to be counted by a Job that will not: it is gone, or has ended. Pure.
+"""Removes the tracking finalizer from pods whose Job is gone or has ended. Pure.
 
 Such a pod still has its Job's finalizer, and could never be deleted. A Job that exists counts
 and releases its own pods (`job_tracking`).

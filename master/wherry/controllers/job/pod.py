@@ -1,4 +1,4 @@
-"""The pods of a Job: how one is made, and what one says about its work. Pure.
+"""Builds the pods of a Job, and reads their indexes, failures and finalizers. Pure.
 
 A pod keeps the finalizer `batch.kubernetes.io/job-tracking` until it is counted, so it cannot
 go unseen, whoever deletes it. The pod of an Indexed Job has its index in an annotation, a

@@ -1,4 +1,4 @@
-"""What a Job's own rules say: about a pod that failed, and about success before the end. Pure.
+"""Evaluates a Job's pod failure policy and success policy. Pure.
 
 Source: kubernetes `pkg/controller/job/pod_failure_policy.go`, `success_policy.go`.
 """

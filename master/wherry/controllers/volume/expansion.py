@@ -1,4 +1,4 @@
-"""Says on a claim that has grown that its provisioner or CSI driver has to expand it. Pure."""
+"""Records an Event on a grown claim that its provisioner or CSI driver has to expand. Pure."""
 
 from collections.abc import Iterable
 

@@ -1,1 +1,1 @@
-"""The archive of a master: what it holds, and how it is restored."""
+"""Backups of a master: the archive, saving it and restoring it."""

@@ -1,4 +1,4 @@
-"""What a backup records about a master and about the start of its `wherry up`. Pure."""
+"""The records in a backup about a master and the start of its `wherry up`. Pure."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""Collects what a master needs beside its store: keys, tokens, settings, and files that flags name.
+"""Collects a master's files beside its store: keys, tokens, settings, and files that flags name.
 
 A file outside the data directory, as /etc/wherry/encryption.yaml, gets the name
 files/etc/wherry/encryption.yaml. Links are followed: a backup holds the content.

@@ -1,4 +1,4 @@
-"""`cluster.yaml`: the masters as the store knows them, and what all of them are started with. Pure.
+"""`cluster.yaml`: the masters as the store knows them, and the flags that they share. Pure.
 
 `wherry up` on a master keeps it current, so that the next start finds the others whatever its
 command line says, and `wherry token create` finds what a further master has to know.

@@ -1,1 +1,1 @@
-"""What `wherry status` finds on a machine, and its report."""
+"""`wherry status`: the facts about a machine, and the report on them."""

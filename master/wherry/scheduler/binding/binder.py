@@ -1,4 +1,4 @@
-"""Writes the scheduler's results: bindings, why a pod is pending, and evictions for others."""
+"""Writes the scheduler's results: bindings, the reasons of pending pods, and evictions."""
 
 from collections.abc import Sequence
 from typing import Any

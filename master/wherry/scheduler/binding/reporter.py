@@ -1,4 +1,4 @@
-"""Tells a pod what the scheduler has decided about it, and evicts the victims of a preemption."""
+"""Reports the scheduler's decision in a pod's status, and evicts the victims of a preemption."""
 
 import logging
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""What a plugin has to write between the decision and the binding (PreBind). Pure."""
+"""The writes that a plugin needs between the decision and the binding (PreBind). Pure."""
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

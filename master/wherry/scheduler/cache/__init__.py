@@ -1,1 +1,1 @@
-"""What the scheduler knows: nodes, their pods, and what it has assumed."""
+"""The scheduler's picture of the cluster: nodes, their pods, and assumed changes."""

@@ -1,4 +1,4 @@
-"""What a request takes of the capacities of a device with `allowMultipleAllocations`. Pure.
+"""The capacity that a request takes of a device with `allowMultipleAllocations`. Pure.
 
     capacity 10G, validRange {min: 1G, step: 2G}     a request of 2G takes 3G
     capacity 10G, no policy                          a request that does not name it takes 10G

@@ -1,4 +1,4 @@
-"""Writes into a pod's ResourceClaims what the scheduler has assumed for them. Pure.
+"""Writes the scheduler's assumed allocations into a pod's ResourceClaims. Pure.
 
 Allocation and first consumer are one write, because the claim controller deallocates a claim that
 has no consumer. Pods that share a claim assume the same allocation, and the first one writes it.

@@ -1,4 +1,4 @@
-"""What every plugin says about every node, for `wherry why`. Pure.
+"""Every plugin's verdict on every node, for `wherry why`. Pure.
 
 A decision (`wherry.scheduler.core.schedule`) stops at the first plugin that rejects a node, and
 forgets the scores. Here the same plugins are asked for all they have to say.

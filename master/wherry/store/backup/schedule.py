@@ -1,4 +1,4 @@
-"""When a member saves a snapshot by itself, what the file is called, and which old ones go. Pure.
+"""The schedule of a member's snapshots, their file names, and their retention. Pure.
 
     m1-20261218T120000Z-4711.snap          member, time (UTC), revision
 

@@ -1,4 +1,4 @@
-"""A watch on one member of a real etcd, which is left when it falls silent.
+"""A watch on one member of a real etcd; the client leaves a member that falls silent.
 
 etcd reports the progress of a quiet watch every ten minutes, so it is asked for it: a member that
 is frozen or cut off does not answer.

@@ -1,4 +1,4 @@
-"""The members of a real etcd cluster: a channel to each, and which one is asked.
+"""The members of a real etcd cluster: a channel to each, and the choice of the current member.
 
 The one asked stays the same until it fails; then it comes last, and the next one is asked. A
 member that is frozen or cut off closes no connection, so silence counts as failure, too: of a

@@ -1,1 +1,1 @@
-"""The store's quota, and what a member does when space runs out."""
+"""The store's quota, and a member's behaviour when space runs out."""

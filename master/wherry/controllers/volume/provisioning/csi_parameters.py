@@ -1,4 +1,4 @@
-"""What a StorageClass and the nodes say about a new CSI volume. Pure.
+"""The parameters, Secrets and topology of a new CSI volume, from its class and the nodes. Pure.
 
 Source: the documentation of kubernetes-csi's `external-provisioner`.
 """
