@@ -5,7 +5,7 @@
                                                   rest, count it, then Complete or Failed
 
 Each pass writes the status first, and only at the revision that it decided on; then it lets go
-of the pods that the status counts (`job_tracking`), and changes their number last.
+of the pods that the status counts (`tracking.py`), and changes their number last.
 Source: kubernetes `pkg/controller/job/job_controller.go`.
 """
 

@@ -1,6 +1,6 @@
 """etcd's Election service.
 
-It is the queue of `etcd_lock`, whose keys hold what a leader proclaims.
+It is the queue of `lock.py`, whose keys hold what a leader proclaims.
 """
 
 import contextlib
