@@ -70,9 +70,11 @@ class Flags:
     """What the command line says, under kube-apiserver's names."""
 
     advertise_address: Annotated[str, "Where others reach us.", Flag(metavar="IP")]
-    bind_address: Annotated[str, "Address of both doors.", Flag(metavar="IP")] = "0.0.0.0"  # noqa: S104
+    bind_address: Annotated[str, "Address of the REST and gRPC listeners.", Flag(metavar="IP")] = (
+        "0.0.0.0"  # noqa: S104
+    )
     secure_port: Annotated[int, PORT, "Kubernetes REST over HTTPS."] = 6443
-    grpc_port: Annotated[int, PORT, "The native gRPC door."] = 6444
+    grpc_port: Annotated[int, PORT, "Port of the native gRPC API."] = 6444
     store: Annotated[
         tuple[str, ...],
         (
@@ -89,7 +91,7 @@ class Flags:
     tls_cert_file: Annotated[Path, FILE, "Serving certificate."]
     tls_private_key_file: Annotated[Path, FILE, "Its key."]
     tls_min_version: Annotated[
-        str, click.Choice(list(_TLS_VERSIONS)), "Of the REST door; the other one speaks TLS 1.3."
+        str, click.Choice(list(_TLS_VERSIONS)), "Of the REST listener; gRPC always uses TLS 1.3."
     ] = "VersionTLS13"
     client_ca_file: Annotated[Path, FILE, "Authority of clients."]
     cors_allowed_origins: Annotated[

@@ -1,7 +1,8 @@
 """Metrics of the API server, with kube-apiserver's names and labels.
 
-`door` is the one label that is ours. The numbers of label values are bounded: names come from the
-table of kinds, codes and methods are few. The series of a custom kind end with its definition.
+Wherry adds one label, `door`, which names the listener: `rest` or `grpc`. The numbers of label
+values are bounded: names come from the table of kinds, codes and methods are few. The series of a
+custom kind end with its definition.
 
 Collectors are called from a thread, so they iterate over copies.
 """
@@ -67,10 +68,10 @@ class _Answers:
 
 
 class Metrics(Collector):
-    """Requests by verb, resource, scope, door and code; one instance for each API server.
+    """Requests by verb, resource, scope, listener and code; one instance for each API server.
 
     They are counted here and become prometheus_client's values when somebody asks, because its own
-    counters cost more than all else that a door does with a request.
+    counters cost more than all else that a listener does with a request.
     """
 
     def __init__(self, registry: CollectorRegistry | None = REGISTRY) -> None:
@@ -80,9 +81,9 @@ class Metrics(Collector):
         if registry is not None:
             registry.register(self)
 
-    def count(self, door: str, verb: str, address: Address, code: int, seconds: float) -> None:
+    def count(self, listener: str, verb: str, address: Address, code: int, seconds: float) -> None:
         """Count one answered request; verbs are authorization's, and `apply`."""
-        key = (door, verb, address)
+        key = (listener, verb, address)
         answers = self._answers.get(key)
         if answers is None:
             answers = self._answers[key] = _Answers()
@@ -90,13 +91,13 @@ class Metrics(Collector):
         answers.counts[bisect_left(_BUCKETS, seconds)] += 1
         answers.total_s += seconds
 
-    def opened(self, door: str, asked: Attributes = _SOMETHING) -> None:
+    def opened(self, listener: str, asked: Attributes = _SOMETHING) -> None:
         """Count a stream that begins."""
-        self._open[door, asked.verb, address_of(asked)] += 1
+        self._open[listener, asked.verb, address_of(asked)] += 1
 
-    def closed(self, door: str, asked: Attributes = _SOMETHING) -> None:
+    def closed(self, listener: str, asked: Attributes = _SOMETHING) -> None:
         """Count a stream that ends."""
-        self._open[door, asked.verb, address_of(asked)] -= 1
+        self._open[listener, asked.verb, address_of(asked)] -= 1
 
     def keep_only(self, served: Container[tuple[str, ...]]) -> None:
         """Drop the series of every (group, version, plural) that is not `served`."""
@@ -120,30 +121,30 @@ class Metrics(Collector):
             "Watches, logs and tunnels that are open.",
             labels=[*_LABELS, "door"],
         )
-        for (door, verb, address), number in dict(self._open).items():
-            family.add_metric([*_labels(verb, address), door], number)
+        for (listener, verb, address), number in dict(self._open).items():
+            family.add_metric([*_labels(verb, address), listener], number)
         yield family
 
     def _requests(self) -> CounterMetricFamily:
         family = CounterMetricFamily(
             "apiserver_request", "Requests answered.", labels=[*_LABELS, "door", "code"]
         )
-        for (door, verb, address), answers in self._answers.copy().items():
+        for (listener, verb, address), answers in self._answers.copy().items():
             for code, number in dict(answers.codes).items():
-                family.add_metric([*_labels(verb, address), door, str(code)], number)
+                family.add_metric([*_labels(verb, address), listener, str(code)], number)
         return family
 
     def _durations(self, name: str, about: str, without: Iterable[str]) -> HistogramMetricFamily:
         family = HistogramMetricFamily(
             f"apiserver_request_{name}_seconds", about, labels=[*_LABELS, "door"]
         )
-        for (door, verb, address), answers in self._answers.copy().items():
+        for (listener, verb, address), answers in self._answers.copy().items():
             labels = _labels(verb, address)
             if labels[0] in without:
                 continue
             below = zip(_BOUNDS, accumulate(answers.counts), strict=True)
             buckets = [(bound, float(n)) for bound, n in below]
-            family.add_metric([*labels, door], buckets, answers.total_s)
+            family.add_metric([*labels, listener], buckets, answers.total_s)
         return family
 
 

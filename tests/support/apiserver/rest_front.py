@@ -19,7 +19,7 @@ from support.apiserver.verbs_stub import StubVerbs
 from support.pki.certificates import TestPki
 from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.rest.documents import Documents
-from wherry.apiserver.rest.handler import RestDoor
+from wherry.apiserver.rest.handler import RestHandler
 from wherry.apiserver.rest.info import is_long_running
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
 from wherry.http import HttpServer, Limits
@@ -44,7 +44,7 @@ class RestFront:
         self.verbs, self.gate = StubVerbs(), OpenGate()
         clock = SystemClock()
         us = self.pki.files("system:apiserver", ("system:masters",))
-        door = RestDoor(
+        door = RestHandler(
             self.verbs,
             self.gate,
             Documents(DISCOVERY, OPENAPI, clock=clock, checks=dict),

@@ -1,4 +1,4 @@
-"""A REST door over stub verbs, asked without HTTP."""
+"""A REST handler over stub verbs, asked without HTTP."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -13,7 +13,7 @@ from support.apiserver.verbs_stub import StubVerbs
 from wherry.apiserver.access.authentication.tokens import TokenIssuer
 from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.rest.documents import Documents
-from wherry.apiserver.rest.handler import RestDoor
+from wherry.apiserver.rest.handler import RestHandler
 from wherry.apiserver.tunnel.agent import AgentAddress
 from wherry.apiserver.verbs import User
 from wherry.http.client import Connection
@@ -49,7 +49,7 @@ class NoAgents:
 
 
 class World:
-    """A door, and what stands behind it; bob shows `TOKEN`."""
+    """A handler, and what stands behind it; bob shows `TOKEN`."""
 
     def __init__(self, issuer: TokenIssuer | None = None) -> None:
         self.verbs = StubVerbs()
@@ -68,7 +68,7 @@ class World:
             issuer=issuer,
             address="10.0.0.1:6443",
         )
-        self.door = RestDoor(
+        self.door = RestHandler(
             self.verbs,
             self.gate,
             documents,

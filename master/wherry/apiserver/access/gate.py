@@ -54,7 +54,7 @@ NO_OPINION: Final = Decision(allowed=False)
 
 
 class Gate(Protocol):
-    """Authentication and authorization, as the doors use them."""
+    """Authentication and authorization, as the listeners use them."""
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
         """Return the user of a client certificate (verified by TLS) or bearer token.

@@ -142,6 +142,6 @@ def conformed(resource: Resource, obj: Object) -> Object:
 
 
 def written(outcome: Outcome, *, created: bool = False) -> Written:
-    """Return an outcome as the doors want it."""
+    """Return the outcome of a write for the listeners: the object with its resourceVersion."""
     raw = with_revision(outcome.value, outcome.revision) if outcome.revision else outcome.value
     return Written(raw, created=created, deleted=outcome.deleted)

@@ -1,7 +1,8 @@
-"""The Kubernetes REST API as values: paths, queries, media types; `door` is the way in.
+"""The Kubernetes REST API: paths, queries and media types. A request enters at `handler`.
 
-path, query, accept, action, render     pure: what a request means and how an answer looks
-objects                                 the verbs on resources
-documents                               discovery, OpenAPI, version, health
-door                                    authenticate, authorize, dispatch, count
+handler                               authenticates, authorizes, dispatches and counts
+info, query, accept, render, table    the meaning of a request, and the form of its answer
+objects, websocket                    the verbs on resources
+documents, health                     discovery, OpenAPI, version, health
+audit, cors                           audit records and cross-origin requests
 """

@@ -64,7 +64,7 @@ _CERTIFIED = "certified"
 _NOTHING = Attributes("")
 
 
-class RestDoor:
+class RestHandler:
     """The `Handler` of the HTTP server."""
 
     def __init__(

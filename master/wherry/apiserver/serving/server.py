@@ -33,7 +33,7 @@ from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.registry.versions import Versions
 from wherry.apiserver.rest.cors import Cors
 from wherry.apiserver.rest.documents import Documents
-from wherry.apiserver.rest.handler import RestDoor
+from wherry.apiserver.rest.handler import RestHandler
 from wherry.apiserver.rest.info import is_long_running
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
 from wherry.apiserver.tunnel.usage import NodeUsage
@@ -57,20 +57,20 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class ServerConfig:
-    """Where the doors are and with which certificates.
+    """The listeners' addresses and certificates.
 
     Attributes:
         tls: Our serving certificate, and the authority of clients.
         agent_tls: Our client certificate towards agents, and their authority.
-        bind_address: Address that both doors listen on.
+        bind_address: Address that both listeners bind.
         secure_port: REST; 0 lets the system choose.
         grpc_port: gRPC; 0 lets the system choose.
-        limits: Bounds of the REST door.
+        limits: Bounds of the REST listener.
         advertise_address: Address under which others reach us; "" is `bind_address`.
         reuse_port: Share both ports with other processes: see `workers.py`.
         min_request_timeout_s: How long a watch lasts at least whose client does not say, and up
             to twice as long: so their ends are spread out. 0 is no bound.
-        tls_min_version: Of TLS, at the REST door.
+        tls_min_version: Of TLS, at the REST listener.
         origins: Of pages that may read our answers; see `cors`.
         front_proxy: Our certificate towards aggregated API servers.
         fairness: Share the sum of the limits for requests in flight among priority levels.
@@ -78,7 +78,7 @@ class ServerConfig:
 
     tls: TlsFiles
     agent_tls: TlsFiles
-    bind_address: str = "0.0.0.0"  # noqa: S104  # both doors require TLS and an identity
+    bind_address: str = "0.0.0.0"  # noqa: S104  # both listeners require TLS and an identity
     secure_port: int = 6443
     grpc_port: int = 6444
     limits: Limits = field(default_factory=Limits)
@@ -123,7 +123,7 @@ class ApiServer:
         gate: Who is who and who may what.
         clock: The time.
         bootstrap: Makes what every cluster has (namespaces, the kubernetes Service); it is
-            run beside the doors and retries by itself.
+            run beside the listeners and retries by itself.
         dialer: Connects to agents; by TLS unless a test or a simulated world brings its own.
         metrics: Counters.
         rng: Spreads the ends of watches out, chooses among endpoints of a proxied Service, and
@@ -174,7 +174,7 @@ class ApiServer:
         registry.outbound.use_agents(dialer)
         self._flows, limits = _flow_control(config, registry, clock)
         filters = Filters(gate, audit, self._flows)
-        door = RestDoor(
+        handler = RestHandler(
             verbs,
             gate,
             documents,
@@ -190,7 +190,7 @@ class ApiServer:
         )
         self._tls = _optional_client(config.tls, config.tls_min_version)
         self.http = HttpServer(
-            Cors(door, config.origins) if config.origins else door,
+            Cors(handler, config.origins) if config.origins else handler,
             host=config.bind_address,
             port=config.secure_port,
             clock=clock,
@@ -251,9 +251,9 @@ class ApiServer:
             if self._bootstrap is not None:
                 tasks.append(background.create_task(self._bootstrap()))
             try:
-                async with asyncio.TaskGroup() as doors:
-                    doors.create_task(self.http.run())
-                    doors.create_task(self.grpc.run())
+                async with asyncio.TaskGroup() as listeners:
+                    listeners.create_task(self.http.run())
+                    listeners.create_task(self.grpc.run())
             finally:
                 for task in tasks:
                     task.cancel()
@@ -310,7 +310,7 @@ def _files(tls: TlsFiles) -> tuple[Path, Path, Path]:
 
 
 def _optional_client(files: TlsFiles, least: TLSVersion) -> SSLContext:
-    """Return the REST door's context: a client certificate or a token, and never HTTP/2."""
+    """Return the REST listener's context: a client certificate or a token, and never HTTP/2."""
     context = server_context(files, require_client=False)
     context.minimum_version = least
     context.set_alpn_protocols(["http/1.1"])

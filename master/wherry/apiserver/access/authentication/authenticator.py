@@ -145,7 +145,7 @@ class Authenticator:
 
         Raises:
             UnauthorizedError: the certificate names nobody, or does no longer, and the token is not
-                valid, or there is neither (the doors let ANONYMOUS see health and version).
+                valid, or there is neither (the listeners let ANONYMOUS see health and version).
         """
         refusal = UnauthorizedError("Unauthorized")
         try:
