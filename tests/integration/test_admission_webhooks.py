@@ -39,7 +39,7 @@ from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.registry.versions import Versions
-from wherry.apiserver.verbs import Action, Context
+from wherry.apiserver.verbs import ApiRequest
 from wherry.http.client import Connection, exchange
 from wherry.http.message import Request, Response
 from wherry.kinds.catalogue import BUILT_IN
@@ -166,12 +166,12 @@ async def test_a_refusal_keeps_code_reason_warnings_and_annotations(c: Cluster) 
     status = {"code": 418, "reason": "Teapot", "message": "no"}
     said = {"allowed": False, "status": status, "warnings": ["w"], "auditAnnotations": {"k": "v"}}
     await c.hook(VALIDATING, "a", said, failurePolicy="Ignore")
-    ctx, action = Context(ADMIN, dry_run=True), Action("create", BUILT_IN[CONFIG_MAP], "default")
+    asked = ApiRequest("create", BUILT_IN[CONFIG_MAP], "default", user=ADMIN, dry_run=True)
     with pytest.raises(StatusError) as refused:
-        await c.registry.create(ctx, action, {"metadata": {"name": "m"}})
+        await c.registry.create(asked, {"metadata": {"name": "m"}})
     message = 'admission webhook "a.example.test" denied the request: no'
     assert refused.value.to_status().items() >= (status | {"message": message}).items()
-    assert (ctx.warnings, ctx.annotations) == (["w"], {"a.example.test/k": "v"})
+    assert (asked.warnings, asked.annotations) == (["w"], {"a.example.test/k": "v"})
     assert c.asked[0]["dryRun"] is True
     assert c.asked[0]["userInfo"] == {"username": "admin", "groups": ["system:masters"]}
 
@@ -183,8 +183,8 @@ async def test_every_operation_is_seen_once_with_its_objects(c: Cluster) -> None
     await c.patch(POD, "p")  # changes nothing, so the registry makes a second attempt
     await c.patch(POD, "p", "status", status={"message": "m"})
     await c.api.create(POD, b'{"target":{"name":"n"}}', "default", name="p", subresource="binding")
-    exec_ = Action("create", BUILT_IN[POD], "default", "p", "exec")
-    await c.registry.admit_connect(Context(ADMIN), exec_, "/?command=ls&command=-l&tty=1")
+    exec_ = ApiRequest("create", BUILT_IN[POD], "default", "p", "exec", ADMIN)
+    await c.registry.admit_connect(exec_, "/?command=ls&command=-l&tty=1")
     await c.api.create(POD, b"{}", "default", name="p", subresource="eviction")
     await c.api.delete(POD, "p", "default", grace_s=0)
     assert [

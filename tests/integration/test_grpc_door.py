@@ -64,7 +64,7 @@ def test_every_verb_makes_the_round_trip(pki: TestPki) -> None:
             )  # fmt: skip
             await api.apply(CONFIG_MAP, "a", config_map("a"), "default", manager="deploy")
             assert door.verbs.calls[-1][4] is PatchType.APPLY
-            asked = door.verbs.contexts[-1]
+            asked = door.verbs.requests[-1]
             assert (asked.field_manager, asked.force, asked.field_validation) == (
                 "deploy", True, "Strict",
             )  # fmt: skip
@@ -74,7 +74,7 @@ def test_every_verb_makes_the_round_trip(pki: TestPki) -> None:
             await api.delete(CONFIG_MAP, "a", "default", uid="u", grace_s=0, propagation="Orphan")
             deleted: object = door.verbs.calls[-1][-1]
             assert deleted == DeleteOptions(0, "Orphan", "u")
-            assert {c.user.name for c in door.verbs.contexts} == {"admin"}
+            assert {c.user.name for c in door.verbs.requests} == {"admin"}
 
     in_loop(main)
 
@@ -189,7 +189,7 @@ def test_who_asks_and_who_may(pki: TestPki) -> None:
             door.gate.tokens["secret"] = User("robot")
             async with client(pki, [door.address], token="secret") as api:
                 await api.create(CONFIG_MAP, config_map("a"), "default")
-                assert door.verbs.contexts[-1].user == User("robot")
+                assert door.verbs.requests[-1].user == User("robot")
                 door.gate.forbidden.add(("robot", "get"))
                 with pytest.raises(ForbiddenError, match='User "robot" cannot get resource'):
                     await api.get(CONFIG_MAP, "a", "default")

@@ -62,7 +62,7 @@ class Client:
     async def shown(self) -> str:
         """Return whom the server sees in a call."""
         await self.api.list(CONFIG_MAP)
-        return self.door.verbs.contexts[-1].user.name
+        return self.door.verbs.requests[-1].user.name
 
     async def shows(self, user: str) -> None:
         """Wait until calls are made with that certificate: files are not looked at each time."""
@@ -141,7 +141,7 @@ def test_who_is_refused_shows_the_renewed_certificate(tmp_path: Path) -> None:
             verbs.events.put_nowait([event(EventType.ADDED, "a", 6)])
         assert len(followed.result()) == 1
         assert sorted(name for _, _, name in verbs.objects) == [f"c{n}" for n in range(5)]
-        assert {ctx.user.name for ctx in verbs.contexts[1:]} == {"second"}
+        assert {ctx.user.name for ctx in verbs.requests[1:]} == {"second"}
 
     with_client(tmp_path, run)
 

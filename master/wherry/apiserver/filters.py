@@ -7,7 +7,10 @@ request that is forbidden takes a seat of its own flow.
 """
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from wherry.apiserver.access.gate import Gate, acting, authorize
 from wherry.apiserver.audit.event import DECISION, REASON, Record
@@ -16,14 +19,14 @@ from wherry.apiserver.audit.policy import Stage
 from wherry.apiserver.flowcontrol.control import FlowControl
 from wherry.apiserver.flowcontrol.pace import Pace, goes_first
 from wherry.apiserver.flowcontrol.schemas import Flow
-from wherry.apiserver.verbs import Attributes, Context, User
+from wherry.apiserver.verbs import ApiRequest, Attributes, User
 
 _LONG_RUNNING: Final = frozenset({"attach", "exec", "log", "portforward", "proxy"})
 """Subresources whose requests last as long as their clients like; as watches, they take no seat."""
 
 
 class Filters:
-    """Audit and flow control are optional."""
+    """The filters of one API server; audit and flow control are optional."""
 
     def __init__(
         self, gate: Gate, audit: AuditLog | None = None, flows: FlowControl | None = None
@@ -37,36 +40,50 @@ class Filters:
         """Whether a `Record` needs more than its attributes."""
 
     async def enter(
-        self, record: Record, user: User, headers: Iterable[tuple[str, str]]
-    ) -> tuple[Context, Flow | None]:
-        """Return the context of an authenticated request, and the seat that it must `leave`.
+        self,
+        record: Record,
+        user: User,
+        headers: Iterable[tuple[str, str]],
+        request: ApiRequest | None,
+    ) -> Flow | None:
+        """Begin an authenticated request, and return the seat that the listener must `leave`.
+
+        Args:
+            record: The request for the audit log; it gets the user.
+            user: The authenticated user.
+            headers: They may impersonate another user.
+            request: None if the request names no resource that is served; it gets the user.
 
         Raises:
-            StatusError: it may not impersonate, or gets no seat.
+            StatusError: the user may not impersonate, or gets no seat.
         """
-        record.user = user
+        record.user, asked = user, record.asked
         self.log(record, "RequestReceived")
         acts_as = acting(self._gate, user, headers)
         if acts_as is not user:
             record.impersonated = acts_as
-        ctx, asked = Context(acts_as, annotations=record.annotations), record.asked
+        if request is not None:
+            request.user, request.annotations = acts_as, record.annotations
+            if request.verb in ("update", "patch"):
+                create = replace(request.attributes, verb="create")
+                request.may_create = partial(authorize, self._gate, acts_as, create)
         if not goes_first(asked):
             await self.pace.begin()
         if self._flows is None or asked.verb == "watch" or asked.subresource in _LONG_RUNNING:
-            return ctx, None
-        return ctx, await self._flows.enter(acts_as, asked)
+            return None
+        return await self._flows.enter(acts_as, asked)
 
     def leave(self, seat: Flow | None) -> None:
         """Give up a seat."""
         if seat is not None and self._flows is not None:
             self._flows.leave(seat)
 
-    def authorize(self, ctx: Context, attributes: Attributes) -> None:
-        """Do what `gate.authorize` does, and note the decision for the audit log."""
+    def authorize(self, record: Record, attributes: Attributes) -> None:
+        """Raise as `gate.authorize` does, and note the decision for the audit log."""
         if self.audited:
-            decision = self._gate.decide(ctx.user, attributes)
-            ctx.annotations[DECISION] = "allow" if decision.allowed else "forbid"
-            ctx.annotations[REASON] = decision.reason
+            decision = self._gate.decide(record.acts_as, attributes)
+            record.annotations[DECISION] = "allow" if decision.allowed else "forbid"
+            record.annotations[REASON] = decision.reason
             if decision.allowed:
                 return
-        authorize(self._gate, ctx.user, attributes)
+        authorize(self._gate, record.acts_as, attributes)

@@ -22,7 +22,7 @@ from wherry.kinds.resource import Resource, Subresource
 from wherry.kinds.rules import fields
 
 Push = Callable[[Sequence[WatchEvent]], bool]
-"""Takes a batch of live events and must not wait; False: it cannot now, they are to be yielded."""
+"""Sends a batch of live events without waiting; after False the watch yields the batch instead."""
 FIELD_VALIDATION = ("", "Ignore", "Strict", "Warn")
 PRECONDITIONS = ("uid", "resourceVersion")
 _PROPAGATION = ("Foreground", "Background", "Orphan")
@@ -39,8 +39,15 @@ class User:
     extra: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
 
+ANONYMOUS = User("system:anonymous", ("system:unauthenticated",))
+
+
 class Attributes(msgspec.Struct, frozen=True):
-    """The input of authorization: a resource, or a `path` that is not a resource."""
+    """A question for authorization, flow control and audit: about a resource, or about a `path`.
+
+    It is text only, because not every question is an `ApiRequest`: a path may name no kind that is
+    served, and SubjectAccessReviews, impersonation and escalation ask questions of their own.
+    """
 
     verb: str
     group: str = ""
@@ -54,11 +61,31 @@ class Attributes(msgspec.Struct, frozen=True):
     """The field selector of a list or watch."""
 
 
-class Action(msgspec.Struct, frozen=True):
-    """What a request is about. A door makes it once; everybody reads it, from authorization to the store.
+class ApiRequest(msgspec.Struct):
+    """One request on a resource, from the listener to the store.
 
-    `name` "" is a collection, or an object whose name its body has. A struct, since a frozen
-    dataclass costs ten times as much to make.
+    A listener parses the address, `Filters.enter` sets the user, and the listener adds the options
+    of a write. The registry and admission add warnings and annotations for the answer; copies made
+    by `msgspec.structs.replace` share them. A struct costs a tenth of a dataclass to make.
+
+    Attributes:
+        verb: As RBAC names it: get, list, watch, create, update, patch, delete, deletecollection.
+        resource: The kind's row in the catalogue.
+        namespace: "" for a cluster-scoped kind, or for all namespaces.
+        name: "" for a collection, and for a new object, whose name stands in the body.
+        subresource: `status`, `scale`, `eviction` and so on.
+        user: The authenticated user, after impersonation.
+        dry_run: The write is checked and answered, but not stored.
+        field_manager: The manager of the fields that are written; "" keeps `managedFields`.
+        field_validation: Ignore, Warn or Strict, about unknown and repeated fields.
+        force: A server-side apply takes fields from other managers.
+        applies: The request is a server-side apply.
+        may_create: Raises if an update or apply may not create its missing object.
+        requested: The version that the client used, if `resource` is the stored version.
+        warnings: The Warning headers of the answer.
+        advice: The warnings that are no errors in the body; strict validation accepts them.
+        if_valid: The kind's own warnings. As upstream, an invalid object is refused without them.
+        annotations: For the request's event in the audit log.
     """
 
     verb: str
@@ -66,20 +93,34 @@ class Action(msgspec.Struct, frozen=True):
     namespace: str = ""
     name: str = ""
     subresource: str = ""
+    user: User = ANONYMOUS
+
+    dry_run: bool = False
+    field_manager: str = ""
+    field_validation: str = "Warn"
+    force: bool = False
+    applies: bool = False
+    may_create: Callable[[], object] | None = None
+    requested: Resource | None = None
+
+    warnings: list[str] = []
+    advice: list[str] = []
+    if_valid: list[str] = []
+    annotations: dict[str, str] = {}
 
     @property
     def key(self) -> bytes:
-        """Return where the object lies in the store."""
+        """The object's key in the store."""
         return self.resource.key(self.namespace, self.name)
 
     @property
     def served(self) -> Subresource | None:
-        """Return what the kind says of the subresource, None where none is meant or there is none."""
+        """The subresource's row; None if the request names none, or the kind does not have it."""
         return self.resource.subresource(self.subresource) if self.subresource else None
 
     @property
     def attributes(self) -> Attributes:
-        """Return it in authorization's terms, in which a namespace is in itself."""
+        """The request in the terms of authorization, in which a Namespace lies in itself."""
         kind = self.resource.kind
         return Attributes(
             self.verb,
@@ -91,34 +132,15 @@ class Action(msgspec.Struct, frozen=True):
             self.name,
         )
 
+    def annotate(self, key: str, value: str) -> None:
+        """Add an annotation to the audit event."""
+        self.annotations[key] = value
 
-ANONYMOUS = User("system:anonymous", ("system:unauthenticated",))
-
-
-class Context(msgspec.Struct):
-    """What belongs to one request whatever its verb; `warnings` collects Warning headers.
-
-    `field_manager` is who the write is ascribed to, "" leaves `managedFields` as they are;
-    `applies` marks a server-side apply. `may_create` raises where a write that finds nothing to change
-    may not create it instead.
-    """
-
-    user: User
-    dry_run: bool = False
-    field_manager: str = ""
-    field_validation: str = "Warn"
-    force: bool = False
-    applies: bool = False
-    may_create: Callable[[], object] | None = None
-    requested: Resource | None = None
-    """The version that the client used, where the registry gets the request in another one."""
-    warnings: list[str] = msgspec.field(default_factory=list)
-    advice: list[str] = msgspec.field(default_factory=list)
-    """Warnings that are no errors in the body, so strict validation does not refuse them."""
-    if_valid: list[str] = msgspec.field(default_factory=list)
-    """The kind's own warnings. As upstream, they do not come with a refusal of an invalid object."""
-    annotations: dict[str, str] = msgspec.field(default_factory=dict)
-    """For the request's event in the audit log."""
+    def advise(self, text: str) -> None:
+        """Add a Warning header, once, that strict field validation does not refuse."""
+        if text not in self.warnings:
+            self.warnings.append(text)
+            self.advice.append(text)
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,53 +211,51 @@ class Written(msgspec.Struct, frozen=True):
 
 
 class Verbs(Protocol):
-    """What a registry can do; every method raises `StatusError`.
+    """The operations of the registry; every method raises `StatusError`.
 
-    Authorization has been done by the door (`wherry.apiserver.access.authorization.authorizer`), admission happens inside.
+    The listener has authorized the request; admission happens inside.
     """
 
-    async def get(self, ctx: Context, action: Action, revision: str = "") -> bytes:
+    async def get(self, request: ApiRequest, revision: str = "") -> bytes:
         """Return one object (or its scale), not older than `revision`: see `ListOptions`."""
         ...
 
-    async def list(self, ctx: Context, action: Action, options: ListOptions) -> Page:
+    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
         """Return a page; without a namespace of all namespaces."""
         ...
 
     def watch(
-        self, ctx: Context, action: Action, options: WatchOptions, push: Push | None = None
+        self, request: ApiRequest, options: WatchOptions, push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
         """Yield batches of events; selector transitions become ADDED and DELETED.
 
-        Whoever waits for the next batch gets it by `push`, if there is one, in the turn in which
-        it was applied, and goes on waiting: no task is woken for it.
+        While the caller waits for the next batch, `push` receives that batch in the turn of the
+        event loop in which the cache applied it, so no task is woken.
 
         Raises `ExpiredError` (before or between batches) when the revision is gone.
         """
         ...
 
-    async def create(self, ctx: Context, action: Action, obj: dict[str, Any]) -> Written:
+    async def create(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
         """Create; with a subresource (binding, eviction, token) act on the object of that name."""
         ...
 
-    async def update(self, ctx: Context, action: Action, obj: dict[str, Any]) -> Written:
+    async def update(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
         """Replace an object, its status or its scale."""
         ...
 
-    async def patch(
-        self, ctx: Context, action: Action, patch: Any, patch_type: PatchType
-    ) -> Written:
+    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
         """Patch, retrying internally when another write came between."""
         ...
 
-    async def delete(self, ctx: Context, action: Action, options: DeleteOptions) -> Written:
+    async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
         """Begin or finish deletion."""
         ...
 
     async def delete_collection(
-        self, ctx: Context, action: Action, selection: ListOptions, options: DeleteOptions
+        self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
     ) -> Page:
-        """Delete every selected object and return what they were."""
+        """Delete every selected object, and return the objects as they were listed."""
         ...
 
 
@@ -249,20 +269,20 @@ def check_segment(what: str, name: str) -> None:
             raise BadRequestError(f'{what} parameter invalid: "{name}": {why}')
 
 
-def check_served(action: Action) -> None:
+def check_served(request: ApiRequest) -> None:
     """Refuse a verb that the resource or subresource has not, or that lacks its namespace.
 
     A collection of namespaced objects can only be deleted in one namespace.
 
     Raises:
-        MethodNotAllowedError: it is not served.
+        MethodNotAllowedError: the verb is not served.
     """
-    resource = action.resource
-    part = action.served
+    resource = request.resource
+    part = request.served
     served = resource.verbs if part is None else part.verbs
-    local = action.verb in ("create", "deletecollection") and resource.kind.namespaced
-    nowhere = local and not action.namespace
-    if action.verb not in served or nowhere:
+    local = request.verb in ("create", "deletecollection") and resource.kind.namespaced
+    nowhere = local and not request.namespace
+    if request.verb not in served or nowhere:
         raise not_allowed()
 
 
@@ -272,10 +292,10 @@ def not_allowed() -> MethodNotAllowedError:
 
 
 def check_options(kind: str, causes: Sequence[Cause]) -> None:
-    """Refuse options of a kind for everything that is wrong with them.
+    """Refuse CreateOptions, DeleteOptions or another `kind` of options, with all causes.
 
     Raises:
-        InvalidError: something is.
+        InvalidError: there is a cause.
     """
     if causes:
         raise refusal.invalid_kind(kind, "meta.k8s.io", "", causes)
@@ -291,7 +311,7 @@ def check_write(kind: str, manager: str, validation: str, dry_run: Sequence[str]
 
 
 def write_causes(manager: str, validation: str, dry_run: Sequence[str]) -> list[Cause]:
-    """Return what is wrong with the options that all writes have."""
+    """Return the errors in the options that all writes have."""
     wrong = []
     if len(manager.encode()) > _MAX_MANAGER_BYTES:
         wrong.append(fields.too_long("fieldManager", _MAX_MANAGER_BYTES))
@@ -307,7 +327,7 @@ def write_causes(manager: str, validation: str, dry_run: Sequence[str]) -> list[
 
 
 def dry_run_causes(dry_run: Sequence[str]) -> list[Cause]:
-    """Return what is wrong with the stages of a dry run: there is one, All."""
+    """Return the errors in `dryRun`, whose only valid value is All."""
     if all(stage == "All" for stage in dry_run):
         return []
     return [fields.unsupported("dryRun", list(dry_run), ["All"])]
@@ -338,7 +358,7 @@ def decode_delete_options(given: Mapping[str, Any]) -> tuple[DeleteOptions, bool
 
 
 def propagation_causes(policy: str, *, orphan: bool | None = None) -> list[Cause]:
-    """Return what is wrong with how a deletion is to go on; `orphan` is the old way to say it."""
+    """Return the errors in `propagationPolicy` and in `orphanDependents`, its predecessor."""
     wrong = []
     if policy and orphan is not None:
         why = "orphanDependents and deletionPropagation cannot be both set"

@@ -15,7 +15,7 @@ from wherry.api.kinds import Kind
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.verbs import Action, Context, User
+from wherry.apiserver.verbs import ApiRequest, User
 from wherry.kinds.catalogue import BUILT_IN, Catalogue
 from wherry.store.kv import Compare, Op, Range, RangeResult, Store, TxnResult, WatchBatch
 from wherry.store.memory import MemoryStore
@@ -88,7 +88,7 @@ class World:
         if name:
             obj.setdefault("metadata", {})["name"] = name
         written = await self.registry.create(
-            Context(ADMIN), Action("create", BUILT_IN[kind], namespace), obj
+            ApiRequest("create", BUILT_IN[kind], namespace, user=ADMIN), obj
         )
         decoded: dict[str, Any] = orjson.loads(written.object)
         return decoded

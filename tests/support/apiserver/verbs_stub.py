@@ -1,4 +1,4 @@
-"""`Verbs` for tests of the doors: objects in a dict, no rules, every call remembered."""
+"""`Verbs` for tests of the listeners: objects in a dict, no rules, every call remembered."""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
@@ -8,8 +8,7 @@ import orjson
 
 from wherry.api.errors import AlreadyExistsError, NotFoundError, StatusError
 from wherry.apiserver.verbs import (
-    Action,
-    Context,
+    ApiRequest,
     DeleteOptions,
     ListOptions,
     Page,
@@ -27,7 +26,7 @@ class StubVerbs:
     def __init__(self) -> None:
         self.objects: dict[tuple[str, str, str], dict[str, Any]] = {}
         self.calls: list[tuple[Any, ...]] = []
-        self.contexts: list[Context] = []
+        self.requests: list[ApiRequest] = []
         self.revision = 1
         self.fail: Exception | None = None
         self.warnings: list[str] = []
@@ -36,10 +35,10 @@ class StubVerbs:
         self.events: asyncio.Queue[Sequence[WatchEvent] | StatusError | None] = asyncio.Queue()
         self.watching = 0
 
-    async def _enter(self, ctx: Context, *call: Any) -> None:
+    async def _enter(self, request: ApiRequest, *call: Any) -> None:
         self.calls.append(call)
-        self.contexts.append(ctx)
-        ctx.warnings.extend(self.warnings)
+        self.requests.append(request)
+        request.warnings.extend(self.warnings)
         await self.hold.wait()
         if self.fail is not None:
             raise self.fail
@@ -65,19 +64,14 @@ class StubVerbs:
         }
         return self._bytes(resource, (kind.plural, namespace, metadata["name"]))
 
-    async def get(
-        self,
-        ctx: Context,
-        action: Action,
-        revision: str = "",
-    ) -> bytes:
-        plural, namespace, name = where(action)
-        await self._enter(ctx, "get", plural, namespace, name, action.subresource, revision)
-        return self._bytes(action.resource, (plural, namespace, name))
+    async def get(self, request: ApiRequest, revision: str = "") -> bytes:
+        plural, namespace, name = where(request)
+        await self._enter(request, "get", plural, namespace, name, request.subresource, revision)
+        return self._bytes(request.resource, (plural, namespace, name))
 
-    async def list(self, ctx: Context, action: Action, options: ListOptions) -> Page:
-        resource, namespace = action.resource, action.namespace
-        await self._enter(ctx, "list", resource.kind.plural, namespace, options)
+    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
+        resource, namespace = request.resource, request.namespace
+        await self._enter(request, "list", resource.kind.plural, namespace, options)
         found = [
             orjson.dumps(obj)
             for (plural, ns, _), obj in sorted(self.objects.items())
@@ -86,13 +80,11 @@ class StubVerbs:
         return Page(found, self.revision)
 
     async def watch(
-        self,
-        ctx: Context,
-        action: Action,
-        options: WatchOptions,
-        push: Push | None = None,
+        self, request: ApiRequest, options: WatchOptions, push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        await self._enter(ctx, "watch", action.resource.kind.plural, action.namespace, options)
+        await self._enter(
+            request, "watch", request.resource.kind.plural, request.namespace, options
+        )
         self.watching += 1
         try:
             while (batch := await self.events.get()) is not None:
@@ -102,61 +94,41 @@ class StubVerbs:
         finally:
             self.watching -= 1
 
-    async def create(
-        self,
-        ctx: Context,
-        action: Action,
-        obj: dict[str, Any],
-    ) -> Written:
-        resource, namespace = action.resource, action.namespace
-        await self._enter(ctx, "create", *where(action), action.subresource)
+    async def create(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
+        resource, namespace = request.resource, request.namespace
+        await self._enter(request, "create", *where(request), request.subresource)
         key = (resource.kind.plural, namespace, obj["metadata"]["name"])
         if key in self.objects:
             raise AlreadyExistsError("it is there", name=key[2], kind=resource.kind.plural)
         return Written(self._put(resource, namespace, obj), created=True)
 
-    async def update(
-        self,
-        ctx: Context,
-        action: Action,
-        obj: dict[str, Any],
-    ) -> Written:
-        await self._enter(ctx, "update", *where(action), action.subresource)
-        return Written(self._put(action.resource, action.namespace, obj))
+    async def update(self, request: ApiRequest, obj: dict[str, Any]) -> Written:
+        await self._enter(request, "update", *where(request), request.subresource)
+        return Written(self._put(request.resource, request.namespace, obj))
 
-    async def patch(
-        self,
-        ctx: Context,
-        action: Action,
-        patch: Any,
-        patch_type: PatchType,
-    ) -> Written:
-        _, namespace, name = where(action)
-        await self._enter(ctx, "patch", namespace, name, patch, patch_type, action.subresource)
-        return Written(self._bytes(action.resource, where(action)))
+    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
+        _, namespace, name = where(request)
+        await self._enter(request, "patch", namespace, name, patch, patch_type, request.subresource)
+        return Written(self._bytes(request.resource, where(request)))
 
-    async def delete(self, ctx: Context, action: Action, options: DeleteOptions) -> Written:
-        key = where(action)
-        await self._enter(ctx, "delete", *key, options)
-        raw = self._bytes(action.resource, key)
-        if not ctx.dry_run:
+    async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
+        key = where(request)
+        await self._enter(request, "delete", *key, options)
+        raw = self._bytes(request.resource, key)
+        if not request.dry_run:
             del self.objects[key]
         return Written(raw, deleted=True)
 
     async def delete_collection(
-        self,
-        ctx: Context,
-        action: Action,
-        selection: ListOptions,
-        options: DeleteOptions,
+        self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
     ) -> Page:
-        await self._enter(ctx, "delete_collection", action.namespace, selection, options)
-        return await self.list(Context(ctx.user), action, selection)
+        await self._enter(request, "delete_collection", request.namespace, selection, options)
+        return await self.list(request, selection)
 
 
-def where(action: Action) -> tuple[str, str, str]:
+def where(request: ApiRequest) -> tuple[str, str, str]:
     """Return the key of an object."""
-    return action.resource.kind.plural, action.namespace, action.name
+    return request.resource.kind.plural, request.namespace, request.name
 
 
 def event(event_type: EventType, name: str, revision: int) -> WatchEvent:

@@ -11,7 +11,7 @@ from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.apiserver.admission.builtin.service_account import MOUNT_PATH, mount_token
 from wherry.apiserver.registry.config import RegistryConfig
-from wherry.apiserver.verbs import Action, Context, DeleteOptions
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import DeleteRange
 
@@ -26,7 +26,7 @@ def spec_of(**fields: Any) -> Object:
 
 async def delete_account(w: World, name: str = "default") -> None:
     row = BUILT_IN[kinds.SERVICE_ACCOUNT]
-    await w.registry.delete(Context(ADMIN), Action("delete", row, "default", name), DeleteOptions())
+    await w.registry.delete(ApiRequest("delete", row, "default", name, user=ADMIN), DeleteOptions())
     await asyncio.sleep(0.1)  # of virtual time: until then the watch cache may still show it
 
 
@@ -49,7 +49,7 @@ def test_a_dry_run_of_a_namespace_creates_nothing() -> None:
     async def run(w: World) -> None:
         row = BUILT_IN[kinds.NAMESPACE]
         obj = {"metadata": {"name": "shop"}}
-        await w.registry.create(Context(ADMIN, dry_run=True), Action("create", row), obj)
+        await w.registry.create(ApiRequest("create", row, user=ADMIN, dry_run=True), obj)
         with pytest.raises(NotFoundError):
             await w.get(kinds.SERVICE_ACCOUNT, "default", "shop")
 
@@ -251,7 +251,7 @@ def test_updates_are_left_alone() -> None:
         await delete_account(w)
         made["metadata"]["labels"] = {"a": "b"}
         done = await w.registry.update(
-            Context(ADMIN), Action("update", BUILT_IN[kinds.POD], "default", "p"), made
+            ApiRequest("update", BUILT_IN[kinds.POD], "default", "p", user=ADMIN), made
         )
         assert orjson.loads(done.object)["spec"] == made["spec"]
 

@@ -11,7 +11,7 @@ from support.apiserver.registry_world import ADMIN, in_world
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError, StatusError
 from wherry.apiserver.cache import storage
-from wherry.apiserver.verbs import Action, Context, User
+from wherry.apiserver.verbs import ApiRequest, User
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.kinds.catalogue import BUILT_IN
@@ -49,20 +49,23 @@ async def mutating(w, text, name="p", **spec):
     )
 
 
-async def deploy(w, replicas=1, ctx=None):
+def creation(user=ADMIN):
+    return ApiRequest("create", BUILT_IN[kinds.DEPLOYMENT], "default", user=user)
+
+
+async def deploy(w, replicas=1, asked=None):
     template = {
         "metadata": {"labels": {"a": "b"}},
         "spec": {"containers": [{"name": "c", "image": "i"}]},
     }
     spec = {"replicas": replicas, "selector": {"matchLabels": {"a": "b"}}, "template": template}
-    action = Action("create", BUILT_IN[kinds.DEPLOYMENT], "default")
     obj = {"metadata": {"name": f"d{replicas}"}, "spec": spec}
-    return orjson.loads((await w.registry.create(ctx or Context(ADMIN), action, obj)).object)
+    return orjson.loads((await w.registry.create(asked or creation(), obj)).object)
 
 
-async def verdict(w, replicas=1, ctx=None):
+async def verdict(w, replicas=1, asked=None):
     try:
-        await deploy(w, replicas, ctx)
+        await deploy(w, replicas, asked)
     except StatusError as error:
         return f"{error.code} {error.message.partition('denied request: ')[2]}"
     return "admitted"
@@ -136,12 +139,12 @@ def test_warn_and_audit():
         ]
         actions = {"validationActions": ["Warn", "Audit"]}
         await validating(w, {"expression": MANY, "message": "few"}, actions, auditAnnotations=notes)
-        await deploy(w, ctx=(ctx := Context(ADMIN)))
-        assert ctx.warnings == [f"Validation failed for ValidatingAdmissionPolicy {BOUND}: few"]
-        failures = ctx.annotations.pop("validation.policy.admission.k8s.io/validation_failure")
+        await deploy(w, asked=(asked := creation()))
+        assert asked.warnings == [f"Validation failed for ValidatingAdmissionPolicy {BOUND}: few"]
+        failures = asked.annotations.pop("validation.policy.admission.k8s.io/validation_failure")
         entry = {"message": "few", "policy": "p", "binding": "p", "expressionIndex": 0}
         assert orjson.loads(failures) == [entry | actions]
-        assert ctx.annotations == {"p/n": "1"}
+        assert asked.annotations == {"p/n": "1"}
 
     in_world(story)
 
@@ -181,7 +184,7 @@ def test_an_author_must_be_able_to_read_the_parameters():
 
         async def write(kind, spec):
             obj = {"metadata": {"name": "q"}, "spec": spec}
-            await w.registry.create(Context(User("ann")), Action("create", BUILT_IN[kind]), obj)
+            await w.registry.create(ApiRequest("create", BUILT_IN[kind], user=User("ann")), obj)
 
         for pair in zip(VALIDATING, (policy, binding), strict=True):
             with pytest.raises(InvalidError, match='user ann must have "get" permission'):
@@ -210,8 +213,8 @@ def test_expressions_ask_the_authorizer():
             "authorizer.requestResource.check('approve').allowed() && authorizer.serviceAccount('n', 's')"
             ".group('').resource('pods').subresource('log').namespace('n').check('get').allowed()",
         )
-        assert (await verdict(w, ctx=Context(User("bob")))).startswith("422 failed expression")
-        assert await verdict(w, ctx=Context(User("ann"))) == "admitted"
+        assert (await verdict(w, asked=creation(User("bob")))).startswith("422 failed expression")
+        assert await verdict(w, asked=creation(User("ann"))) == "admitted"
 
     in_world(story)
 

@@ -9,7 +9,7 @@ from wherry.api import kinds
 from wherry.apiserver.documents.discovery import Discovery
 from wherry.apiserver.documents.openapi import OpenApi
 from wherry.apiserver.rest.info import Paths
-from wherry.apiserver.verbs import Action, Context, ListOptions, WatchOptions
+from wherry.apiserver.verbs import ApiRequest, ListOptions, WatchOptions
 from wherry.client.api import EventType
 from wherry.kinds.catalogue import BUILT_IN, KINDS, Catalogue
 from wherry.store.kv import Put
@@ -51,7 +51,6 @@ def test_a_kind_is_added_while_the_server_runs() -> None:
         ]
 
     async def run(w: World) -> None:
-        ctx = Context(ADMIN)
         assert mentioned() == [False] * 4
         before = orjson.dumps(
             {
@@ -65,11 +64,15 @@ def test_a_kind_is_added_while_the_server_runs() -> None:
         late = catalogue.of(V1)
         assert mentioned() == [True] * 4
 
-        listed = await w.registry.list(ctx, Action("list", late, "default"), ListOptions())
+        listed = await w.registry.list(
+            ApiRequest("list", late, "default", user=ADMIN), ListOptions()
+        )
         assert [orjson.loads(raw)["metadata"]["name"] for raw in listed.items] == ["a"]
         await make(w, "b")
         since = WatchOptions(revision=str(listed.revision))
-        async for batch in w.registry.watch(ctx, Action("watch", late, "default"), since):
+        async for batch in w.registry.watch(
+            ApiRequest("watch", late, "default", user=ADMIN), since
+        ):
             [event] = batch
             break
         assert event.type is EventType.ADDED

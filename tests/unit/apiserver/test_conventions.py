@@ -13,7 +13,7 @@ from wherry.api.errors import (
     InvalidError,
     MethodNotAllowedError,
 )
-from wherry.apiserver.verbs import Action, Context, ListOptions, check_served
+from wherry.apiserver.verbs import ApiRequest, ListOptions, check_served
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -22,18 +22,18 @@ NAMELESS = "the name of the object (x based on URL) was undeterminable: name mus
 OTHER_NAME = "the name of the object (y) does not match the name on the URL (x)"
 
 
-async def put(w: World, obj: dict[str, Any], ctx: Context | None = None) -> dict[str, Any]:
+async def put(w: World, obj: dict[str, Any], **options: Any) -> dict[str, Any]:
     written = await w.registry.update(
-        ctx or Context(ADMIN), Action("update", MAPS, "default", "x"), obj
+        ApiRequest("update", MAPS, "default", "x", user=ADMIN, **options), obj
     )
     decoded: dict[str, Any] = orjson.loads(written.object)
     return decoded
 
 
-async def patch(w: World, merged: dict[str, Any], ctx: Context | None = None) -> None:
+async def patch(w: World, merged: dict[str, Any], **options: Any) -> None:
     form = PatchType.MERGE
     await w.registry.patch(
-        ctx or Context(ADMIN), Action("patch", MAPS, "default", "x"), merged, form
+        ApiRequest("patch", MAPS, "default", "x", user=ADMIN, **options), merged, form
     )
 
 
@@ -75,7 +75,7 @@ def test_a_scale_says_what_it_is_of() -> None:
             scale = {"metadata": metadata, "spec": {"replicas": 2}}
             with pytest.raises(BadRequestError) as refused:
                 await w.registry.update(
-                    Context(ADMIN), Action("update", row, "default", "x", "scale"), scale
+                    ApiRequest("update", row, "default", "x", "scale", user=ADMIN), scale
                 )
             assert refused.value.message == message
 
@@ -129,23 +129,36 @@ def test_an_owner_stands_once(validation: str) -> None:
     another = {**OWNER, "name": "other"}
 
     async def run(w: World) -> None:
-        ctx = Context(ADMIN, field_validation=validation)
+        warnings: list[str] = []
         obj = {"metadata": {"name": "x", "ownerReferences": [OWNER, another, OWNER]}}
         written = await w.registry.create(
-            ctx, Action("create", MAPS, "default"), orjson.loads(orjson.dumps(obj))
+            ApiRequest(
+                "create",
+                MAPS,
+                "default",
+                user=ADMIN,
+                field_validation=validation,
+                warnings=warnings,
+            ),
+            orjson.loads(orjson.dumps(obj)),
         )
         assert orjson.loads(written.object)["metadata"]["ownerReferences"] == [OWNER, another]
-        assert ctx.warnings == [REPEATED.format("")]
+        assert warnings == [REPEATED.format("")]
         # The cache has not heard of it yet: the first attempt is made on what is not there any more.
         for number in "12":
             obj["data"] = {"number": number}
-            ctx = Context(ADMIN, field_validation=validation)
-            again = await put(w, obj, ctx)
+            warnings = []
+            again = await put(w, obj, field_validation=validation, warnings=warnings)
             assert again["metadata"]["ownerReferences"] == [OWNER, another]
-            assert ctx.warnings == [REPEATED.format("")]
-        ctx = Context(ADMIN, field_validation=validation)
-        await patch(w, {"metadata": {"ownerReferences": [OWNER, OWNER]}}, ctx)
-        assert ctx.warnings == [REPEATED.format(" after mutating admission happens")]
+            assert warnings == [REPEATED.format("")]
+        warnings = []
+        await patch(
+            w,
+            {"metadata": {"ownerReferences": [OWNER, OWNER]}},
+            field_validation=validation,
+            warnings=warnings,
+        )
+        assert warnings == [REPEATED.format(" after mutating admission happens")]
 
     in_world(run, slow=True)
 
@@ -205,14 +218,14 @@ def test_a_new_object_has_no_version_yet() -> None:
 def test_lists_of_what_was_never_there(options: ListOptions, message: str) -> None:
     async def run(w: World) -> None:
         with pytest.raises(BadRequestError) as refused:
-            await w.registry.list(Context(ADMIN), Action("list", MAPS, "default"), options)
+            await w.registry.list(ApiRequest("list", MAPS, "default", user=ADMIN), options)
         assert refused.value.message == message
 
     in_world(run)
 
 
 def test_nobody_deletes_in_all_namespaces_at_once() -> None:
-    check_served(Action("deletecollection", MAPS, "default"))
-    check_served(Action("deletecollection", BUILT_IN[kinds.PERSISTENT_VOLUME]))
+    check_served(ApiRequest("deletecollection", MAPS, "default"))
+    check_served(ApiRequest("deletecollection", BUILT_IN[kinds.PERSISTENT_VOLUME]))
     with pytest.raises(MethodNotAllowedError):
-        check_served(Action("deletecollection", MAPS))
+        check_served(ApiRequest("deletecollection", MAPS))

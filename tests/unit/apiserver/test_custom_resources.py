@@ -22,7 +22,7 @@ from wherry.api.errors import (
 from wherry.apiserver.documents.discovery import Discovery
 from wherry.apiserver.documents.openapi import OpenApi
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.verbs import Action, Context
+from wherry.apiserver.verbs import ApiRequest
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.custom import status
@@ -225,9 +225,15 @@ def test_server_side_apply_merges_by_the_schema() -> None:
     async def run(w: World) -> None:
         async def apply(manager: str, *ports: Any) -> list[int]:
             config = {"apiVersion": V1.api_version, "kind": V1.kind, "metadata": {"name": "a"}}
-            action = Action("patch", w.registry.catalogue.of(V1), "default", "a")
-            ctx = Context(ADMIN, field_manager=manager)
-            done = await w.registry.patch(ctx, action, config | {"spec": [*ports]}, PatchType.APPLY)
+            request = ApiRequest(
+                "patch",
+                w.registry.catalogue.of(V1),
+                "default",
+                "a",
+                user=ADMIN,
+                field_manager=manager,
+            )
+            done = await w.registry.patch(request, config | {"spec": [*ports]}, PatchType.APPLY)
             return [each["port"] for each in orjson.loads(done.object)["spec"]]
 
         await define(w, version(PORTS))

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from support.apiserver.widgets import CRD, definition, version
 from wherry.api.errors import StatusError
 from wherry.apiserver.registry import prepare
-from wherry.apiserver.verbs import ANONYMOUS, Action, Context
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom.formats import FORMATS
 from wherry.kinds.custom.printer import columns_of
@@ -32,9 +32,9 @@ def settled(schema: Any, value: Any) -> Any:
 
 
 def accepted(crd: Any) -> Any:
-    action = Action("create", BUILT_IN[CRD])
-    checked = prepare.check_types(Context(ANONYMOUS), action.resource, crd)
-    prepare.finish_create(action, prepare.begin_create(action, checked, now=0, uid="u"))
+    request = ApiRequest("create", BUILT_IN[CRD])
+    checked = prepare.check_types(request, crd)
+    prepare.finish_create(request, prepare.begin_create(request, checked, now=0, uid="u"))
     return checked
 
 

@@ -8,7 +8,7 @@ from wherry.api import kinds
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.registry.essential import is_essential
 from wherry.apiserver.rest.health import health
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 from wherry.http.message import Query
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -38,7 +38,7 @@ WRITES = {
 
 @pytest.mark.parametrize(("kind", "part", "old", "new", "want"), WRITES.values(), ids=WRITES)
 def test_essential(kind: kinds.Kind, part: str, old: bytes, new: bytes | None, want: bool) -> None:
-    assert is_essential(Action("update", BUILT_IN[kind], "n", "a", part), old, new) is want
+    assert is_essential(ApiRequest("update", BUILT_IN[kind], "n", "a", part), old, new) is want
 
 
 def test_readyz_passes_and_shows_the_cause() -> None:

@@ -18,7 +18,7 @@ from wherry.apiserver.cache.selection import Selection
 from wherry.apiserver.cache.storage import Codec
 from wherry.apiserver.cache.storage import encode as encode_stored
 from wherry.apiserver.registry.versions import Versions
-from wherry.apiserver.verbs import Action, Context, DeleteOptions, ListOptions, WatchOptions
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, WatchOptions
 from wherry.client.api import EventType, PatchType, WatchEvent
 from wherry.kinds.resource import Resource
 from wherry.kinds.schema import normalize
@@ -62,26 +62,30 @@ def test_what_is_stored_is_what_controllers_know() -> None:
 @EACH
 def test_the_life_of_an_object(sample: dict[str, Any]) -> None:
     resource = row_of(sample)
-    namespace, name, ctx = where(resource), sample["metadata"]["name"], Context(ADMIN)
+    namespace, name = where(resource), sample["metadata"]["name"]
 
     async def run(w: World) -> None:
         served = verbs(w)
         selector = f"metadata.name={name}"
         made = orjson.loads(
             (
-                await served.create(ctx, Action("create", resource, namespace), copy_of(sample))
+                await served.create(
+                    ApiRequest("create", resource, namespace, user=ADMIN), copy_of(sample)
+                )
             ).object
         )
         assert contains(made, sample | {"metadata": {"name": name}})
-        assert made == orjson.loads(await served.get(ctx, Action("get", resource, namespace, name)))
+        assert made == orjson.loads(
+            await served.get(ApiRequest("get", resource, namespace, name, user=ADMIN))
+        )
         listed = await served.list(
-            ctx, Action("list", resource, namespace), ListOptions(fields=selector)
+            ApiRequest("list", resource, namespace, user=ADMIN), ListOptions(fields=selector)
         )
         assert [orjson.loads(raw) for raw in listed.items] == [made]
 
         labels = {"metadata": {"labels": {"seen": "yes"}}}
         patched = await served.patch(
-            ctx, Action("patch", resource, namespace, name), labels, PatchType.MERGE
+            ApiRequest("patch", resource, namespace, name, user=ADMIN), labels, PatchType.MERGE
         )
         seen = orjson.loads(patched.object)
         assert seen["metadata"]["labels"]["seen"] == "yes"
@@ -90,7 +94,9 @@ def test_the_life_of_an_object(sample: dict[str, Any]) -> None:
         again["metadata"]["annotations"] = {"noted": "yes"} | again["metadata"].get(
             "annotations", {}
         )
-        updated = await served.update(ctx, Action("update", resource, namespace, name), again)
+        updated = await served.update(
+            ApiRequest("update", resource, namespace, name, user=ADMIN), again
+        )
         noted = orjson.loads(updated.object)
         assert noted["metadata"]["annotations"]["noted"] == "yes"
         # Labels of an EndpointSlice name the Service; a Deployment's sets have its annotations.
@@ -102,7 +108,7 @@ def test_the_life_of_an_object(sample: dict[str, Any]) -> None:
         if resource.subresource("status") is not None:
             sent = copy_of(noted) | {"status": {**noted.get("status", {})}}
             told = await served.update(
-                ctx, Action("update", resource, namespace, name, "status"), sent
+                ApiRequest("update", resource, namespace, name, "status", user=ADMIN), sent
             )
             shown = orjson.loads(told.object)
             assert {k: v for k, v in shown.items() if k not in ("metadata", "status")} == {
@@ -114,17 +120,19 @@ def test_the_life_of_an_object(sample: dict[str, Any]) -> None:
         assert cells[shown_name] == name
 
         stream = served.watch(
-            ctx, Action("watch", resource, namespace), WatchOptions(fields=selector)
+            ApiRequest("watch", resource, namespace, user=ADMIN), WatchOptions(fields=selector)
         )
         [event] = await first_batch(stream)
         assert (event.type, orjson.loads(event.object)) == (EventType.ADDED, shown)
         await served.delete(
-            ctx, Action("delete", resource, namespace, name), DeleteOptions(grace_s=0)
+            ApiRequest("delete", resource, namespace, name, user=ADMIN), DeleteOptions(grace_s=0)
         )
         if resource.kind in (kinds.NAMESPACE, kinds.PERSISTENT_VOLUME_CLAIM):
             return  # they wait for a controller to finish their deletion
         try:
-            left = orjson.loads(await served.get(ctx, Action("get", resource, namespace, name)))
+            left = orjson.loads(
+                await served.get(ApiRequest("get", resource, namespace, name, user=ADMIN))
+            )
         except NotFoundError:
             return
         assert left["metadata"]["finalizers"], "only a finalizer keeps an object"

@@ -11,12 +11,12 @@ import yaml
 
 from support.apiserver import rest_world, widgets
 from support.apiserver.open_gate import OpenGate
-from support.apiserver.registry_world import World, in_world
+from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError
 from wherry.apiserver.audit.event import Record
 from wherry.apiserver.filters import Filters
-from wherry.apiserver.verbs import Action, Attributes, Context, User
+from wherry.apiserver.verbs import ApiRequest, Attributes, User
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -122,9 +122,10 @@ def test_a_refused_apply_names_a_hundred_conflicts_and_counts_the_rest() -> None
     async def apply(w: World, manager: str) -> None:
         data = {f"k{n}": manager for n in range(3000)}
         body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": data}
-        ctx = Context(User("admin", ("system:masters",)), field_manager=manager)
-        action = Action("patch", BUILT_IN[kinds.CONFIG_MAP], "default", "a")
-        await w.registry.patch(ctx, action, body, PatchType.APPLY)
+        request = ApiRequest(
+            "patch", BUILT_IN[kinds.CONFIG_MAP], "default", "a", user=ADMIN, field_manager=manager
+        )
+        await w.registry.patch(request, body, PatchType.APPLY)
 
     async def story(w: World) -> None:
         await apply(w, "one")
@@ -146,7 +147,7 @@ def test_leases_and_heartbeats_begin_before_a_crowd(urgent: Attributes) -> None:
     filters, begun = Filters(OpenGate()), list[Attributes]()
 
     async def enter(asked: Attributes) -> None:
-        await filters.enter(Record(asked), User("a", ()), ())
+        await filters.enter(Record(asked), User("a", ()), (), None)
         begun.append(asked)
 
     async def main() -> None:

@@ -10,7 +10,7 @@ from wherry.apiserver.admission.pod_security.levels import PREFIX, Policy, Stand
 from wherry.apiserver.admission.pod_security.plugin import PodSecurity
 from wherry.apiserver.bodies.patch import copy_json, merge_patch
 from wherry.apiserver.registry.config import RegistryConfig
-from wherry.apiserver.verbs import Action, Context
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 
 
@@ -97,18 +97,17 @@ def test_a_wrong_label_from_an_earlier_release_enforces_the_most():
 
 
 async def create(w, kind, obj):
-    ctx = Context(ADMIN)
-    await w.registry.create(ctx, Action("create", BUILT_IN[kind], "default"), copy_json(obj))
-    return ctx
+    request = ApiRequest("create", BUILT_IN[kind], "default", user=ADMIN)
+    await w.registry.create(request, copy_json(obj))
+    return request
 
 
 async def update(w, kind, name, patch, subresource=""):
-    ctx, namespace = Context(ADMIN), "default" if kind.namespaced else ""
+    namespace = "default" if kind.namespaced else ""
     obj = merge_patch(await w.get(kind, name, namespace), patch)
-    await w.registry.update(
-        ctx, Action("update", BUILT_IN[kind], namespace, name, subresource), obj
-    )
-    return ctx
+    request = ApiRequest("update", BUILT_IN[kind], namespace, name, subresource, ADMIN)
+    await w.registry.update(request, obj)
+    return request
 
 
 async def label(w, **modes):
@@ -129,9 +128,9 @@ def test_a_label_holds_from_the_next_request(seed):
         template = {"metadata": {"name": "t"}, "template": pod(hostPID=True)}
         assert (await create(w, kinds.POD_TEMPLATE, template)).warnings == [f"would violate {SAID}"]
         await label(w, enforce=None, audit="baseline")
-        ctx = await create(w, kinds.POD, pod(hostPID=True))
-        assert ctx.warnings == []
-        assert ctx.annotations[f"{PREFIX}audit-violations"] == f"would violate {SAID}"
+        request = await create(w, kinds.POD, pod(hostPID=True))
+        assert request.warnings == []
+        assert request.annotations[f"{PREFIX}audit-violations"] == f"would violate {SAID}"
 
     in_world(story, slow=True, seed=seed)
 

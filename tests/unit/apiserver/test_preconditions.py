@@ -13,7 +13,7 @@ from wherry.agent.status_writer import StatusWriter
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError, StatusError, is_of_another
 from wherry.api.kinds import Kind
-from wherry.apiserver.verbs import Action, Context, DeleteOptions
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -71,13 +71,13 @@ def test_what_replaces_another_incarnation(
         uid = now["metadata"]["uid"]
         if subresource == "scale":
             now = orjson.loads(
-                await w.registry.get(Context(ADMIN), Action("get", row, "default", "x", "scale"))
+                await w.registry.get(ApiRequest("get", row, "default", "x", "scale", user=ADMIN))
             )
         now["metadata"] |= {"uid": "other", "resourceVersion": "1"}
         for actual in (uid, ""):
             with pytest.raises(ConflictError) as refused:
                 await w.registry.update(
-                    Context(ADMIN), Action("update", row, "default", "x", subresource), now
+                    ApiRequest("update", row, "default", "x", subresource, user=ADMIN), now
                 )
             assert refused.value.message == told(message, kind, actual)
             assert (refused.value.name, refused.value.kind) == ("x", kind.plural)
@@ -118,11 +118,21 @@ def test_a_patch_changes_no_uid(
             own = {"apiVersion": kind.api_version, "kind": kind.kind}
             patch |= scale if subresource == "scale" else own
             patch["metadata"]["name"] = "x"
-        ctx = Context(ADMIN, field_manager="me", force=True)
         row = BUILT_IN[kind]
         with pytest.raises(error) as refused:
             await w.registry.patch(
-                ctx, Action("patch", row, "default", "x", subresource), patch, form
+                ApiRequest(
+                    "patch",
+                    row,
+                    "default",
+                    "x",
+                    subresource,
+                    user=ADMIN,
+                    field_manager="me",
+                    force=True,
+                ),
+                patch,
+                form,
             )
         assert refused.value.message == told(message, kind, uid)
         assert is_of_another(refused.value) is (error is InvalidError)
@@ -154,7 +164,7 @@ def test_a_delete_of_another_incarnation() -> None:
         row = BUILT_IN[kinds.CONFIG_MAP]
         with pytest.raises(ConflictError) as refused:
             await w.registry.delete(
-                Context(ADMIN), Action("delete", row, "default", "x"), DeleteOptions(uid="other")
+                ApiRequest("delete", row, "default", "x", user=ADMIN), DeleteOptions(uid="other")
             )
         assert refused.value.message == (
             'Operation cannot be fulfilled on ConfigMap "x": the UID in the precondition (other) '
@@ -170,7 +180,7 @@ def test_a_kind_that_needs_a_version_says_so_by_its_resource() -> None:
         del lease["metadata"]["resourceVersion"]
         with pytest.raises(InvalidError) as refused:
             await w.registry.update(
-                Context(ADMIN), Action("update", BUILT_IN[kinds.LEASE], "default", "x"), lease
+                ApiRequest("update", BUILT_IN[kinds.LEASE], "default", "x", user=ADMIN), lease
             )
         assert refused.value.message == (
             'leases.coordination.k8s.io "x" is invalid: metadata.resourceVersion: Invalid value: 0: '

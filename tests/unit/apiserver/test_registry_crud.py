@@ -19,7 +19,7 @@ from wherry.api.errors import (
     NotFoundError,
     StatusError,
 )
-from wherry.apiserver.verbs import Action, Context, DeleteOptions, ListOptions
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -266,21 +266,26 @@ def test_a_dry_run_decides_everything_and_stores_nothing() -> None:
     async def run(w: World) -> None:
         await w.create(kinds.CONFIG_MAP, "default", name="a", data={"k": "1"})
         before = w.store.state.revision
-        dry = Context(ADMIN, dry_run=True)
         new = {"metadata": {"name": "b"}}
-        written = await w.registry.create(dry, Action("create", CONFIG_MAP, "default"), new)
+        written = await w.registry.create(
+            ApiRequest("create", CONFIG_MAP, "default", user=ADMIN, dry_run=True), new
+        )
         assert written.created
         assert orjson.loads(written.object)["metadata"]["uid"]
         with pytest.raises(AlreadyExistsError):
             await w.registry.create(
-                dry, Action("create", CONFIG_MAP, "default"), {"metadata": {"name": "a"}}
+                ApiRequest("create", CONFIG_MAP, "default", user=ADMIN, dry_run=True),
+                {"metadata": {"name": "a"}},
             )
         patched = await w.registry.patch(
-            dry, Action("patch", CONFIG_MAP, "default", "a"), {"data": {"k": "2"}}, PatchType.MERGE
+            ApiRequest("patch", CONFIG_MAP, "default", "a", user=ADMIN, dry_run=True),
+            {"data": {"k": "2"}},
+            PatchType.MERGE,
         )
         assert orjson.loads(patched.object)["data"] == {"k": "2"}
         gone = await w.registry.delete(
-            dry, Action("delete", CONFIG_MAP, "default", "a"), DeleteOptions()
+            ApiRequest("delete", CONFIG_MAP, "default", "a", user=ADMIN, dry_run=True),
+            DeleteOptions(),
         )
         assert gone.deleted
         assert w.store.state.revision == before
@@ -293,7 +298,7 @@ def test_pages_are_all_of_one_revision() -> None:
         for index in range(10):
             await w.create(kinds.CONFIG_MAP, "default", name=f"c{index}")
         first = await w.registry.list(
-            Context(ADMIN), Action("list", CONFIG_MAP), ListOptions(limit=4)
+            ApiRequest("list", CONFIG_MAP, user=ADMIN), ListOptions(limit=4)
         )
         assert first.remaining == 6
         await w.create(kinds.CONFIG_MAP, "default", name="c45")
@@ -301,7 +306,7 @@ def test_pages_are_all_of_one_revision() -> None:
         seen, page = [*first.items], first
         while page.continue_token:
             options = ListOptions(limit=4, continue_token=page.continue_token)
-            page = await w.registry.list(Context(ADMIN), Action("list", CONFIG_MAP), options)
+            page = await w.registry.list(ApiRequest("list", CONFIG_MAP, user=ADMIN), options)
             assert page.revision == first.revision
             seen += page.items
         names = [orjson.loads(raw)["metadata"]["name"] for raw in seen]
@@ -309,7 +314,7 @@ def test_pages_are_all_of_one_revision() -> None:
         await asyncio.sleep(3 * w.registry.config.compact_s)
         options = ListOptions(limit=4, continue_token=first.continue_token)
         with pytest.raises(ExpiredError):
-            await w.registry.list(Context(ADMIN), Action("list", CONFIG_MAP), options)
+            await w.registry.list(ApiRequest("list", CONFIG_MAP, user=ADMIN), options)
 
     in_world(run)
 

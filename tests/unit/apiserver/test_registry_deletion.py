@@ -8,7 +8,7 @@ import pytest
 from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, ForbiddenError, InvalidError, NotFoundError
-from wherry.apiserver.verbs import Action, Context, DeleteOptions, ListOptions
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions
 from wherry.kinds.catalogue import BUILT_IN
 
 POD_SPEC = {"containers": [{"name": "c", "image": "nginx"}], "terminationGracePeriodSeconds": 20}
@@ -118,15 +118,14 @@ def test_two_kinds_keep_their_pods_unless_told_otherwise(
     kind: kinds.Kind, spec: dict[str, Any], warnings: int
 ) -> None:
     async def run(w: World) -> None:
-        action = Action("delete", BUILT_IN[kind], "default", "x")
         for propagation in ("Background", "Foreground", ""):
             await w.create(kind, "default", name="x", spec=spec)
-            ctx = Context(ADMIN)
-            gone = await w.registry.delete(ctx, action, DeleteOptions(propagation=propagation))
+            request = ApiRequest("delete", BUILT_IN[kind], "default", "x", user=ADMIN)
+            gone = await w.registry.delete(request, DeleteOptions(propagation=propagation))
             finalizers = orjson.loads(gone.object)["metadata"].get("finalizers", [])
             wanted = {"Foreground": "foregroundDeletion", "": "orphan"}.get(propagation)
             assert finalizers == ([wanted] if wanted else [])
-            assert len(ctx.warnings) == (0 if propagation else warnings)
+            assert len(request.warnings) == (0 if propagation else warnings)
             free = b'{"metadata":{"finalizers":null}}'
             if wanted:
                 await w.api.patch(kind, "x", free, "default")
@@ -182,8 +181,7 @@ def test_a_refusal_within_a_collection_is_the_answer() -> None:
         everything, stale = ListOptions(), DeleteOptions(uid="other")
         with pytest.raises(ConflictError, match="the UID in the precondition"):
             await w.registry.delete_collection(
-                Context(ADMIN),
-                Action("deletecollection", BUILT_IN[kinds.CONFIG_MAP], "default"),
+                ApiRequest("deletecollection", BUILT_IN[kinds.CONFIG_MAP], "default", user=ADMIN),
                 everything,
                 stale,
             )

@@ -8,7 +8,7 @@ import pytest
 from support.apiserver.registry_world import World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError
-from wherry.apiserver.verbs import Action, Context, User
+from wherry.apiserver.verbs import ApiRequest, User
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -27,8 +27,7 @@ async def pod(w: World, **container: Any) -> Object:
 
 async def patched(w: World, subresource: str, patch: Object) -> Object:
     done = await w.registry.patch(
-        Context(User("u")),
-        Action("patch", BUILT_IN[kinds.POD], "default", "p", subresource),
+        ApiRequest("patch", BUILT_IN[kinds.POD], "default", "p", subresource, user=User("u")),
         patch,
         PatchType.STRATEGIC,
     )

@@ -21,7 +21,7 @@ from wherry.api.errors import (
 )
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.verbs import Action, Context
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Compare, Op, Range, RangeResult, Store, TxnResult, WatchBatch
 from wherry.store.memory import MemoryStore
@@ -200,7 +200,7 @@ def test_a_get_is_of_now_whether_the_cache_has_seen_it_or_not() -> None:
         cache, key = w.registry.caches[resource], resource.key("default", "a")
 
         async def get() -> bytes:
-            return await w.registry.get(Context(ADMIN), Action("get", resource, "default", "a"))
+            return await w.registry.get(ApiRequest("get", resource, "default", "a", user=ADMIN))
 
         await w.create(kinds.CONFIG_MAP, "default", name="a")
         await asyncio.sleep(1)

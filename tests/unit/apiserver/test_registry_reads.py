@@ -14,13 +14,12 @@ from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, ExpiredError, NotFoundError, TimeoutStatusError
 from wherry.apiserver.registry.config import RegistryConfig
-from wherry.apiserver.verbs import Action, Context, ListOptions, Page, WatchOptions
+from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, WatchOptions
 from wherry.client.api import EventType, PatchType
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Put
 
 CONFIG_MAPS = BUILT_IN[kinds.CONFIG_MAP]
-CTX = Context(ADMIN)
 State = dict[str, str]
 NO_HISTORY = RegistryConfig(ring_events=0)
 """Every past state is then read from the store."""
@@ -28,7 +27,7 @@ NO_HISTORY = RegistryConfig(ring_events=0)
 
 async def page(w: World, **options: Any) -> Page:
     return await w.registry.list(
-        CTX, Action("list", CONFIG_MAPS, "default"), ListOptions(**options)
+        ApiRequest("list", CONFIG_MAPS, "default", user=ADMIN), ListOptions(**options)
     )
 
 
@@ -117,7 +116,7 @@ def test_a_list_and_its_watch_outlast_the_rewriting_of_a_third_of_a_large_kind()
         rest = await page(w, continue_token=first.continue_token)
         assert [*first.items, *rest.items] == list(whole.items)
         options = WatchOptions(revision=str(rest.revision))
-        events = w.registry.watch(CTX, Action("watch", CONFIG_MAPS, "default"), options)
+        events = w.registry.watch(ApiRequest("watch", CONFIG_MAPS, "default", user=ADMIN), options)
         assert list(state([e.object async for e in _until(w, events, now)])) == names[::3]
 
     in_world(run, config=RegistryConfig(ring_bytes=20_000))
@@ -150,7 +149,7 @@ def test_a_watch_is_the_list_at_every_revision(
         begin = await page(w, labels=labels)
         shown = state(begin.items)
         options = WatchOptions(revision=str(begin.revision), labels=labels)
-        events = w.registry.watch(CTX, Action("watch", CONFIG_MAPS, "default"), options)
+        events = w.registry.watch(ApiRequest("watch", CONFIG_MAPS, "default", user=ADMIN), options)
         for number, name in after:
             await write(w, number, name)
         last = (await page(w)).revision
@@ -246,7 +245,8 @@ def test_what_a_watch_begins_with(options: dict[str, Any], kinds_of_events: list
             await w.create(kinds.CONFIG_MAP, "default", name=name)
         await page(w)
         events = w.registry.watch(
-            CTX, Action("watch", CONFIG_MAPS, "default"), WatchOptions(timeout_s=1.0, **options)
+            ApiRequest("watch", CONFIG_MAPS, "default", user=ADMIN),
+            WatchOptions(timeout_s=1.0, **options),
         )
         found = [event async for batch in events for event in batch]
         wanted = [str(e.type) for e in found]
@@ -268,13 +268,17 @@ def test_a_get_is_not_older_than_it_was_asked_to_be(revision: str) -> None:
         made = await w.create(kinds.CONFIG_MAP, "default", name="a")
         wanted = made["metadata"]["resourceVersion"] if revision == "now" else revision
         if revision == "now":  # what the cache has not heard of yet is waited for
-            raw = await w.registry.get(CTX, Action("get", CONFIG_MAPS, "default", "a"), wanted)
+            raw = await w.registry.get(
+                ApiRequest("get", CONFIG_MAPS, "default", "a", user=ADMIN), wanted
+            )
         else:
             await page(w)
-            raw = await w.registry.get(CTX, Action("get", CONFIG_MAPS, "default", "a"), wanted)
+            raw = await w.registry.get(
+                ApiRequest("get", CONFIG_MAPS, "default", "a", user=ADMIN), wanted
+            )
         assert orjson.loads(raw) == made
         with pytest.raises(NotFoundError, match='configmaps "b" not found'):
-            await w.registry.get(CTX, Action("get", CONFIG_MAPS, "default", "b"), wanted)
+            await w.registry.get(ApiRequest("get", CONFIG_MAPS, "default", "b", user=ADMIN), wanted)
 
     in_world(run)
 
@@ -287,11 +291,11 @@ def test_a_cached_get_asks_no_store() -> None:
         await page(w)
         await w.api.delete(kinds.CONFIG_MAP, "a", "default")
         old = orjson.loads(
-            await w.registry.get(CTX, Action("get", CONFIG_MAPS, "default", "a"), "0")
+            await w.registry.get(ApiRequest("get", CONFIG_MAPS, "default", "a", user=ADMIN), "0")
         )
         assert old["metadata"]["name"] == "a"
         with pytest.raises(NotFoundError):
-            await w.registry.get(CTX, Action("get", CONFIG_MAPS, "default", "a"))
+            await w.registry.get(ApiRequest("get", CONFIG_MAPS, "default", "a", user=ADMIN))
 
     in_world(run)
 
@@ -301,7 +305,9 @@ def test_a_get_from_the_future_or_from_nowhere() -> None:
         await w.create(kinds.CONFIG_MAP, "default", name="a")
         now = (await page(w)).revision
         with pytest.raises(TimeoutStatusError) as late:
-            await w.registry.get(CTX, Action("get", CONFIG_MAPS, "default", "a"), str(FUTURE))
+            await w.registry.get(
+                ApiRequest("get", CONFIG_MAPS, "default", "a", user=ADMIN), str(FUTURE)
+            )
         assert late.value.to_status() == {
             "kind": "Status",
             "apiVersion": "v1",
@@ -321,7 +327,7 @@ def test_a_get_from_the_future_or_from_nowhere() -> None:
             "code": 504,
         }
         with pytest.raises(BadRequestError) as refused:
-            await w.registry.get(CTX, Action("get", CONFIG_MAPS, "default", "a"), "x")
+            await w.registry.get(ApiRequest("get", CONFIG_MAPS, "default", "a", user=ADMIN), "x")
         assert refused.value.message == (
             'resourceVersion: Invalid value: "x": strconv.ParseUint: parsing "x": invalid syntax'
         )
@@ -339,7 +345,7 @@ def test_a_watch_from_the_future_waits_for_it() -> None:
 
         async def listen() -> None:
             async for batch in w.registry.watch(
-                CTX, Action("watch", CONFIG_MAPS, "default"), options
+                ApiRequest("watch", CONFIG_MAPS, "default", user=ADMIN), options
             ):
                 told.extend(orjson.loads(event.object)["metadata"]["name"] for event in batch)
 
@@ -358,7 +364,7 @@ def test_a_watch_from_the_far_future_ends_with_its_time(bookmarks: bool) -> None
     async def run(w: World) -> None:
         options = WatchOptions(revision=str(FUTURE), timeout_s=30.0, bookmarks=bookmarks)
         began = w.clock.monotonic()
-        events = w.registry.watch(CTX, Action("watch", CONFIG_MAPS, "default"), options)
+        events = w.registry.watch(ApiRequest("watch", CONFIG_MAPS, "default", user=ADMIN), options)
         assert [batch async for batch in events] == []
         assert w.clock.monotonic() - began == pytest.approx(30)
 
@@ -369,7 +375,9 @@ def test_the_state_at_a_future_revision_cannot_be_told() -> None:
     async def run(w: World) -> None:
         options = WatchOptions(revision=str(FUTURE), send_initial_events=True, bookmarks=True)
         with pytest.raises(TimeoutStatusError, match="Too large resource version"):
-            async for _ in w.registry.watch(CTX, Action("watch", CONFIG_MAPS, "default"), options):
+            async for _ in w.registry.watch(
+                ApiRequest("watch", CONFIG_MAPS, "default", user=ADMIN), options
+            ):
                 pass
 
     in_world(run)

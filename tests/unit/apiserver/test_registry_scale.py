@@ -4,13 +4,13 @@ from typing import Any
 
 from wherry.api import kinds
 from wherry.apiserver.registry.subresources.scale import scaled
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 
 
 def test_scaling_shares_no_metadata_with_what_was() -> None:
     """An update carries metadata over in place: a shared one made it forget all managers."""
-    target = Action("update", BUILT_IN[kinds.DEPLOYMENT], "default", "web")
+    target = ApiRequest("update", BUILT_IN[kinds.DEPLOYMENT], "default", "web")
     managers = [{"manager": "kubectl"}]
     old: dict[str, Any] = {
         "metadata": {"name": "web", "resourceVersion": "1", "managedFields": managers},

@@ -12,7 +12,7 @@ from support.objects.strategy_cases import created, refused, said
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, InvalidError
 from wherry.apiserver.registry.versions import Versions
-from wherry.apiserver.verbs import Action, Context, Verbs
+from wherry.apiserver.verbs import ApiRequest, Verbs
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.event import validate_new, validate_step
@@ -144,28 +144,28 @@ class Interfered:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._verbs, name)
 
-    async def get(self, ctx: Context, action: Action, revision: str = "") -> bytes:
-        raw = await self._verbs.get(ctx, action, revision)
+    async def get(self, request: ApiRequest, revision: str = "") -> bytes:
+        raw = await self._verbs.get(request, revision)
         self.reads += 1
         if self._reason and self.reads == 1:
             patch = {"reason": self._reason}
             await self._verbs.patch(
-                ctx, replace(action, verb="patch", resource=CORE), patch, PatchType.MERGE
+                replace(request, verb="patch", resource=CORE), patch, PatchType.MERGE
             )
         return raw
 
 
 def test_what_was_written_in_between_is_not_written_back() -> None:
     async def run(w: World) -> None:
-        between, ctx = Interfered(w, "Other"), Context(ADMIN)
+        between = Interfered(w, "Other")
         await between.create(
-            ctx, Action("create", CORE, "default"), FORM | {"metadata": {"name": "e"}}
+            ApiRequest("create", CORE, "default", user=ADMIN), FORM | {"metadata": {"name": "e"}}
         )
         verbs = Versions(cast("Verbs", between), clock=w.clock)
         with pytest.raises(
             InvalidError, match=re.escape(f'reason: Invalid value: "Bound": {IMMUTABLE}')
         ):
-            await verbs.update(ctx, Action("update", NEW, "default", "e"), shown())
+            await verbs.update(ApiRequest("update", NEW, "default", "e", user=ADMIN), shown())
         assert between.reads == 2
         assert (await w.get(kinds.EVENT, "e", "default"))["reason"] == "Other"
 
@@ -174,15 +174,15 @@ def test_what_was_written_in_between_is_not_written_back() -> None:
 
 def test_who_states_a_version_is_told_at_once_that_it_has_passed() -> None:
     async def run(w: World) -> None:
-        undisturbed, ctx = Interfered(w), Context(ADMIN)
+        undisturbed = Interfered(w)
         await undisturbed.create(
-            ctx, Action("create", CORE, "default"), FORM | {"metadata": {"name": "e"}}
+            ApiRequest("create", CORE, "default", user=ADMIN), FORM | {"metadata": {"name": "e"}}
         )
         stale = shown()
         stale["metadata"]["resourceVersion"] = "1"
         with pytest.raises(ConflictError):
             await Versions(cast("Verbs", undisturbed), clock=w.clock).update(
-                ctx, Action("update", NEW, "default", "e"), stale
+                ApiRequest("update", NEW, "default", "e", user=ADMIN), stale
             )
         assert undisturbed.reads == 1
 
@@ -191,11 +191,10 @@ def test_who_states_a_version_is_told_at_once_that_it_has_passed() -> None:
 
 def test_each_version_asks_for_its_own() -> None:
     async def run(w: World) -> None:
-        verbs, ctx = Versions(w.registry, clock=w.clock), Context(ADMIN)
+        verbs = Versions(w.registry, clock=w.clock)
         with pytest.raises(InvalidError) as error:
             await verbs.create(
-                ctx,
-                Action("create", NEW, "default"),
+                ApiRequest("create", NEW, "default", user=ADMIN),
                 shown("Bad", eventTime=None, deprecatedCount=3),
             )
         text = str(error.value)
@@ -204,32 +203,39 @@ def test_each_version_asks_for_its_own() -> None:
             'eventTime: Required value, count: Invalid value: "": needs to be unset]'
         )
         old = {"metadata": {"name": "Old_1"}, "count": 3, "reason": "R", "type": "Odd"}
-        await verbs.create(ctx, Action("create", CORE, "default"), old)
+        await verbs.create(ApiRequest("create", CORE, "default", user=ADMIN), old)
 
-        await verbs.create(ctx, Action("create", NEW, "default"), shown())
+        await verbs.create(ApiRequest("create", NEW, "default", user=ADMIN), shown())
         series = {"count": 2, "lastObservedTime": LATER}
         written = await verbs.patch(
-            ctx, Action("patch", NEW, "default", "e"), {"series": series}, PatchType.STRATEGIC
+            ApiRequest("patch", NEW, "default", "e", user=ADMIN),
+            {"series": series},
+            PatchType.STRATEGIC,
         )
         assert orjson.loads(written.object)["series"] == series
         with pytest.raises(
             InvalidError, match=re.escape(f'reason: Invalid value: "x": {IMMUTABLE}')
         ):
             await verbs.patch(
-                ctx, Action("patch", NEW, "default", "e"), {"reason": "x"}, PatchType.MERGE
+                ApiRequest("patch", NEW, "default", "e", user=ADMIN),
+                {"reason": "x"},
+                PatchType.MERGE,
             )
         await verbs.patch(
-            ctx, Action("patch", CORE, "default", "e"), {"reason": "x"}, PatchType.MERGE
+            ApiRequest("patch", CORE, "default", "e", user=ADMIN), {"reason": "x"}, PatchType.MERGE
         )
 
         more = shown(reason="x", series={**series, "count": 3})
-        written = await verbs.update(ctx, Action("update", NEW, "default", "e"), more)
+        written = await verbs.update(ApiRequest("update", NEW, "default", "e", user=ADMIN), more)
         assert orjson.loads(written.object)["series"]["count"] == 3
         with pytest.raises(InvalidError, match="eventTime: Required value"):
             await verbs.update(
-                ctx, Action("update", NEW, "default", "new"), shown("new", eventTime=None)
+                ApiRequest("update", NEW, "default", "new", user=ADMIN),
+                shown("new", eventTime=None),
             )
-        made = await verbs.update(ctx, Action("update", NEW, "default", "new"), shown("new"))
+        made = await verbs.update(
+            ApiRequest("update", NEW, "default", "new", user=ADMIN), shown("new")
+        )
         assert made.created
 
     in_world(run)

@@ -7,7 +7,7 @@ import pytest
 
 from support.apiserver.registry_world import ADMIN, World, in_world
 from support.objects.strategy_cases import kind_of
-from wherry.apiserver.verbs import Action, Context
+from wherry.apiserver.verbs import ApiRequest
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -73,10 +73,10 @@ def row(address: str) -> Any:
 )  # fmt: skip
 def test_warnings(address: str, meta: Object, spec: Object, expected: list[str]) -> None:
     async def run(w: World) -> None:
-        ctx = Context(ADMIN)
+        request = ApiRequest("create", row(address), "default", user=ADMIN)
         body = orjson.loads(orjson.dumps({"metadata": meta, "spec": spec}))
-        await w.registry.create(ctx, Action("create", row(address), "default"), body)
-        assert ctx.warnings == expected
+        await w.registry.create(request, body)
+        assert request.warnings == expected
 
     in_world(run)
 
@@ -84,12 +84,10 @@ def test_warnings(address: str, meta: Object, spec: Object, expected: list[str])
 def test_who_changes_an_object_is_not_told_its_name() -> None:
     async def run(w: World) -> None:
         body = orjson.loads(orjson.dumps({"metadata": {"name": "a.b"}, "spec": OWNED}))
-        await w.registry.create(Context(ADMIN), Action("create", row(D), "default"), body)
-        ctx = Context(ADMIN)
+        await w.registry.create(ApiRequest("create", row(D), "default", user=ADMIN), body)
+        request = ApiRequest("patch", row(D), "default", "a.b", user=ADMIN)
         patch = {"spec": {"replicas": 3}}
-        await w.registry.patch(
-            ctx, Action("patch", row(D), "default", "a.b"), patch, PatchType.MERGE
-        )
-        assert ctx.warnings == []
+        await w.registry.patch(request, patch, PatchType.MERGE)
+        assert request.warnings == []
 
     in_world(run)

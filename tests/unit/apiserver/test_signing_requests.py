@@ -20,7 +20,7 @@ from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, InvalidError
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
-from wherry.apiserver.verbs import Action, Context, User
+from wherry.apiserver.verbs import ApiRequest, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pem import certificates_fault
 from wherry.pki.certificates import create_ca, create_key, issue
@@ -45,7 +45,7 @@ def asked(name: str = "x", **spec: Any) -> dict[str, Any]:
 
 
 async def create(w: World, body: dict[str, Any], user: User = JOINING) -> dict[str, Any]:
-    written = await w.registry.create(Context(user), Action("create", BUILT_IN[CSR]), body)
+    written = await w.registry.create(ApiRequest("create", BUILT_IN[CSR], user=user), body)
     found: dict[str, Any] = orjson.loads(written.object)
     return found
 

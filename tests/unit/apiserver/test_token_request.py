@@ -12,7 +12,7 @@ from wherry.api.errors import StatusError, UnauthorizedError
 from wherry.apiserver.access.authentication.authenticator import Authenticator, read_token_file
 from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER, EXTENDED_S, TokenConfig
 from wherry.apiserver.registry.config import RegistryConfig
-from wherry.apiserver.verbs import Action, Context, User
+from wherry.apiserver.verbs import ApiRequest, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.pki.certificates import create_signing_key
 
@@ -27,7 +27,7 @@ INVALID = 'TokenRequest.authentication.k8s.io "{}" is invalid: {}: Invalid value
 async def ask(w: World, body: Object, user: User = BOB, name: str = "robot") -> Object:
     row = BUILT_IN[kinds.SERVICE_ACCOUNT]
     done = await w.registry.create(
-        Context(user), Action("create", row, "default", name, "token"), body
+        ApiRequest("create", row, "default", name, "token", user=user), body
     )
     answer: Object = orjson.loads(done.object)
     return answer

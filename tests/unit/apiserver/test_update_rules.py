@@ -9,7 +9,7 @@ from support.apiserver.registry_world import ADMIN, World, in_world
 from support.objects.every_kind import identify, row_of, samples
 from wherry.api.errors import InvalidError, NotFoundError
 from wherry.apiserver.registry.versions import Versions
-from wherry.apiserver.verbs import Action, Context, Written
+from wherry.apiserver.verbs import ApiRequest, Written
 from wherry.client.api import PatchType
 
 Object = dict[str, Any]
@@ -66,7 +66,7 @@ async def put(w: World, sample: Object) -> Written:
     namespace = "default" if row.kind.namespaced else ""
     body = orjson.loads(orjson.dumps(sample))
     return await Versions(w.registry, clock=w.clock).update(
-        Context(ADMIN), Action("update", row, namespace, name), body
+        ApiRequest("update", row, namespace, name, user=ADMIN), body
     )
 
 
@@ -75,7 +75,7 @@ async def create(w: World, sample: Object) -> Object:
     namespace = "default" if row.kind.namespaced else ""
     body = orjson.loads(orjson.dumps(sample))
     made = await Versions(w.registry, clock=w.clock).create(
-        Context(ADMIN), Action("create", row, namespace), body
+        ApiRequest("create", row, namespace, user=ADMIN), body
     )
     found: Object = orjson.loads(made.object)
     return found
@@ -131,7 +131,7 @@ def test_what_a_status_update_changes_besides(sample: Object) -> None:
         verbs = Versions(w.registry, clock=w.clock)
         patch = {"metadata": wanted, "spec": {}}
         done = await verbs.patch(
-            Context(ADMIN), Action("patch", row, namespace, name, "status"), patch, PatchType.MERGE
+            ApiRequest("patch", row, namespace, name, "status", user=ADMIN), patch, PatchType.MERGE
         )
         found = orjson.loads(done.object)
         changed = {field for field in ALL if found["metadata"].get(field) == wanted[field]}

@@ -11,7 +11,7 @@ from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ConflictError, MethodNotAllowedError
 from wherry.apiserver.registry.versions import Versions
-from wherry.apiserver.verbs import Action, Context, DeleteOptions, ListOptions
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions
 from wherry.client.api import PatchType
 from wherry.kinds import autoscaling_v1 as autoscaling
 from wherry.kinds import component_status as components
@@ -155,64 +155,89 @@ def test_field_selectors_of_events(asked: str, stored: str) -> None:
 
 def test_both_versions_change_the_same_object() -> None:
     async def run(w: World) -> None:
-        verbs, ctx = Versions(w.registry, clock=w.clock), Context(ADMIN)
+        verbs = Versions(w.registry, clock=w.clock)
         spec = {"scaleTargetRef": TARGET, "maxReplicas": 4, "targetCPUUtilizationPercentage": 70}
         made = {"metadata": {"name": "web"}, "spec": spec}
-        await verbs.create(ctx, Action("create", V1, "default"), made)
-        stored = orjson.loads(await verbs.get(ctx, Action("get", V2, "default", "web")))
+        await verbs.create(ApiRequest("create", V1, "default", user=ADMIN), made)
+        stored = orjson.loads(await verbs.get(ApiRequest("get", V2, "default", "web", user=ADMIN)))
         assert stored["spec"]["metrics"] == [utilization("cpu", 70)]
 
         patch = {"spec": {"targetCPUUtilizationPercentage": 40}}
-        await verbs.patch(ctx, Action("patch", V1, "default", "web"), patch, PatchType.MERGE)
+        await verbs.patch(
+            ApiRequest("patch", V1, "default", "web", user=ADMIN), patch, PatchType.MERGE
+        )
         metrics = [
-            *orjson.loads(await verbs.get(ctx, Action("get", V2, "default", "web")))["spec"][
-                "metrics"
-            ]
+            *orjson.loads(await verbs.get(ApiRequest("get", V2, "default", "web", user=ADMIN)))[
+                "spec"
+            ]["metrics"]
         ]
         assert metrics == [utilization("cpu", 40)]
 
         more = {"spec": {"metrics": [*metrics, utilization("memory", 50)]}}
-        await verbs.patch(ctx, Action("patch", V2, "default", "web"), more, PatchType.MERGE)
-        old = orjson.loads(await verbs.get(ctx, Action("get", V1, "default", "web")))
+        await verbs.patch(
+            ApiRequest("patch", V2, "default", "web", user=ADMIN), more, PatchType.MERGE
+        )
+        old = orjson.loads(await verbs.get(ApiRequest("get", V1, "default", "web", user=ADMIN)))
         assert old["spec"]["targetCPUUtilizationPercentage"] == 40
         await verbs.update(
-            ctx,
-            Action("update", V1, "default", "web"),
+            ApiRequest("update", V1, "default", "web", user=ADMIN),
             old | {"spec": old["spec"] | {"maxReplicas": 9}},
         )
-        kept = orjson.loads(await verbs.get(ctx, Action("get", V2, "default", "web")))["spec"]
+        kept = orjson.loads(await verbs.get(ApiRequest("get", V2, "default", "web", user=ADMIN)))[
+            "spec"
+        ]
         assert (kept["maxReplicas"], len(kept["metrics"])) == (9, 2)
         with pytest.raises(ConflictError):
-            await verbs.update(ctx, Action("update", V1, "default", "web"), old)
+            await verbs.update(ApiRequest("update", V1, "default", "web", user=ADMIN), old)
         stale = {"metadata": {"resourceVersion": "1"}}
         with pytest.raises(ConflictError):
-            await verbs.patch(ctx, Action("patch", V1, "default", "web"), stale, PatchType.MERGE)
+            await verbs.patch(
+                ApiRequest("patch", V1, "default", "web", user=ADMIN), stale, PatchType.MERGE
+            )
 
-        applying = Context(ADMIN, field_manager="me", applies=True, force=True)
         config = {"apiVersion": "autoscaling/v1", "kind": "HorizontalPodAutoscaler"} | made
-        await verbs.patch(applying, Action("patch", V1, "default", "web"), config, PatchType.APPLY)
-        shown = orjson.loads(await verbs.get(ctx, Action("get", V1, "default", "web")))
+        await verbs.patch(
+            ApiRequest(
+                "patch",
+                V1,
+                "default",
+                "web",
+                user=ADMIN,
+                field_manager="me",
+                applies=True,
+                force=True,
+            ),
+            config,
+            PatchType.APPLY,
+        )
+        shown = orjson.loads(await verbs.get(ApiRequest("get", V1, "default", "web", user=ADMIN)))
         assert shown["spec"]["targetCPUUtilizationPercentage"] == 70
 
         gone = await verbs.delete_collection(
-            ctx, Action("deletecollection", V1, "default"), ListOptions(), DeleteOptions()
+            ApiRequest("deletecollection", V1, "default", user=ADMIN),
+            ListOptions(),
+            DeleteOptions(),
         )
         assert [orjson.loads(raw)["apiVersion"] for raw in gone.items] == ["autoscaling/v1"]
-        assert (await verbs.list(ctx, Action("list", V2, "default"), ListOptions())).items == []
+        assert (
+            await verbs.list(ApiRequest("list", V2, "default", user=ADMIN), ListOptions())
+        ).items == []
 
     in_world(run)
 
 
 def test_a_binding_without_its_pod_s_path() -> None:
     async def run(w: World) -> None:
-        verbs, ctx = Versions(w.registry, clock=w.clock), Context(ADMIN)
+        verbs = Versions(w.registry, clock=w.clock)
         container = {"name": "c", "image": "i"}
         await w.create(kinds.POD, "default", name="p", spec={"containers": [container]})
         binding = {"metadata": {"name": "p"}, "target": {"kind": "Node", "name": "n1"}}
-        await verbs.create(ctx, Action("create", BUILT_IN[kinds.BINDING], "default"), binding)
+        await verbs.create(
+            ApiRequest("create", BUILT_IN[kinds.BINDING], "default", user=ADMIN), binding
+        )
         assert (await w.get(kinds.POD, "p", "default"))["spec"]["nodeName"] == "n1"
         with pytest.raises(MethodNotAllowedError):
-            await verbs.get(ctx, Action("get", BUILT_IN[kinds.BINDING], "default", "p"))
+            await verbs.get(ApiRequest("get", BUILT_IN[kinds.BINDING], "default", "p", user=ADMIN))
 
     in_world(run)
 

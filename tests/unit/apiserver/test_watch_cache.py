@@ -16,7 +16,7 @@ from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.cache.selection import Selection
 from wherry.apiserver.cache.storage import encode, with_revision
 from wherry.apiserver.registry.config import RegistryConfig
-from wherry.apiserver.verbs import Action, Context, ListOptions, WatchOptions
+from wherry.apiserver.verbs import ApiRequest, ListOptions, WatchOptions
 from wherry.client.api import EventType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -37,7 +37,7 @@ class Client:
     async def run(self, w: World, options: WatchOptions, resource: object = CONFIG_MAP) -> None:
         try:
             batches = w.registry.watch(
-                Context(ADMIN), Action("watch", resource, self.selection[0]), options
+                ApiRequest("watch", resource, self.selection[0], user=ADMIN), options
             )  # type: ignore[arg-type]
             async for batch in batches:
                 self.take(batch)
@@ -67,7 +67,7 @@ async def listed(w: World, labels: str, fields: str, revision: int) -> dict[str,
     options = ListOptions(
         labels=labels, fields=fields, revision=str(revision), revision_match="Exact"
     )
-    page = await w.registry.list(Context(ADMIN), Action("list", CONFIG_MAP), options)
+    page = await w.registry.list(ApiRequest("list", CONFIG_MAP, user=ADMIN), options)
     return {orjson.loads(raw)["metadata"]["name"]: raw for raw in page.items}
 
 

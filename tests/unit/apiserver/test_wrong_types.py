@@ -14,7 +14,7 @@ from wherry.api import kinds
 from wherry.api.errors import BadRequestError, NotFoundError
 from wherry.api.kinds import Kind
 from wherry.apiserver.registry.versions import Versions
-from wherry.apiserver.verbs import Action, Context
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 
 WEB = {
@@ -55,8 +55,7 @@ def test_a_put_is_refused_whether_its_object_is_there_or_not(
         for body in bodies:
             with pytest.raises(BadRequestError):
                 await w.registry.update(
-                    Context(ADMIN),
-                    Action("update", BUILT_IN[kind], "default", name, subresource),
+                    ApiRequest("update", BUILT_IN[kind], "default", name, subresource, user=ADMIN),
                     body,
                 )
 
@@ -69,8 +68,14 @@ def test_a_good_put_of_what_is_missing_is_still_not_found() -> None:
             body = {"spec": {"replicas": 1}} if subresource == "scale" else WEB
             with pytest.raises(NotFoundError):
                 await w.registry.update(
-                    Context(ADMIN),
-                    Action("update", BUILT_IN[kinds.DEPLOYMENT], "default", "missing", subresource),
+                    ApiRequest(
+                        "update",
+                        BUILT_IN[kinds.DEPLOYMENT],
+                        "default",
+                        "missing",
+                        subresource,
+                        user=ADMIN,
+                    ),
                     body,
                 )
 
@@ -83,7 +88,7 @@ def test_a_binding_is_refused(body: dict[str, Any]) -> None:
         row = next(row for row in SERVED if row.kind == kinds.BINDING)
         with pytest.raises(BadRequestError):
             await Versions(w.registry, clock=w.clock).create(
-                Context(ADMIN), Action("create", row, "default"), body
+                ApiRequest("create", row, "default", user=ADMIN), body
             )
 
     in_world(run)

@@ -10,7 +10,7 @@ from support.apiserver.registry_world import ADMIN, World, in_world
 from wherry.api import kinds
 from wherry.api.errors import ForbiddenError, StatusError
 from wherry.api.kinds import Kind
-from wherry.apiserver.verbs import Action, Context
+from wherry.apiserver.verbs import ApiRequest
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -21,20 +21,25 @@ async def apply(
     w: World, kind: Kind, config: Object, manager: str = "me", **context: Any
 ) -> Object:
     """Apply in the namespace `default` and return the object, `created` in its annotations' stead."""
-    ctx = Context(ADMIN, field_manager=manager, **context)
     config = {"apiVersion": kind.api_version, "kind": kind.kind, **config}
     name = config["metadata"]["name"]
     written = await w.registry.patch(
-        ctx, Action("patch", BUILT_IN[kind], "default", name), config, PatchType.APPLY
+        ApiRequest(
+            "patch", BUILT_IN[kind], "default", name, user=ADMIN, field_manager=manager, **context
+        ),
+        config,
+        PatchType.APPLY,
     )
     found: Object = orjson.loads(written.object)
     return found
 
 
 async def replace(w: World, kind: Kind, obj: Object, manager: str) -> Object:
-    ctx = Context(ADMIN, field_manager=manager)
     name = obj["metadata"]["name"]
-    written = await w.registry.update(ctx, Action("update", BUILT_IN[kind], "default", name), obj)
+    written = await w.registry.update(
+        ApiRequest("update", BUILT_IN[kind], "default", name, user=ADMIN, field_manager=manager),
+        obj,
+    )
     found: Object = orjson.loads(written.object)
     return found
 
@@ -135,13 +140,13 @@ def test_a_status_in_a_configuration_is_nobodys() -> None:
 
 def test_what_admission_adds_is_nobodys() -> None:
     async def run(w: World) -> None:
-        ctx = Context(ADMIN, field_manager="me")
         body: Object = {
             "metadata": {"generateName": "p-"},
             "spec": {"containers": [{"name": "c", "image": "i"}]},
         }
         written = await w.registry.create(
-            ctx, Action("create", BUILT_IN[kinds.POD], "default"), body
+            ApiRequest("create", BUILT_IN[kinds.POD], "default", user=ADMIN, field_manager="me"),
+            body,
         )
         (entry,) = orjson.loads(written.object)["metadata"]["managedFields"]
         fields = entry["fieldsV1"]
@@ -180,11 +185,17 @@ def test_configurations_whose_parts_are_no_objects_are_refused(part: str, value:
         for subresource, kind in (("", kinds.DEPLOYMENT.kind), ("scale", "Scale")):
             version = "autoscaling/v1" if subresource else "apps/v1"
             config = {"apiVersion": version, "kind": kind, part: value}
-            ctx = Context(ADMIN, field_manager="me")
             with pytest.raises(StatusError):
                 await w.registry.patch(
-                    ctx,
-                    Action("patch", BUILT_IN[kinds.DEPLOYMENT], "default", "d", subresource),
+                    ApiRequest(
+                        "patch",
+                        BUILT_IN[kinds.DEPLOYMENT],
+                        "default",
+                        "d",
+                        subresource,
+                        user=ADMIN,
+                        field_manager="me",
+                    ),
                     config,
                     PatchType.APPLY,
                 )
@@ -215,10 +226,12 @@ def test_what_is_no_configuration_of_the_kind(config: Any, code: int, why: str) 
         config = {"apiVersion": "v1", "kind": "ConfigMap", **config}
 
     async def run(w: World) -> None:
-        ctx, row = Context(ADMIN, field_manager="me"), BUILT_IN[kinds.CONFIG_MAP]
+        row = BUILT_IN[kinds.CONFIG_MAP]
         with pytest.raises(StatusError) as caught:
             await w.registry.patch(
-                ctx, Action("patch", row, "default", "c"), config, PatchType.APPLY
+                ApiRequest("patch", row, "default", "c", user=ADMIN, field_manager="me"),
+                config,
+                PatchType.APPLY,
             )
         assert (caught.value.code, str(caught.value)) == (code, why)
 

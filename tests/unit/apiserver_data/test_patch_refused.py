@@ -9,7 +9,7 @@ from wherry.api import kinds
 from wherry.api.errors import BadRequestError, StatusError
 from wherry.apiserver.bodies.decode import decode_object
 from wherry.apiserver.registry.request import apply_patch
-from wherry.apiserver.verbs import Action, Context
+from wherry.apiserver.verbs import ApiRequest
 from wherry.client.api import PatchType
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.schema import normalize
@@ -21,10 +21,21 @@ TWICE = 'duplicate field "data.a"'
 async def refused(
     w: World, patch: Any, patch_type: PatchType, found: list[str], validation: str
 ) -> StatusError | None:
-    ctx = Context(ADMIN, field_validation=validation, warnings=found)
     row = BUILT_IN[kinds.CONFIG_MAP]
     try:
-        await w.registry.patch(ctx, Action("patch", row, "default", "c"), patch, patch_type)
+        await w.registry.patch(
+            ApiRequest(
+                "patch",
+                row,
+                "default",
+                "c",
+                user=ADMIN,
+                field_validation=validation,
+                warnings=found,
+            ),
+            patch,
+            patch_type,
+        )
     except StatusError as error:
         return error
     return None
@@ -112,10 +123,10 @@ def test_all_repeated_keys_of_a_yaml_body_are_one_error() -> None:
 def test_null_patches_nothing(form: PatchType) -> None:
     """Go reads it as a list without an operation, and as an object without a field."""
     old = {"data": {"a": "b"}}
-    assert apply_patch(Action("patch", BUILT_IN[kinds.CONFIG_MAP]), old, None, form) == old
+    assert apply_patch(ApiRequest("patch", BUILT_IN[kinds.CONFIG_MAP]), old, None, form) == old
 
 
 def test_null_is_no_merge_patch() -> None:
     with pytest.raises(BadRequestError) as caught:
-        apply_patch(Action("patch", BUILT_IN[kinds.CONFIG_MAP]), {}, None, PatchType.MERGE)
+        apply_patch(ApiRequest("patch", BUILT_IN[kinds.CONFIG_MAP]), {}, None, PatchType.MERGE)
     assert caught.value.message == "Invalid JSON Patch"

@@ -42,7 +42,7 @@ def test_create_update_and_their_codes() -> None:
         reply = answer(await world.ask("POST", url + "?dryRun=All", {"metadata": {"name": "n"}}))
         assert reply.status == 201
         assert ("Warning", r'299 - "unknown field \"spec.x\""') in reply.headers
-        ctx = world.verbs.contexts[-1]
+        ctx = world.verbs.requests[-1]
         assert (ctx.dry_run, ctx.user.name) == (True, "bob")
         assert orjson.loads(bytes(reply.body))["kind"] == "ConfigMap"
         again = answer(await world.ask("POST", url, {"metadata": {"name": "n"}}))
@@ -97,7 +97,7 @@ def test_delete_collection() -> None:
         assert listed["kind"] == "ConfigMapList"
         call = next(c for c in world.verbs.calls if c[0] == "delete_collection")
         assert call[2].labels == "a=b"
-        assert world.verbs.contexts[0].dry_run
+        assert world.verbs.requests[0].dry_run
 
     in_world(story)
 

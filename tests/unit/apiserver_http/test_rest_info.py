@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from support.apiserver.documents import CATALOGUE
 from support.apiserver.rest_world import World, answer, content, in_world
-from wherry.apiserver.rest.info import action_of, parse, request_info, split
+from wherry.apiserver.rest.info import parse, request_info, request_of, split
 from wherry.apiserver.verbs import Attributes
 from wherry.http.message import Query
 
@@ -62,7 +62,7 @@ SERVED = [
 def test_it_is_the_same_where_something_is_served(method: str, path: str, query: str) -> None:
     route = parse(split(path), CATALOGUE)
     assert route is not None
-    action = action_of(method, route, Query(query))
+    action = request_of(method, route, Query(query))
     assert request_info(method, split(path), Query(query)) == action.attributes
 
 

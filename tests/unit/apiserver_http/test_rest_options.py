@@ -5,18 +5,20 @@ from collections.abc import Callable
 import pytest
 
 from wherry.api.errors import BadRequestError, InvalidError
+from wherry.api.kinds import POD
 from wherry.apiserver.registry.read import parse_revision
 from wherry.apiserver.rest.accept import OBJECT, Form
 from wherry.apiserver.rest.query import (
-    context,
+    add_write_options,
     delete_options,
     include_object,
     list_options,
     watch_options,
 )
-from wherry.apiserver.verbs import DeleteOptions, User
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions
 from wherry.client.api import PatchType
 from wherry.http.message import Query
+from wherry.kinds.catalogue import BUILT_IN
 
 
 def test_list_options() -> None:
@@ -131,13 +133,16 @@ def test_send_initial_events() -> None:
 KIND = "CreateOptions"
 
 
+def with_options(query: str, kind: str = KIND, patch: PatchType | None = None) -> ApiRequest:
+    request = ApiRequest(kind.removesuffix("Options").lower(), BUILT_IN[POD])
+    add_write_options(request, Query(query), "kubectl/v1.33", patch=patch)
+    return request
+
+
 def test_write_options() -> None:
-    user = User("u")
-    ctx = context(
-        Query("dryRun=All&fieldManager=m&fieldValidation=Strict&force=true"), user, "x/1", KIND
-    )
-    assert (ctx.dry_run, ctx.field_manager, ctx.field_validation) == (True, "m", "Strict")
-    assert context(Query(""), user, "kubectl/v1.33", KIND).field_manager == "kubectl"
+    given = with_options("dryRun=All&fieldManager=m&fieldValidation=Strict&force=true")
+    assert (given.dry_run, given.field_manager, given.field_validation) == (True, "m", "Strict")
+    assert with_options("").field_manager == "kubectl"
 
 
 NO_DRY_RUN = 'dryRun: Unsupported value: ["All","all"]: supported values: "All"'
@@ -164,7 +169,7 @@ def test_all_that_is_wrong_with_the_options_of_a_write_is_told(
     query: str, patch: PatchType | None, wrong: list[str]
 ) -> None:
     kind = KIND if patch is None else "PatchOptions"
-    assert refused(lambda: context(Query(query), User("u"), "x/1", kind, patch=patch)) == wrong
+    assert refused(lambda: with_options(query, kind, patch)) == wrong
 
 
 DELETES = [

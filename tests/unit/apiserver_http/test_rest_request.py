@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from support.apiserver.documents import CATALOGUE
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError, MethodNotAllowedError
-from wherry.apiserver.rest.info import action_of, is_long_running, parse, split
+from wherry.apiserver.rest.info import is_long_running, parse, request_of, split
 from wherry.apiserver.rest.query import check_selectors
 from wherry.http.message import Peer, Query, Request
 
@@ -80,7 +80,7 @@ def test_the_deprecated_watch_prefix() -> None:
     route = parse(split("/api/v1/watch/namespaces/a/pods/p"), CATALOGUE)
     assert route is not None
     assert (route.watch, route.namespace, route.name) == (True, "a", "p")
-    assert action_of("GET", route, Query("")).verb == "watch"
+    assert request_of("GET", route, Query("")).verb == "watch"
 
 
 NAMES = st.sampled_from(["a", "a%2Fb", "..", "%2E", ""]) | st.text("a./%2Ff", max_size=6)
@@ -138,9 +138,9 @@ def test_actions(method: str, path: str, query: str, verb: str | None) -> None:
     assert route is not None
     if verb is None:
         with pytest.raises(MethodNotAllowedError):
-            action_of(method, route, Query(query))
+            request_of(method, route, Query(query))
     else:
-        assert action_of(method, route, Query(query)).verb == verb
+        assert request_of(method, route, Query(query)).verb == verb
 
 
 def test_selectors_are_checked_before_a_watch_begins() -> None:

@@ -25,7 +25,7 @@ from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.api.kinds import ENDPOINTS, NAMESPACE, NODE, SERVICE
 from wherry.api.times import format_time
 from wherry.apiserver.serving.names import keep_names
-from wherry.apiserver.verbs import Action, Context, User
+from wherry.apiserver.verbs import ApiRequest, User
 from wherry.controllers.certificates import cleaner
 from wherry.controllers.certificates.policy import Order, judge, lifetime_s, order
 from wherry.controllers.component import ControllerManager
@@ -308,7 +308,7 @@ def master(directory: Path, host: Host, *sans: str) -> Path:
 async def ask(w: World, user: User, subject: Subject, **more: Any) -> None:
     body = request(user, subject, **more)
     body["metadata"] = {"name": "x"}
-    await w.registry.create(Context(user), Action("create", BUILT_IN[CSR]), body)
+    await w.registry.create(ApiRequest("create", BUILT_IN[CSR], user=user), body)
 
 
 async def answer(w: World, user: User, subject: Subject, **more: Any) -> dict[str, Any]:

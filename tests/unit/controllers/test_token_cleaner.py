@@ -13,14 +13,14 @@ from support.apiserver.registry_world import World, in_world
 from support.virtual_loop import EPOCH_S
 from wherry.api.kinds import NAMESPACE, SECRET
 from wherry.api.times import format_time
-from wherry.apiserver.verbs import Action, Context, ListOptions, User
+from wherry.apiserver.verbs import ApiRequest, ListOptions, User
 from wherry.controllers.accounts.token_cleaner import expires_s
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.views import Secret
 from wherry.kinds.catalogue import BUILT_IN
 
-ADMIN = Context(User("kubernetes-admin", ("system:masters",)))
+ADMIN = User("kubernetes-admin", ("system:masters",))
 TOKEN = "bootstrap.kubernetes.io/token"
 
 
@@ -48,10 +48,10 @@ def test_an_expired_token_is_deleted_and_others_stay() -> None:
     async def main(w: World) -> None:
         row = BUILT_IN[SECRET]
         space = {"metadata": {"name": "kube-system"}}
-        await w.registry.create(ADMIN, Action("create", BUILT_IN[NAMESPACE]), space)
+        await w.registry.create(ApiRequest("create", BUILT_IN[NAMESPACE], user=ADMIN), space)
         soon = format_time(EPOCH_S + 600)
         for body in (secret("old", soon), secret("for-ever", ""), secret("x", soon, "Opaque")):
-            await w.registry.create(ADMIN, Action("create", row, "kube-system"), body)
+            await w.registry.create(ApiRequest("create", row, "kube-system", user=ADMIN), body)
         config = ControllerManagerConfig("m", leader_elect=False)
         manager = ControllerManager(config, w.api, clock=w.clock, rng=Random(1))
         async with asyncio.TaskGroup() as tasks:
@@ -67,6 +67,6 @@ def test_an_expired_token_is_deleted_and_others_stay() -> None:
 
 async def names(w: World) -> set[str]:
     found = await w.registry.list(
-        ADMIN, Action("list", BUILT_IN[SECRET], "kube-system"), ListOptions()
+        ApiRequest("list", BUILT_IN[SECRET], "kube-system", user=ADMIN), ListOptions()
     )
     return {orjson.loads(raw)["metadata"]["name"] for raw in found.items}

@@ -3,37 +3,36 @@
     mutate (every plugin) -> again, if a webhook or policy changed the object
     -> the kind's validation -> validate (every plugin) -> one transaction
 
-A plugin that decided by *another* object (a Namespace) adds a guard: the transaction fails if that
-object has changed, and the request is admitted again. So no pod is created in a namespace that
-began to terminate a moment ago.
+For a new pod, ServiceAccount mounts a token and LimitRanger fills in resource requests; then
+PodSecurity and ResourceQuota judge the result. `plugins.py` has the order.
+
+A plugin that decides by *another* object adds a guard to the transaction. NamespaceLifecycle admits
+a pod because its namespace is active at revision 7. If the namespace begins to terminate at
+revision 8, the guard "still at revision 7" fails, and the next attempt refuses the pod.
 """
 
 from collections.abc import Callable, Hashable, Sequence
 from enum import StrEnum
 from functools import lru_cache
-from typing import Any, ClassVar, Final, Protocol, TypeVar
+from typing import Any, ClassVar, Final
 
 import msgspec
 
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.access.authentication.authenticator import Lookup
-from wherry.apiserver.access.authorization.authorizer import Authorizer
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.bodies.patch import copy_json
-from wherry.apiserver.cache.storage import Entry
 from wherry.apiserver.plan import Guard
-from wherry.apiserver.verbs import Action, Context, DeleteOptions, User
-from wherry.kinds.catalogue import Catalogue
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, User
 from wherry.kinds.resource import Resource
 
 Object = dict[str, Any]
-T = TypeVar("T")
 _CONFIGURATION_GROUP: Final = "admissionregistration.k8s.io"
 
 
 class Operation(StrEnum):
-    """What the request does. A binding, an eviction and a token are a CREATE of that subresource."""
+    """A binding, an eviction and a token are a CREATE of that subresource; exec is a CONNECT."""
 
     CREATE = "CREATE"
     UPDATE = "UPDATE"
@@ -41,28 +40,26 @@ class Operation(StrEnum):
     CONNECT = "CONNECT"
 
 
-class Request(msgspec.Struct):
-    """One attempt of a request.
+class Attempt(msgspec.Struct):
+    """One attempt to perform a request. A write that loses a race is admitted again.
 
     Attributes:
-        operation: What it does.
-        ctx: User, dry run, warnings and audit annotations.
-        action: What it is about. The name of a creation may be the object's `generateName`.
+        operation: The verb, as webhooks and policies name it.
+        request: The client's request. The name of a creation may be the object's `generateName`.
         object: The new object, or the body of the subresource (Scale, Eviction); {} for DELETE. An
             update's object may share parts with `old`.
         old: The stored object of an UPDATE or DELETE.
         fresh: An earlier attempt, which relied on the caches, has failed.
-        settle: Applies schema and defaults to a mutated object; None if it may not be mutated.
+        settle: Applies schema and defaults to a mutated object; None if mutation is not allowed.
         deletion: The options of a DELETE.
-        memory: What plugins remember for all attempts of the request.
+        memory: Values that plugins keep for all attempts, such as the answers of webhooks.
         guards: Conditions that plugins add to the transaction.
         mutated: A webhook or policy has changed the object.
         round: 1 during reinvocation, else 0.
     """
 
     operation: Operation
-    ctx: Context
-    action: Action
+    request: ApiRequest
     object: Object = msgspec.field(default_factory=dict)
     old: Object | None = None
     fresh: bool = False
@@ -77,21 +74,11 @@ class Request(msgspec.Struct):
     @property
     def user(self) -> User:
         """The user of the request."""
-        return self.ctx.user
-
-    def warn(self, text: str) -> None:
-        """Add a Warning header to the answer, once."""
-        if text not in self.ctx.warnings:
-            self.ctx.warnings.append(text)
-            self.ctx.advice.append(text)
-
-    def annotate(self, key: str, value: str) -> None:
-        """Add an annotation to the audit event."""
-        self.ctx.annotations[key] = value
+        return self.request.user
 
     def forbidden(self, why: str) -> ForbiddenError:
         """Return the error `pods "x" is forbidden: why`."""
-        return refusal.forbidden(self.action.resource, self.action.name, why)
+        return refusal.forbidden(self.request.resource, self.request.name, why)
 
     def may_reinvoke(self, mutator: Hashable) -> None:
         """Note that a webhook or policy with `reinvocationPolicy: IfNeeded` has just run."""
@@ -102,63 +89,17 @@ class Request(msgspec.Struct):
         return not self.round or self._outputs.get(mutator, self.object) != self.object
 
 
-class View(Lookup, Protocol):
-    """What plugins see of the cluster."""
-
-    @property
-    def catalogue(self) -> Catalogue:
-        """The kinds that are served."""
-        ...
-
-    @property
-    def authorizer(self) -> Authorizer:
-        """Decides who may do what."""
-        ...
-
-    def known(self, resource: Resource) -> Sequence[Entry]:
-        """Return all objects of a kind, as the cache has them: perhaps not the newest."""
-        ...
-
-    def parsed(self, resource: Resource, parse: Callable[[Object], T]) -> Sequence[T]:
-        """Return `parse` of each known object, by name; computed once for each change of the kind."""
-        ...
-
-    def cached(self, resource: Resource, namespace: str, name: str) -> Entry | None:
-        """Return an object if the cache has it."""
-        ...
-
-    def within(self, resource: Resource, namespace: str) -> Sequence[Entry]:
-        """Return a namespace's objects of a kind, as the cache has them."""
-        ...
-
-    async def catch_up(self) -> None:
-        """Wait until the cache has every write that was acknowledged before the call."""
-        ...
-
-    def versions(self, resource: Resource) -> Sequence[Resource]:
-        """Return every version in which the objects of a request's resource are served."""
-        ...
-
-    async def shown(self, resource: Resource, entries: Sequence[Entry]) -> list[Object]:
-        """Return stored objects as a client reads them in the version of `resource`."""
-        ...
-
-    async def convert(self, obj: Object, source: Resource, target: Resource) -> Object:
-        """Return an object in another of these versions; `obj` is left as it is."""
-        ...
-
-
 class Plugin:
-    """One rule. A subclass overrides `handles`, and `mutate`, `validate` or both."""
+    """One admission rule. A subclass overrides `handles`, and `mutate`, `validate` or both."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
         """Tell whether such requests concern the plugin. The chain remembers the answer."""
         raise NotImplementedError
 
-    async def mutate(self, request: Request, view: View) -> None:
-        """Change `request.object`, refuse by a `StatusError`, or add guards. It may run twice."""
+    async def mutate(self, attempt: Attempt, view: View) -> None:
+        """Change `attempt.object`, raise a `StatusError`, or add guards. This may run twice."""
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Raise a `StatusError` to refuse the request, or add guards."""
 
 
@@ -179,36 +120,39 @@ class Chain:
         self._plugins = tuple(plugins)
         self._handling = lru_cache(2048)(self._select)
 
-    async def mutate(self, request: Request, view: View) -> None:
-        """Let every plugin change the object; the first refusal counts."""
-        plugins = self._active("mutate", request, view)
+    async def mutate(self, attempt: Attempt, view: View) -> None:
+        """Let each plugin change the object; the first refusal ends the request."""
+        plugins = self._active("mutate", attempt, view)
         for plugin in plugins:
-            await plugin.mutate(request, view)
-        if request.mutated:  # an injected container needs its token and its limits, too
-            request.round, request.guards = 1, []
+            await plugin.mutate(attempt, view)
+        if attempt.mutated:  # an injected container needs its token and its limits, too
+            attempt.round, attempt.guards = 1, []
             for plugin in plugins:
-                await plugin.mutate(request, view)
+                await plugin.mutate(attempt, view)
 
-    async def mutate_again(self, request: Request, view: View) -> None:
-        """Prepare another attempt of a creation: webhooks and policies have made their changes."""
-        request.fresh, request.guards = True, []
-        for plugin in self._active("mutate", request, view):
+    async def mutate_again(self, attempt: Attempt, view: View) -> None:
+        """Mutate a new object after a failed guard; webhooks and policies do not run twice."""
+        attempt.fresh, attempt.guards = True, []
+        for plugin in self._active("mutate", attempt, view):
             if not isinstance(plugin, DynamicPlugin):
-                await plugin.mutate(request, view)
+                await plugin.mutate(attempt, view)
 
-    async def validate(self, request: Request, view: View) -> None:
-        """Ask every plugin; the first refusal counts."""
-        for plugin in self._active("validate", request, view):
-            await plugin.validate(request, view)
+    async def validate(self, attempt: Attempt, view: View) -> None:
+        """Let each plugin judge the final object; the first refusal ends the request."""
+        for plugin in self._active("validate", attempt, view):
+            await plugin.validate(attempt, view)
 
-    async def admit(self, request: Request, view: View) -> None:
+    async def admit(self, attempt: Attempt, view: View) -> None:
         """Run both phases for a request that has no validation between them."""
-        await self.mutate(request, view)
-        await self.validate(request, view)
+        await self.mutate(attempt, view)
+        await self.validate(attempt, view)
 
-    def _active(self, phase: str, request: Request, view: View) -> list[Plugin]:
-        action = request.action
-        plugins = self._handling(phase, request.operation, action.resource.kind, action.subresource)
+    def _active(self, phase: str, attempt: Attempt, view: View) -> list[Plugin]:
+        """Return the plugins that have work in this phase of this request."""
+        request = attempt.request
+        plugins = self._handling(
+            phase, attempt.operation, request.resource.kind, request.subresource
+        )
         return [
             plugin
             for plugin in plugins

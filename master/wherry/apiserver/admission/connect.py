@@ -4,16 +4,16 @@ from urllib.parse import unquote
 
 from wherry.apiserver.admission.chain import Object
 from wherry.apiserver.tunnel.proxy.rewrite import backend_path, split_path
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 from wherry.http.message import Query
 
 
-def connect_options(action: Action, target: str) -> Object:
+def connect_options(request: ApiRequest, target: str) -> Object:
     """Return the PodExecOptions, or their like, that a request's path and query stand for."""
     path, _, raw = target.partition("?")
-    query, kind = Query(raw), action.resource.kind
+    query, kind = Query(raw), request.resource.kind
     options: Object
-    match action.subresource:
+    match request.subresource:
         case "proxy":
             rest = backend_path(split_path(path, namespaced=kind.namespaced)[1])
             options = {"kind": f"{kind.kind}ProxyOptions", "path": unquote(rest)}

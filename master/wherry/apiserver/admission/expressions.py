@@ -7,7 +7,8 @@ from typing import Any
 
 import orjson
 
-from wherry.apiserver.admission.chain import Object, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.verbs import Attributes, User
 from wherry.kinds.cel.admission import CONDITION, Compiler, Purpose
 from wherry.kinds.cel.cost import PER_MATCH, Budget
@@ -75,12 +76,12 @@ def _remembered(spec: bytes) -> Expressions:
     return Expressions(orjson.loads(spec))
 
 
-def activation_of(asked: Object, request: Request, view: View, **more: Object | None) -> Activation:
+def activation_of(asked: Object, attempt: Attempt, view: View, **more: Object | None) -> Activation:
     """Return the variables for an AdmissionRequest; `more` are `params` and `namespaceObject`."""
     rest = dict(asked)
     objects = {name: rest.pop(name) for name in ("object", "oldObject")}
     values = encode_json({"request": rest, "namespaceObject": None, **objects, **more})
-    anything = Check(partial(_decide, request.user, view))
+    anything = Check(partial(_decide, attempt.user, view))
     this = replace(
         anything,
         group=asked["requestResource"]["group"],
@@ -114,10 +115,10 @@ def _decide(user: User, view: View, check: Check, verb: str) -> tuple[bool, str]
 
 
 def match_conditions(
-    conditions: Sequence[Object], asked: Object, request: Request, view: View
+    conditions: Sequence[Object], asked: Object, attempt: Attempt, view: View
 ) -> bool:
     """Tell whether a webhook's conditions hold; raises as `Expressions.matches` does."""
     if not conditions:
         return True
     expressions = expressions_of({"matchConditions": conditions})
-    return expressions.matches(activation_of(asked, request, view))
+    return expressions.matches(activation_of(asked, attempt, view))

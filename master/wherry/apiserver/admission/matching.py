@@ -10,8 +10,9 @@ from typing import Final
 from wherry.api import kinds
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Object, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object
 from wherry.apiserver.admission.review import name_of
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules.selector import compile_selector, validate_label_selector
@@ -35,51 +36,51 @@ class Matcher:
         self._namespaces, self._objects = map(compile_selector, selectors.values())
         self._wrong = [c for each in selectors.items() for c in validate_label_selector(*each)]
 
-    async def match(self, request: Request, view: View) -> Resource | None:
+    async def match(self, attempt: Attempt, view: View) -> Resource | None:
         """Return the version in which the request matches, None if it does not.
 
         Raises:
             InternalError: the rules match, and a selector is invalid (an old release stored it).
             NotFoundError: the namespace, whose labels are needed, does not exist.
         """
-        version = self._version(self._rules, request, view)
-        if version is None or (self._excluded and self._version(self._excluded, request, view)):
+        version = self._version(self._rules, attempt, view)
+        if version is None or (self._excluded and self._version(self._excluded, attempt, view)):
             return None
         if self._wrong:
             raise refusal.internal(f"{self._wrong[0].field}: {self._wrong[0].message}")
         if self._objects and not any(
             self._objects.matches(obj["metadata"].get("labels", {}))
-            for obj in (request.object, request.old or {})
+            for obj in (attempt.object, attempt.old or {})
             if "metadata" in obj
         ):
             return None
-        labels = await _namespace_labels(request, view) if self._namespaces else None
+        labels = await _namespace_labels(attempt, view) if self._namespaces else None
         return version if labels is None or self._namespaces.matches(labels) else None
 
     def _version(
-        self, rules: Sequence[Object] | None, request: Request, view: View
+        self, rules: Sequence[Object] | None, attempt: Attempt, view: View
     ) -> Resource | None:
-        requested = request.ctx.requested or request.action.resource
+        requested = attempt.request.requested or attempt.request.resource
         if rules is None:
             return requested
-        rules = [rule for rule in rules if _covers(rule, request)]
+        rules = [rule for rule in rules if _covers(rule, attempt)]
         if any(_has_version(rule, requested.kind) for rule in rules):
             return requested
         if self._exact or not rules:
             return None
-        versions = view.versions(request.action.resource)
+        versions = view.versions(attempt.request.resource)
         return next((v for rule in rules for v in versions if _has_version(rule, v.kind)), None)
 
 
-def _covers(rule: Object, request: Request) -> bool:
+def _covers(rule: Object, attempt: Attempt) -> bool:
     """Match what is the same in every version: operation, scope, resource and name."""
-    kind, part = request.action.resource.kind, request.action.subresource
+    kind, part = attempt.request.resource.kind, attempt.request.subresource
     resources = (text.partition("/") for text in rule.get("resources", ()))
     return (
-        _among(request.operation, rule.get("operations", ()))
+        _among(attempt.operation, rule.get("operations", ()))
         and rule.get("scope", "*") in ("*", "Namespaced" if kind.namespaced else "Cluster")
         and any(plural in ("*", kind.plural) and sub in ("*", part) for plural, _, sub in resources)
-        and (not rule.get("resourceNames") or name_of(request) in rule["resourceNames"])
+        and (not rule.get("resourceNames") or name_of(attempt) in rule["resourceNames"])
     )
 
 
@@ -92,15 +93,15 @@ def _among(value: str, listed: Sequence[str]) -> bool:
     return value in listed or "*" in listed
 
 
-async def _namespace_labels(request: Request, view: View) -> Mapping[str, str] | None:
+async def _namespace_labels(attempt: Attempt, view: View) -> Mapping[str, str] | None:
     """Return the labels that a namespaceSelector looks at, None for other cluster-scoped kinds."""
-    action = request.action
-    if action.resource is _NAMESPACE:
-        itself = request.object if request.object and not action.subresource else request.old
+    request = attempt.request
+    if request.resource is _NAMESPACE:
+        itself = attempt.object if attempt.object and not request.subresource else attempt.old
         return dict((itself or {})["metadata"].get("labels", {}))
-    if not action.resource.kind.namespaced:
+    if not request.resource.kind.namespaced:
         return None
-    found = await view.find(_NAMESPACE, "", action.namespace)
+    found = await view.find(_NAMESPACE, "", request.namespace)
     if found is None:
-        raise refusal.not_found(_NAMESPACE, action.namespace)
+        raise refusal.not_found(_NAMESPACE, request.namespace)
     return found.index.metadata.labels

@@ -2,50 +2,51 @@
 
 from wherry.api import kinds
 from wherry.api.errors import BadRequestError
-from wherry.apiserver.admission.chain import Object, Operation, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object, Operation
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.verbs import User
 from wherry.kinds.resource import Resource
 
 
-def name_of(request: Request) -> str:
+def name_of(attempt: Attempt) -> str:
     """Return the name of the object, also where it was generated."""
-    if request.operation is Operation.CREATE and not request.action.subresource:
-        return str(request.object["metadata"].get("name", ""))
-    return request.action.name
+    if attempt.operation is Operation.CREATE and not attempt.request.subresource:
+        return str(attempt.object["metadata"].get("name", ""))
+    return attempt.request.name
 
 
-async def admission_request(request: Request, version: Resource, view: View) -> Object:
+async def admission_request(attempt: Attempt, version: Resource, view: View) -> Object:
     """Return the AdmissionRequest without its uid. The caller must not change the objects in it.
 
     Raises:
         StatusError: the objects cannot be converted to `version`.
     """
-    action, name = request.action, name_of(request)
-    requested = request.ctx.requested or action.resource
-    objects = [request.object or None, request.old]
-    if _is_converted(request, version):
-        objects = [obj and await view.convert(obj, action.resource, version) for obj in objects]
+    request, name = attempt.request, name_of(attempt)
+    requested = attempt.request.requested or request.resource
+    objects = [attempt.object or None, attempt.old]
+    if _is_converted(attempt, version):
+        objects = [obj and await view.convert(obj, request.resource, version) for obj in objects]
     return {
-        "kind": _kind(request, version),
+        "kind": _kind(attempt, version),
         "resource": _resource(version),
-        "requestKind": _kind(request, requested),
+        "requestKind": _kind(attempt, requested),
         "requestResource": _resource(requested),
         **_set(
-            subResource=action.subresource,
-            requestSubResource=action.subresource,
+            subResource=request.subresource,
+            requestSubResource=request.subresource,
             name=name,
-            namespace=name if action.resource.kind == kinds.NAMESPACE else action.namespace,
+            namespace=name if request.resource.kind == kinds.NAMESPACE else request.namespace,
         ),
-        "operation": request.operation.value,
-        "userInfo": user_info(request.user),
+        "operation": attempt.operation.value,
+        "userInfo": user_info(attempt.user),
         "object": objects[0],
         "oldObject": objects[1],
-        "dryRun": request.ctx.dry_run,
-        "options": _options(request),
+        "dryRun": attempt.request.dry_run,
+        "options": _options(attempt),
     }
 
 
-async def replace_object(request: Request, obj: Object, version: Resource, view: View) -> bool:
+async def replace_object(attempt: Attempt, obj: Object, version: Resource, view: View) -> bool:
     """Continue with a mutated object, after schema and defaults; tell whether it differs.
 
     Fields that the server owns (uid, generation, managedFields) keep their values.
@@ -54,16 +55,16 @@ async def replace_object(request: Request, obj: Object, version: Resource, view:
         StatusError: `obj` does not fit the schema of `version` or the URL, or the operation has no
             object to change.
     """
-    if request.settle is None:
-        raise BadRequestError(f"the object of a {request.operation} cannot be modified")
-    if _is_converted(request, version):
-        obj = await view.convert(obj, version, request.action.resource)
-    new = request.settle(obj)
-    if managers := request.object["metadata"].get("managedFields"):
+    if attempt.settle is None:
+        raise BadRequestError(f"the object of a {attempt.operation} cannot be modified")
+    if _is_converted(attempt, version):
+        obj = await view.convert(obj, version, attempt.request.resource)
+    new = attempt.settle(obj)
+    if managers := attempt.object["metadata"].get("managedFields"):
         new["metadata"]["managedFields"] = managers
-    if new == request.object:
+    if new == attempt.object:
         return False
-    request.object, request.mutated = new, True
+    attempt.object, attempt.mutated = new, True
     return True
 
 
@@ -73,17 +74,17 @@ def user_info(user: User) -> Object:
     return _set(username=user.name, uid=user.uid, groups=list(user.groups), extra=extra)
 
 
-def _body(request: Request) -> tuple[str, str, str] | None:
-    served = request.action.served
+def _body(attempt: Attempt) -> tuple[str, str, str] | None:
+    served = attempt.request.served
     return served.body if served else None
 
 
-def _is_converted(request: Request, version: Resource) -> bool:
-    return version is not request.action.resource and _body(request) is None
+def _is_converted(attempt: Attempt, version: Resource) -> bool:
+    return version is not attempt.request.resource and _body(attempt) is None
 
 
-def _kind(request: Request, row: Resource) -> Object:
-    group, version, kind = _body(request) or (row.kind.group, row.kind.version, row.kind.kind)
+def _kind(attempt: Attempt, row: Resource) -> Object:
+    group, version, kind = _body(attempt) or (row.kind.group, row.kind.version, row.kind.kind)
     return {"group": group, "version": version, "kind": kind}
 
 
@@ -91,17 +92,19 @@ def _resource(row: Resource) -> Object:
     return {"group": row.kind.group, "version": row.kind.version, "resource": row.kind.plural}
 
 
-def _options(request: Request) -> Object | None:
-    if request.operation is Operation.CONNECT:
+def _options(attempt: Attempt) -> Object | None:
+    if attempt.operation is Operation.CONNECT:
         return None
-    ctx, deletion = request.ctx, request.deletion
+    request, deletion = attempt.request, attempt.deletion
     options: Object = {
-        "kind": f"{request.operation.title()}Options",
+        "kind": f"{attempt.operation.title()}Options",
         "apiVersion": "meta.k8s.io/v1",
-        **_set(dryRun=["All"] if ctx.dry_run else None),
+        **_set(dryRun=["All"] if request.dry_run else None),
     }
     if deletion is None:
-        return options | _set(fieldManager=ctx.field_manager, fieldValidation=ctx.field_validation)
+        return options | _set(
+            fieldManager=request.field_manager, fieldValidation=request.field_validation
+        )
     if deletion.grace_s is not None:
         options["gracePeriodSeconds"] = deletion.grace_s
     preconditions = _set(uid=deletion.uid, resourceVersion=deletion.revision)

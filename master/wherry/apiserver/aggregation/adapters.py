@@ -16,7 +16,7 @@ import orjson
 from wherry.api.errors import BadRequestError, NotFoundError, UnavailableError, UnclassifiedError
 from wherry.api.kinds import Kind
 from wherry.apiserver.aggregation.aggregator import Aggregator
-from wherry.apiserver.verbs import Action, Context, ListOptions, Page, check_segment
+from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, check_segment
 from wherry.kinds.metrics import CUSTOM_GROUP, EXTERNAL_GROUP
 from wherry.kinds.resource import Resource
 
@@ -32,29 +32,27 @@ class _Answer(msgspec.Struct):
     message: str = ""
 
 
-def adapter_action(group: str, plural: str, namespace: str) -> Action | None:
+def adapter_request(group: str, plural: str, namespace: str) -> ApiRequest | None:
     """Return a List of a metric with the attributes that its REST path has; None for other groups."""
     if group not in (CUSTOM_GROUP, EXTERNAL_GROUP):
         return None
     resource, name, metric = (*plural.split("/", 2), "", "")[:3]
     row = Resource(Kind(group, "", "MetricValue", resource), answered_by=ADAPTER)
-    return Action("get" if name else "list", row, namespace, name, metric)
+    return ApiRequest("get" if name else "list", row, namespace, name, metric)
 
 
-async def list_metric(
-    aggregator: Aggregator, ctx: Context, action: Action, options: ListOptions
-) -> Page:
+async def list_metric(aggregator: Aggregator, request: ApiRequest, options: ListOptions) -> Page:
     """Return the values of a metric.
 
     Raises:
         NotFoundError: no adapter is registered.
         UnclassifiedError: it fails. Its own code would make the client doubt this API server.
     """
-    kind = action.resource.kind
-    segments = [action.namespace, kind.plural, action.name, action.subresource]
+    kind = request.resource.kind
+    segments = [request.namespace, kind.plural, request.name, request.subresource]
     for segment in segments:
         check_segment("Metric", segment)
-    if not all(segments[: 3 if action.subresource or options.fields else 2]):
+    if not all(segments[: 3 if request.subresource or options.fields else 2]):
         raise BadRequestError("the address of the metric is incomplete")
     offered = [api for api in aggregator.discovered() if api.group == kind.group]
     best = min(offered, key=lambda api: api.resources is None, default=None)
@@ -69,7 +67,9 @@ async def list_metric(
     selectors = {"labelSelector": options.labels, "metricLabelSelector": options.fields}
     query = urlencode({name: text for name, text in selectors.items() if text})
     try:
-        status, body = await aggregator.get(api, f"{path}?{query}".rstrip("?"), ctx.user, _ANSWER_S)
+        status, body = await aggregator.get(
+            api, f"{path}?{query}".rstrip("?"), request.user, _ANSWER_S
+        )
     except UnavailableError as error:
         raise UnclassifiedError(str(error)) from error
     why = ""

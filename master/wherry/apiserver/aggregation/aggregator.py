@@ -33,7 +33,7 @@ from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.tunnel.outbound import API_SERVER, Backend
 from wherry.apiserver.tunnel.proxy.rewrite import forwarded_headers
 from wherry.apiserver.tunnel.proxy.target import decode_slice, unreachable
-from wherry.apiserver.verbs import Action, Context, User
+from wherry.apiserver.verbs import ApiRequest, User
 from wherry.http.client import Answer, exchange
 from wherry.http.message import JSON, Request
 from wherry.kinds import metrics
@@ -225,11 +225,11 @@ class Aggregator:
         return status == 200 and orjson.dumps(api.found.path) in body
 
     async def _report(self, api: Api, state: Availability) -> None:
-        ctx, action = Context(API_SERVER), Action("update", _API_SERVICE, "", api.name, "status")
-        old = orjson.loads(await self._registry.get(ctx, action, "0"))
+        request = ApiRequest("update", _API_SERVICE, "", api.name, "status", API_SERVER)
+        old = orjson.loads(await self._registry.get(request, "0"))
         new = availability.with_condition(old, state, self._clock.now())
         if new is not old and old.get("spec", {}) == api.spec:
-            await self._registry.update(ctx, action, new)
+            await self._registry.update(request, new)
 
 
 def _api(obj: Object) -> Api:

@@ -44,6 +44,11 @@ class Record(msgspec.Struct):
     answer: bytes | Pieces = b""
     """JSON."""
 
+    @property
+    def acts_as(self) -> User:
+        """The user after impersonation."""
+        return self.impersonated or self.user
+
 
 class _Name(msgspec.Struct):
     name: str

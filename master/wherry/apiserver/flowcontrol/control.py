@@ -22,7 +22,7 @@ from wherry.apiserver.flowcontrol.defaults import Object
 from wherry.apiserver.flowcontrol.schemas import Flow, Schemas, level_of
 from wherry.apiserver.flowcontrol.seats import Seats
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.verbs import Action, Attributes, Context, ListOptions, User
+from wherry.apiserver.verbs import ApiRequest, Attributes, ListOptions, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
 
@@ -139,8 +139,10 @@ class FlowControl(Collector):
                 wanted["lastTransitionTime"] = format_time(self._clock.now())
                 others = [each for each in conditions if each["type"] != "Dangling"]
                 schema["status"] = {"conditions": [*others, wanted]}
-                action = Action("update", _SCHEMA, "", schema["metadata"]["name"], "status")
-                await self._registry.update(Context(_SELF), action, schema)
+                request = ApiRequest(
+                    "update", _SCHEMA, "", schema["metadata"]["name"], "status", _SELF
+                )
+                await self._registry.update(request, schema)
 
     async def _ensure(self, resource: Resource, specs: Mapping[str, Object]) -> list[Object]:
         """Create the objects that are missing, and return all of their kind."""
@@ -148,8 +150,8 @@ class FlowControl(Collector):
             if self._registry.caches[resource].get(resource.key("", name)) is None:
                 obj = {"metadata": {"name": name}, "spec": deepcopy(spec)}
                 with suppress(AlreadyExistsError):
-                    await self._registry.create(Context(_SELF), Action("create", resource), obj)
-        page = await self._registry.list(Context(_SELF), Action("list", resource), ListOptions())
+                    await self._registry.create(ApiRequest("create", resource, user=_SELF), obj)
+        page = await self._registry.list(ApiRequest("list", resource, user=_SELF), ListOptions())
         return [orjson.loads(raw) for raw in page.items]
 
     def collect(self) -> Iterable[Metric]:

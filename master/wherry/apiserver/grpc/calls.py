@@ -1,4 +1,4 @@
-"""What every gRPC call goes through: it is authenticated, filtered, performed and counted."""
+"""Authenticates, filters, performs and counts each gRPC call."""
 
 import asyncio
 import logging
@@ -12,19 +12,12 @@ from msgspec.structs import replace
 from wherry.api.clock import Clock
 from wherry.api.errors import InternalError, NotFoundError, StatusError, TimeoutStatusError
 from wherry.apiserver.access.gate import Gate, bearer, selected
-from wherry.apiserver.aggregation.adapters import ADAPTER, adapter_action
+from wherry.apiserver.aggregation.adapters import ADAPTER, adapter_request
 from wherry.apiserver.audit.event import Record
 from wherry.apiserver.filters import Filters
 from wherry.apiserver.grpc.message import check_asked, manager
 from wherry.apiserver.metrics import NO_RESOURCE, Metrics, address_of
-from wherry.apiserver.verbs import (
-    Action,
-    Attributes,
-    Context,
-    check_segment,
-    check_served,
-    not_allowed,
-)
+from wherry.apiserver.verbs import ApiRequest, Attributes, check_segment, check_served, not_allowed
 from wherry.kinds.catalogue import Catalogue
 
 log = logging.getLogger(__name__)
@@ -37,7 +30,7 @@ Call = grpc.aio.ServicerContext[Any, Any]
 
 
 class Caller(NamedTuple):
-    """What a call says about its client: a certificate or a token, and the metadata."""
+    """The credentials of a call: a certificate or a token, and the metadata."""
 
     certificate: bytes | None
     token: str
@@ -47,7 +40,7 @@ class Caller(NamedTuple):
 
 
 def caller_of(call: Call) -> Caller:
-    """Return who calls. A token counts before the certificate, which every connection has."""
+    """Return the caller's credentials. A token counts before the certificate, which every connection has."""
     metadata = [(k, v) for k, v in call.invocation_metadata() or () if isinstance(v, str)]
     if token := bearer(dict(metadata).get("authorization", "")):
         return Caller(None, token, metadata, call.peer())
@@ -80,35 +73,35 @@ class Calls:
         self,
         caller: Caller,
         verb: str,
-        request: Any,
-        perform: Callable[[Context, Action], Awaitable[T]],
+        message: Any,
+        perform: Callable[[ApiRequest], Awaitable[T]],
     ) -> T:
-        """Return what `perform` returns, if the caller may.
+        """Return the result of `perform`, if the caller is authorized.
 
         Raises:
             StatusError: the request is refused or fails; a bug ends as InternalError.
         """
         began = self._clock.monotonic()
-        action = self._action(verb, request)
-        record = Record(_unknown(verb, request) if action is None else _attributes(action))
+        request = self._parse(verb, message)
+        record = Record(_unknown(verb, message) if request is None else _attributes(request))
         if self._filters.audited:
             _describe(record, caller)
-            record.uri = _uri(record.asked, request)
-            record.body = getattr(request, "patch" if verb == "patch" else "object", b"")
+            record.uri = _uri(record.asked, message)
+            record.body = getattr(message, "patch" if verb == "patch" else "object", b"")
         seat = None
         try:
             user = await self._gate.authenticate(caller.certificate, caller.token)
-            ctx, seat = await self._filters.enter(record, user, caller.metadata)
+            seat = await self._filters.enter(record, user, caller.metadata, request)
             if verb in _SELECTING:
-                check_asked(request.labels, request.fields, getattr(request, "continue_token", ""))
-                record.asked = selected(record.asked, request.fields)
-            self._filters.authorize(ctx, record.asked)
-            action = _checked(action, request)  # as over REST, 403 comes before 404 and 405
+                check_asked(message.labels, message.fields, getattr(message, "continue_token", ""))
+                record.asked = selected(record.asked, message.fields)
+            self._filters.authorize(record, record.asked)
+            request = _checked(request, message)  # as over REST, 403 comes before 404 and 405
             if verb == "watch":
                 record.code = 200
                 self._filters.log(record, "ResponseStarted")
-            ctx.field_manager = manager(user, request)
-            reply = await perform(ctx, action)
+            request.field_manager = manager(user, message)
+            reply = await perform(request)
         except StatusError as error:
             record.code, record.status = error.code, error.to_status()
             raise
@@ -128,7 +121,7 @@ class Calls:
             self._filters.leave(seat)
             self._filters.log(record, "ResponseComplete")
             # Labels are bounded, what clients send is not.
-            unknown = action is None or action.resource.answered_by == ADAPTER
+            unknown = request is None or request.resource.answered_by == ADAPTER
             address = NO_RESOURCE if unknown else address_of(record.asked)
             self._metrics.count("grpc", verb, address, record.code, self._clock.monotonic() - began)
 
@@ -148,49 +141,49 @@ class Calls:
             self._filters.log(record, "ResponseComplete")
             raise
 
-    def _action(self, verb: str, request: Any) -> Action | None:
-        """Return what a request is about, None if there is no such resource."""
-        asked = request.resource
+    def _parse(self, verb: str, message: Any) -> ApiRequest | None:
+        """Return the request of a message, None if there is no such resource."""
+        asked = message.resource
         address = asked.group, asked.version, asked.plural
         resource = self._catalogue.at(*address) or self._catalogue.at(*address, by="reviews")
         if resource is None and self._usage:
             resource = self._catalogue.at(*address, by="metrics")
             if resource is None and verb == "list":
-                return adapter_action(asked.group, asked.plural, request.namespace)
-        subresource = getattr(request, "subresource", "")
+                return adapter_request(asked.group, asked.plural, message.namespace)
+        subresource = getattr(message, "subresource", "")
         if resource is None or (subresource and resource.subresource(subresource) is None):
             return None
-        namespace = request.namespace if resource.kind.namespaced else ""
-        return Action(verb, resource, namespace, getattr(request, "name", ""), subresource)
+        namespace = message.namespace if resource.kind.namespaced else ""
+        return ApiRequest(verb, resource, namespace, getattr(message, "name", ""), subresource)
 
 
-def _checked(action: Action | None, request: Any) -> Action:
-    """Refuse what could not be asked over REST."""
-    if action is None:
+def _checked(request: ApiRequest | None, message: Any) -> ApiRequest:
+    """Refuse a request that REST would refuse or could not express."""
+    if request is None:
         raise NotFoundError("the server could not find the requested resource")
-    check_segment("Namespace", request.namespace)
-    check_segment("Name", action.name)
-    check_served(action)
-    if action.verb in ("update", "patch") and not action.name:
+    check_segment("Namespace", message.namespace)
+    check_segment("Name", request.name)
+    check_served(request)
+    if request.verb in ("update", "patch") and not request.name:
         raise not_allowed()
-    return action
+    return request
 
 
-def _attributes(action: Action) -> Attributes:
-    """Return what is authorized. Over REST a create goes to the collection, and has no name.
+def _attributes(request: ApiRequest) -> Attributes:
+    """Return the attributes to authorize. Over REST a create goes to the collection, and has no name.
 
     With its name, a rule with `resourceNames` would allow it, and for a Namespace a RoleBinding.
     """
-    if action.verb == "create" and action.name and not action.subresource:
-        return replace(action, name="").attributes
-    return action.attributes
+    if request.verb == "create" and request.name and not request.subresource:
+        return replace(request, name="").attributes
+    return request.attributes
 
 
-def _unknown(verb: str, request: Any) -> Attributes:
-    asked = request.resource
-    part = getattr(request, "subresource", "")
-    name = getattr(request, "name", "") if part or verb != "create" else ""
-    return Attributes(verb, asked.group, asked.version, asked.plural, part, request.namespace, name)
+def _unknown(verb: str, message: Any) -> Attributes:
+    asked = message.resource
+    part = getattr(message, "subresource", "")
+    name = getattr(message, "name", "") if part or verb != "create" else ""
+    return Attributes(verb, asked.group, asked.version, asked.plural, part, message.namespace, name)
 
 
 def _describe(record: Record, caller: Caller) -> None:
@@ -204,18 +197,18 @@ def _describe(record: Record, caller: Caller) -> None:
     record.annotations[_LISTENER] = "grpc"
 
 
-def _uri(asked: Attributes, request: Any) -> str:
+def _uri(asked: Attributes, message: Any) -> str:
     """Return the URI of the same request over REST, so that one search finds both."""
     prefix = ("apis", asked.group) if asked.group else ("api",)
-    within = ("namespaces", request.namespace) if request.namespace else ()
+    within = ("namespaces", message.namespace) if message.namespace else ()
     parts = (*prefix, asked.version, *within, asked.resource, asked.name, asked.subresource)
     path = quote("/" + "/".join(filter(None, parts)), safe="/:")
     query = []
     if asked.verb in _SELECTING:
-        query += [("labelSelector", request.labels), ("fieldSelector", request.fields)]
+        query += [("labelSelector", message.labels), ("fieldSelector", message.fields)]
     if asked.verb == "watch":
         query.append(("watch", "true"))
-    elif asked.verb not in ("get", "list") and request.options.dry_run:
+    elif asked.verb not in ("get", "list") and message.options.dry_run:
         query.append(("dryRun", "All"))
     given = [pair for pair in query if pair[1]]
     return f"{path}?{urlencode(given)}" if given else path

@@ -8,7 +8,7 @@ import orjson
 
 from wherry.api.errors import StatusError, TooLargeError, UnsupportedMediaError
 from wherry.apiserver.bodies.decode import decode_body, decode_object
-from wherry.apiserver.verbs import Action, Context, User
+from wherry.apiserver.verbs import ApiRequest, User
 from wherry.client.api import EventType, PatchType, WatchEvent
 from wherry.http.message import DEFAULT_LIMITS
 from wherry.wire.v1 import cluster_pb2 as pb
@@ -73,7 +73,7 @@ def check_asked(*texts: str) -> None:
         )
 
 
-def object_of(ctx: Context, action: Action, request: Any) -> dict[str, Any]:
+def object_of(request: ApiRequest, message: Any) -> dict[str, Any]:
     """Return the object of a create or update; JSON, held to the bounds of REST's bodies.
 
     Repeated fields are looked for only where the client names a validation: it costs as much
@@ -82,36 +82,36 @@ def object_of(ctx: Context, action: Action, request: Any) -> dict[str, Any]:
     Raises:
         BadRequestError: it is none, or of another kind.
     """
-    part = action.served
+    part = request.served
     body = part.body if part is not None else None
-    validation = request.options.field_validation or "Ignore"
+    validation = message.options.field_validation or "Ignore"
     obj, warnings = decode_object(
-        request.object, JSON, body or action.resource.kind, field_validation=validation
+        message.object, JSON, body or request.resource.kind, field_validation=validation
     )
-    ctx.warnings.extend(warnings if validation != "Ignore" else ())
+    request.warnings.extend(warnings if validation != "Ignore" else ())
     return obj
 
 
-def patch_of(ctx: Context, request: pb.PatchRequest) -> Any:
+def patch_of(request: ApiRequest, message: pb.PatchRequest) -> Any:
     """Return the decoded patch, as `object_of`.
 
     Raises:
         BadRequestError: it cannot be read.
     """
-    validation = request.options.field_validation or "Ignore"
+    validation = message.options.field_validation or "Ignore"
     patch, warnings = decode_body(
-        request.patch, JSON, strict=validation == "Strict", duplicates=validation != "Ignore"
+        message.patch, JSON, strict=validation == "Strict", duplicates=validation != "Ignore"
     )
-    ctx.warnings.extend(warnings if validation == "Warn" else ())
+    request.warnings.extend(warnings if validation == "Warn" else ())
     return patch
 
 
-def manager(user: User, request: Any) -> str:
+def manager(user: User, message: Any) -> str:
     """Return whom a write is ascribed to where its client names nobody: the component that it is.
 
     Who applies has to say so.
     """
-    if isinstance(request, pb.PatchRequest) and request.patch_type == PatchType.APPLY:
+    if isinstance(message, pb.PatchRequest) and message.patch_type == PatchType.APPLY:
         return ""
     if user.name.startswith("system:node:"):
         return "kubelet"

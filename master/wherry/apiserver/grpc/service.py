@@ -3,16 +3,14 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
-from functools import partial
 from typing import Any, NoReturn, TypeVar
 
 import grpc.aio
 import orjson
-from msgspec.structs import replace
 
 from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, StatusError
-from wherry.apiserver.access.gate import Gate, authorize
+from wherry.apiserver.access.gate import Gate
 from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.aggregation.adapters import ADAPTER, list_metric
 from wherry.apiserver.aggregation.aggregator import Aggregator
@@ -29,8 +27,7 @@ from wherry.apiserver.grpc.message import (
 from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.tunnel.usage import NodeUsage
 from wherry.apiserver.verbs import (
-    Action,
-    Context,
+    ApiRequest,
     DeleteOptions,
     ListOptions,
     Verbs,
@@ -77,7 +74,6 @@ class ClusterService(ClusterServicer):
         self._verbs = verbs
         self._usage = usage
         self._aggregator = aggregator
-        self._gate = gate
         self._reviews = Reviews(gate, clock)
         self._metrics = metrics
         self._calls = Calls(
@@ -98,90 +94,90 @@ class ClusterService(ClusterServicer):
         for task in self._streams:
             task.cancel()
 
-    async def Get(self, request: pb.GetRequest, context: Call) -> pb.ObjectReply:
+    async def Get(self, message: pb.GetRequest, context: Call) -> pb.ObjectReply:
         """Return one object."""
 
-        async def perform(ctx: Context, action: Action) -> pb.ObjectReply:
-            raw = await self._reads(action).get(ctx, action)
-            return pb.ObjectReply(object=raw, warnings=ctx.warnings)
+        async def perform(request: ApiRequest) -> pb.ObjectReply:
+            raw = await self._reads(request).get(request)
+            return pb.ObjectReply(object=raw, warnings=request.warnings)
 
-        return await self._call(context, "get", request, perform)
+        return await self._call(context, "get", message, perform)
 
-    async def List(self, request: pb.ListRequest, context: Call) -> pb.ListReply:
+    async def List(self, message: pb.ListRequest, context: Call) -> pb.ListReply:
         """Return a page."""
 
-        async def perform(ctx: Context, action: Action) -> pb.ListReply:
+        async def perform(request: ApiRequest) -> pb.ListReply:
             options = ListOptions(
-                labels=request.labels,
-                fields=request.fields,
-                limit=max(0, request.limit),  # as over REST
-                continue_token=request.continue_token,
-                revision="0" if request.cached and not request.continue_token else "",
-                most_bytes=max(0, request.max_bytes),
+                labels=message.labels,
+                fields=message.fields,
+                limit=max(0, message.limit),  # as over REST
+                continue_token=message.continue_token,
+                revision="0" if message.cached and not message.continue_token else "",
+                most_bytes=max(0, message.max_bytes),
             )
-            if action.resource.answered_by == ADAPTER and self._aggregator is not None:
-                page = await list_metric(self._aggregator, ctx, action, options)
+            if request.resource.answered_by == ADAPTER and self._aggregator is not None:
+                page = await list_metric(self._aggregator, request, options)
             else:
-                page = await self._reads(action).list(ctx, action, options)
+                page = await self._reads(request).list(request, options)
             return pb.ListReply(
                 items=page.items, revision=page.revision, continue_token=page.continue_token
             )
 
-        return await self._call(context, "list", request, perform)
+        return await self._call(context, "list", message, perform)
 
-    async def Create(self, request: pb.CreateRequest, context: Call) -> pb.ObjectReply:
+    async def Create(self, message: pb.CreateRequest, context: Call) -> pb.ObjectReply:
         """Create, or act on a subresource."""
-        return await self._call(context, "create", request, self._writer(request))
+        return await self._call(context, "create", message, self._writer(message))
 
-    async def Update(self, request: pb.UpdateRequest, context: Call) -> pb.ObjectReply:
+    async def Update(self, message: pb.UpdateRequest, context: Call) -> pb.ObjectReply:
         """Replace."""
-        return await self._call(context, "update", request, self._writer(request))
+        return await self._call(context, "update", message, self._writer(message))
 
-    async def Patch(self, request: pb.PatchRequest, context: Call) -> pb.ObjectReply:
+    async def Patch(self, message: pb.PatchRequest, context: Call) -> pb.ObjectReply:
         """Patch."""
-        return await self._call(context, "patch", request, self._writer(request))
+        return await self._call(context, "patch", message, self._writer(message))
 
-    async def Delete(self, request: pb.DeleteRequest, context: Call) -> pb.ObjectReply:
+    async def Delete(self, message: pb.DeleteRequest, context: Call) -> pb.ObjectReply:
         """Delete."""
-        return await self._call(context, "delete", request, self._writer(request))
+        return await self._call(context, "delete", message, self._writer(message))
 
     async def DeleteCollection(
-        self, request: pb.DeleteCollectionRequest, context: Call
+        self, message: pb.DeleteCollectionRequest, context: Call
     ) -> pb.DeleteCollectionReply:
         """Delete a page of a collection."""
 
-        async def perform(ctx: Context, action: Action) -> pb.DeleteCollectionReply:
+        async def perform(request: ApiRequest) -> pb.DeleteCollectionReply:
             selection = ListOptions(
-                labels=request.labels,
-                fields=request.fields,
-                limit=max(0, request.limit),
-                continue_token=request.continue_token,
+                labels=message.labels,
+                fields=message.fields,
+                limit=max(0, message.limit),
+                continue_token=message.continue_token,
             )
-            ctx.dry_run = request.options.dry_run
-            options = _delete_options(request)
-            page = await self._verbs.delete_collection(ctx, action, selection, options)
+            request.dry_run = message.options.dry_run
+            options = _delete_options(message)
+            page = await self._verbs.delete_collection(request, selection, options)
             return pb.DeleteCollectionReply(continue_token=page.continue_token)
 
-        return await self._call(context, "deletecollection", request, perform)
+        return await self._call(context, "deletecollection", message, perform)
 
     async def Watch(  # type: ignore[override]  # a coroutine that writes: it can be ended cleanly
-        self, request: pb.WatchRequest, context: Call
+        self, message: pb.WatchRequest, context: Call
     ) -> None:
         """Stream changes until the client goes or this server drains."""
 
-        async def perform(ctx: Context, action: Action) -> None:
+        async def perform(request: ApiRequest) -> None:
             options = WatchOptions(
-                labels=request.labels,
-                fields=request.fields,
-                revision=str(request.revision),
+                labels=message.labels,
+                fields=message.fields,
+                revision=str(message.revision),
                 bookmarks=True,
             )
-            events = self._verbs.watch(ctx, action, options)
+            events = self._verbs.watch(request, options)
             with suppress(grpc.aio.InternalError):  # the client went away during a write
                 await context.send_initial_metadata(())
                 await self._stream(context, events)
 
-        await self._call(context, "watch", request, perform)
+        await self._call(context, "watch", message, perform)
 
     async def Batch(  # type: ignore[override]  # as Watch
         self, request_iterator: AsyncIterator[pb.BatchRequest], context: Call
@@ -191,9 +187,9 @@ class ClusterService(ClusterServicer):
         writing = asyncio.Lock()
         slots = asyncio.Semaphore(_BATCH_WRITES)
 
-        async def one(request: pb.BatchRequest) -> None:
+        async def one(message: pb.BatchRequest) -> None:
             try:
-                reply = await self._batched(caller, request)
+                reply = await self._batched(caller, message)
                 async with writing:
                     with suppress(grpc.aio.InternalError):  # as in Watch
                         await context.write(reply)
@@ -201,9 +197,9 @@ class ClusterService(ClusterServicer):
                 slots.release()
 
         async def read() -> None:
-            async for request in request_iterator:
+            async for message in request_iterator:
                 await slots.acquire()
-                tasks.create_task(one(request))
+                tasks.create_task(one(message))
 
         async with asyncio.TaskGroup() as tasks:
             if not self._draining:
@@ -211,13 +207,13 @@ class ClusterService(ClusterServicer):
                 self._streams.add(reader)
                 reader.add_done_callback(self._streams.discard)
 
-    async def WriteMany(self, request: pb.WriteManyRequest, context: Call) -> pb.WriteManyReply:
+    async def WriteMany(self, message: pb.WriteManyRequest, context: Call) -> pb.WriteManyReply:
         """Perform independent writes at once, and answer them in their order."""
         caller = await self._accepted(context, "WriteMany")
-        if len(request.writes) > MOST_WRITES:
+        if len(message.writes) > MOST_WRITES:
             await abort(context, BadRequestError(f"a call takes at most {MOST_WRITES} writes"))
         async with asyncio.TaskGroup() as tasks:
-            writes = [tasks.create_task(self._batched(caller, one)) for one in request.writes]
+            writes = [tasks.create_task(self._batched(caller, one)) for one in message.writes]
         return pb.WriteManyReply(replies=[write.result() for write in writes])
 
     async def _accepted(self, context: Call, method: str) -> Caller:
@@ -229,23 +225,23 @@ class ClusterService(ClusterServicer):
             await abort(context, error)
         return caller
 
-    async def _batched(self, caller: Caller, request: pb.BatchRequest) -> pb.BatchReply:
-        verb = request.WhichOneof("request")
+    async def _batched(self, caller: Caller, message: pb.BatchRequest) -> pb.BatchReply:
+        verb = message.WhichOneof("request")
         if verb is None:
             status = BadRequestError("the batch request is empty").to_status()
-            return pb.BatchReply(id=request.id, status=orjson.dumps(status))
-        write = getattr(request, verb)
+            return pb.BatchReply(id=message.id, status=orjson.dumps(status))
+        write = getattr(message, verb)
         try:
             reply = await self._calls.answer(caller, verb, write, self._writer(write))
         except StatusError as error:
-            return pb.BatchReply(id=request.id, status=orjson.dumps(error.to_status()))
-        return pb.BatchReply(id=request.id, object=reply.object, warnings=reply.warnings)
+            return pb.BatchReply(id=message.id, status=orjson.dumps(error.to_status()))
+        return pb.BatchReply(id=message.id, object=reply.object, warnings=reply.warnings)
 
     # How a call is carried out
 
-    def _reads(self, action: Action) -> Verbs | NodeUsage:
-        """Return who answers a read: usage is not stored."""
-        measured = action.resource.answered_by == "metrics"
+    def _reads(self, request: ApiRequest) -> Verbs | NodeUsage:
+        """Return the component that answers a read: usage is not stored."""
+        measured = request.resource.answered_by == "metrics"
         return self._usage if measured and self._usage is not None else self._verbs
 
     async def _stream(self, context: Call, events: AsyncIterator[Sequence[WatchEvent]]) -> None:
@@ -273,58 +269,58 @@ class ClusterService(ClusterServicer):
     def _is_draining(self) -> bool:
         return self._draining  # asked anew after each wait
 
-    def _writer(self, request: Any) -> Callable[[Context, Action], Awaitable[pb.ObjectReply]]:
-        """Return what performs a write request."""
+    def _writer(self, message: Any) -> Callable[[ApiRequest], Awaitable[pb.ObjectReply]]:
+        """Return the function that performs a write."""
 
-        async def perform(ctx: Context, action: Action) -> pb.ObjectReply:
-            options = request.options
-            kind = type(request).__name__.replace("Request", "Options")
+        async def perform(request: ApiRequest) -> pb.ObjectReply:
+            options = message.options
+            kind = type(message).__name__.replace("Request", "Options")
             check_write(kind, options.field_manager, options.field_validation)
-            ctx.dry_run, ctx.force = options.dry_run, options.force
-            ctx.field_manager = options.field_manager or ctx.field_manager
-            ctx.field_validation = options.field_validation or "Warn"
-            create = replace(action, verb="create").attributes
-            ctx.may_create = partial(authorize, self._gate, ctx.user, create)
-            written = await self._write(ctx, action, request)
-            return pb.ObjectReply(object=written.object, warnings=ctx.warnings)
+            request.dry_run, request.force = options.dry_run, options.force
+            request.field_manager = options.field_manager or request.field_manager
+            request.field_validation = options.field_validation or "Warn"
+            written = await self._write(request, message)
+            return pb.ObjectReply(object=written.object, warnings=request.warnings)
 
         return perform
 
-    async def _write(self, ctx: Context, action: Action, request: Any) -> Written:
-        match request:
-            case pb.CreateRequest() if action.resource.answered_by == "reviews":
-                kind = action.resource.kind
-                obj, _ = normalize(kind, object_of(ctx, action, request), "Ignore")
-                answered = await self._reviews.answer(kind.kind, obj, ctx.user, action.namespace)
+    async def _write(self, request: ApiRequest, message: Any) -> Written:
+        match message:
+            case pb.CreateRequest() if request.resource.answered_by == "reviews":
+                kind = request.resource.kind
+                obj, _ = normalize(kind, object_of(request, message), "Ignore")
+                answered = await self._reviews.answer(
+                    kind.kind, obj, request.user, request.namespace
+                )
                 return Written(orjson.dumps(answered))
             case pb.CreateRequest():
-                return await self._verbs.create(ctx, action, object_of(ctx, action, request))
+                return await self._verbs.create(request, object_of(request, message))
             case pb.UpdateRequest():
-                return await self._verbs.update(ctx, action, object_of(ctx, action, request))
+                return await self._verbs.update(request, object_of(request, message))
             case pb.PatchRequest():
-                form = patch_type(request.patch_type)
-                return await self._verbs.patch(ctx, action, patch_of(ctx, request), form)
+                form = patch_type(message.patch_type)
+                return await self._verbs.patch(request, patch_of(request, message), form)
             case _:
-                options = _delete_options(request, request.uid, request.resource_version)
-                return await self._verbs.delete(ctx, action, options)
+                options = _delete_options(message, message.uid, message.resource_version)
+                return await self._verbs.delete(request, options)
 
     async def _call(
         self,
         context: Call,
         verb: str,
-        request: Any,
-        perform: Callable[[Context, Action], Awaitable[T]],
+        message: Any,
+        perform: Callable[[ApiRequest], Awaitable[T]],
     ) -> T:
         try:
-            return await self._calls.answer(caller_of(context), verb, request, perform)
+            return await self._calls.answer(caller_of(context), verb, message, perform)
         except StatusError as error:
             await abort(context, error)
 
 
-def _delete_options(request: Any, uid: str = "", revision: str = "") -> DeleteOptions:
-    grace = request.grace_seconds if request.HasField("grace_seconds") else None
-    check_options("DeleteOptions", propagation_causes(request.propagation))
-    return DeleteOptions(grace, request.propagation, uid, revision)
+def _delete_options(message: Any, uid: str = "", revision: str = "") -> DeleteOptions:
+    grace = message.grace_seconds if message.HasField("grace_seconds") else None
+    check_options("DeleteOptions", propagation_causes(message.propagation))
+    return DeleteOptions(grace, message.propagation, uid, revision)
 
 
 async def _closable(events: AsyncIterator[T]) -> AsyncGenerator[T, None]:

@@ -8,7 +8,7 @@ from typing import Final
 
 from wherry.api import kinds
 from wherry.apiserver.cache.storage import decode
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 
 _LEASES: Final = (kinds.LEASE, kinds.SUBNET_LEASE)
 _KEPT_CURRENT: Final = (kinds.NODE, kinds.ENDPOINTS, kinds.ENDPOINT_SLICE)
@@ -16,15 +16,15 @@ _KEPT_CURRENT: Final = (kinds.NODE, kinds.ENDPOINTS, kinds.ENDPOINT_SLICE)
 _STATUS_GROWTH_BYTES: Final = 4096
 
 
-def is_essential(action: Action, old: bytes, new: bytes | None) -> bool:
+def is_essential(request: ApiRequest, old: bytes, new: bytes | None) -> bool:
     """Tell whether a write goes on; `old` is empty for a new object, `new` None for a removal."""
-    kind = action.resource.kind
+    kind = request.resource.kind
     if new is None or kind in _LEASES:
         return True
     if not old:
         return False
     if kind in _KEPT_CURRENT or len(new) < len(old):  # without a finalizer or an owner, for example
         return True
-    if action.subresource == "status" and len(new) - len(old) <= _STATUS_GROWTH_BYTES:
+    if request.subresource == "status" and len(new) - len(old) <= _STATUS_GROWTH_BYTES:
         return True  # Jobs and volumes record in their status what they are about to release
     return b'"deletionTimestamp"' in new and "deletionTimestamp" in decode(new)["metadata"]

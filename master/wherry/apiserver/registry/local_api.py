@@ -9,17 +9,9 @@ from wherry.api.errors import BadRequestError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.verbs import (
-    Action,
-    Context,
-    DeleteOptions,
-    ListOptions,
-    User,
-    WatchOptions,
-)
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, User, WatchOptions
 from wherry.client.api import ObjectList, PatchType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN
-from wherry.kinds.resource import Resource
 
 
 class LocalApi:
@@ -29,22 +21,19 @@ class LocalApi:
         self._verbs = verbs
         self._user = user
 
-    def _ctx(self) -> Context:
-        return Context(self._user)
-
-    def _row(self, kind: Kind) -> Resource:
+    def _request(
+        self, verb: str, kind: Kind, namespace: str, name: str = "", subresource: str = ""
+    ) -> ApiRequest:
         row = BUILT_IN.get(kind) or self._verbs.catalogue.at(kind.group, kind.version, kind.plural)
         if row is None:
             raise refusal.not_defined()
-        return row
+        return ApiRequest(verb, row, namespace, name, subresource, self._user)
 
     async def get(
         self, kind: Kind, name: str, namespace: str = "", *, subresource: str = ""
     ) -> bytes:
         """See `Api.get`."""
-        return await self._verbs.get(
-            self._ctx(), Action("get", self._row(kind), namespace, name, subresource)
-        )
+        return await self._verbs.get(self._request("get", kind, namespace, name, subresource))
 
     async def list(
         self,
@@ -65,32 +54,22 @@ class LocalApi:
             continue_token=continue_token,
             revision="0" if cached and not continue_token else "",
         )
-        page = await self._verbs.list(
-            self._ctx(), Action("list", self._row(kind), namespace), options
-        )
+        page = await self._verbs.list(self._request("list", kind, namespace), options)
         return ObjectList(page.items, page.revision, page.continue_token)
 
     def watch(
-        self,
-        kind: Kind,
-        namespace: str = "",
-        *,
-        labels: str = "",
-        fields: str = "",
-        revision: int,
+        self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = "", revision: int
     ) -> AsyncIterator[Sequence[WatchEvent]]:
         """See `Api.watch`."""
         options = WatchOptions(labels=labels, fields=fields, revision=str(revision), bookmarks=True)
-        return self._verbs.watch(self._ctx(), Action("watch", self._row(kind), namespace), options)
+        return self._verbs.watch(self._request("watch", kind, namespace), options)
 
     async def create(
         self, kind: Kind, body: bytes, namespace: str = "", *, name: str = "", subresource: str = ""
     ) -> bytes:
         """See `Api.create`."""
         written = await self._verbs.create(
-            self._ctx(),
-            Action("create", self._row(kind), namespace, name, subresource),
-            _decode(body),
+            self._request("create", kind, namespace, name, subresource), _decode(body)
         )
         return written.object
 
@@ -99,9 +78,7 @@ class LocalApi:
     ) -> bytes:
         """See `Api.update`."""
         written = await self._verbs.update(
-            self._ctx(),
-            Action("update", self._row(kind), namespace, name, subresource),
-            _decode(body),
+            self._request("update", kind, namespace, name, subresource), _decode(body)
         )
         return written.object
 
@@ -117,10 +94,7 @@ class LocalApi:
     ) -> bytes:
         """See `Api.patch`."""
         written = await self._verbs.patch(
-            self._ctx(),
-            Action("patch", self._row(kind), namespace, name, subresource),
-            _decode(body),
-            patch_type,
+            self._request("patch", kind, namespace, name, subresource), _decode(body), patch_type
         )
         return written.object
 
@@ -128,9 +102,9 @@ class LocalApi:
         self, kind: Kind, name: str, body: bytes, namespace: str = "", *, manager: str
     ) -> bytes:
         """See `Api.apply`."""
-        ctx = Context(self._user, field_manager=manager, field_validation="Strict", force=True)
-        action = Action("patch", self._row(kind), namespace, name)
-        written = await self._verbs.patch(ctx, action, _decode(body), PatchType.APPLY)
+        request = self._request("patch", kind, namespace, name)
+        request.field_manager, request.field_validation, request.force = manager, "Strict", True
+        written = await self._verbs.patch(request, _decode(body), PatchType.APPLY)
         return written.object
 
     async def delete(
@@ -146,9 +120,7 @@ class LocalApi:
     ) -> bytes:
         """See `Api.delete`."""
         options = DeleteOptions(grace_s, propagation, uid, revision)
-        written = await self._verbs.delete(
-            self._ctx(), Action("delete", self._row(kind), namespace, name), options
-        )
+        written = await self._verbs.delete(self._request("delete", kind, namespace, name), options)
         return written.object
 
     async def delete_collection(
@@ -162,8 +134,7 @@ class LocalApi:
     ) -> str:
         """See `Api.delete_collection`."""
         page = await self._verbs.delete_collection(
-            self._ctx(),
-            Action("deletecollection", self._row(kind), namespace),
+            self._request("deletecollection", kind, namespace),
             ListOptions(limit=limit, continue_token=continue_token),
             DeleteOptions(propagation=propagation),
         )

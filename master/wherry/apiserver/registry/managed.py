@@ -22,7 +22,7 @@ from wherry.api.times import format_time
 from wherry.apiserver.apply import Tracker, problems
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.registry.subresources import scale
-from wherry.apiserver.verbs import Action, Context
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.resource import Resource
 from wherry.kinds.scale import SCALE_VIEW
 from wherry.kinds.schema import Refuse
@@ -45,33 +45,33 @@ class Edited(msgspec.Struct, frozen=True):
     refuse: Refuse | None = None
 
 
-def _tracker(ctx: Context, action: Action, time: str) -> Tracker:
-    kind = action.resource.kind
+def _tracker(request: ApiRequest, time: str) -> Tracker:
+    kind = request.resource.kind
     gvk = (kind.group, kind.version, kind.kind)
-    return Tracker(gvk, ctx.field_manager, time, action.subresource, action.resource.custom)
+    return Tracker(gvk, request.field_manager, time, request.subresource, request.resource.custom)
 
 
-def on_create(ctx: Context, action: Action, obj: Object, managers: Sequence[Object] | None) -> None:
+def on_create(request: ApiRequest, obj: Object, managers: Sequence[Object] | None) -> None:
     """Write the managers of a new object into it; `managers` are there if it was applied."""
     metadata = obj["metadata"]
-    if managers is None and ctx.field_manager:
+    if managers is None and request.field_manager:
         shown = obj
-        if "status" in obj and action.resource.subresource("status") is not None:
+        if "status" in obj and request.resource.subresource("status") is not None:
             shown = {name: value for name, value in obj.items() if name != "status"}
-        managers = _tracker(ctx, action, metadata["creationTimestamp"]).created(shown)
+        managers = _tracker(request, metadata["creationTimestamp"]).created(shown)
     if managers:
         metadata["managedFields"] = managers
 
 
 def on_change(
-    ctx: Context, action: Action, new: Object, old: Object, edited: Edited, *, now: float
+    request: ApiRequest, new: Object, old: Object, edited: Edited, *, now: float
 ) -> Object:
     """Return `new` with its managers."""
     managers = edited.managers
     if managers is None:
         managers = old["metadata"].get("managedFields")
-        if ctx.field_manager:
-            tracker = _tracker(ctx, action, format_time(now))
+        if request.field_manager:
+            tracker = _tracker(request, format_time(now))
             managers = tracker.updated(old, new, edited.sent)
     metadata = {name: value for name, value in new["metadata"].items() if name != "managedFields"}
     if managers:
@@ -79,19 +79,19 @@ def on_change(
     return {**new, "metadata": metadata}
 
 
-def apply(ctx: Context, action: Action, old: Object, config: Object, *, now: float) -> Edited:
+def apply(request: ApiRequest, old: Object, config: Object, *, now: float) -> Edited:
     """Return `old` with a configuration applied.
 
     Raises:
         ConflictError: others own what it changes, and it is not forced.
         BadRequestError: its lists cannot be merged.
     """
-    tracker = _tracker(ctx, action, format_time(now))
-    applied = tracker.apply(old, config, force=ctx.force)
+    tracker = _tracker(request, format_time(now))
+    applied = tracker.apply(old, config, force=request.force)
     return Edited(applied.object, applied.managed)
 
 
-def check_absent(action: Action, config: Object) -> None:
+def check_absent(request: ApiRequest, config: Object) -> None:
     """Refuse to create what was meant for an object that existed.
 
     Raises:
@@ -99,24 +99,24 @@ def check_absent(action: Action, config: Object) -> None:
     """
     uid = config["metadata"].get("uid")
     if uid:
-        kind = action.resource.kind
+        kind = request.resource.kind
         raise ConflictError(
-            f'Operation cannot be fulfilled on {kind.qualified} "{action.name}": uid mismatch: '
+            f'Operation cannot be fulfilled on {kind.qualified} "{request.name}": uid mismatch: '
             f"the provided object specified uid {uid}, and no existing object was found",
-            name=action.name,
+            name=request.name,
             kind=kind.plural,
             group=kind.group,
         )
 
 
-def configuration(ctx: Context, action: Action, patch: Any) -> Object:
+def configuration(request: ApiRequest, patch: Any) -> Object:
     """Return what an apply sets, in the form of the kind's schema.
 
     Raises:
         InvalidError: nobody says who applies.
         BadRequestError: it is no configuration of this kind.
     """
-    if not ctx.field_manager:
+    if not request.field_manager:
         raise _no_manager()
     patch = {} if patch is None else patch
     if not isinstance(patch, dict):
@@ -124,16 +124,16 @@ def configuration(ctx: Context, action: Action, patch: Any) -> Object:
             f"error decoding YAML: error unmarshaling JSON: while decoding JSON: json: cannot unmarshal "
             f"{json_type(patch)} into Go value of type map[string]interface {{}}"
         )
-    row = SCALE_VIEW if action.subresource == "scale" else action.resource
+    row = SCALE_VIEW if request.subresource == "scale" else request.resource
     _check_kind(patch, row.kind)
     if _member(patch, "metadata").get("managedFields") is not None:
         raise BadRequestError("metadata.managedFields must be nil")
     _check_types(row, patch)
-    if action.subresource == "scale":
-        patch = _of_parent(action, patch)
-    ctx.applies = True
-    config = prepare.check_types(ctx, action.resource, patch)
-    return _part(action, config)
+    if request.subresource == "scale":
+        patch = _of_parent(request, patch)
+    request.applies = True
+    config = prepare.check_types(request, patch)
+    return _part(request, config)
 
 
 def _check_kind(patch: Object, kind: Kind) -> None:
@@ -165,13 +165,13 @@ def _no_manager() -> InvalidError:
     )
 
 
-def _of_parent(action: Action, patch: Object) -> Object:
+def _of_parent(request: ApiRequest, patch: Object) -> Object:
     """Return what a Scale says about the object that is scaled."""
-    kind = action.resource.kind
+    kind = request.resource.kind
     replicas = _member(patch, "spec").get("replicas")
     metadata = {k: v for k, v in _member(patch, "metadata").items() if k in _IDENTITY}
     parent: Object = {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": metadata}
-    return parent if replicas is None else scale.with_replicas(action.resource, parent, replicas)
+    return parent if replicas is None else scale.with_replicas(request.resource, parent, replicas)
 
 
 def _check_types(row: Resource, patch: Object) -> None:
@@ -188,13 +188,13 @@ def _check_types(row: Resource, patch: Object) -> None:
     )
 
 
-def _part(action: Action, config: Object) -> Object:
+def _part(request: ApiRequest, config: Object) -> Object:
     """Return the part of a configuration that can be set here (upstream's reset fields)."""
-    if action.subresource == "status":
-        allowed = _IDENTITY + action.resource.strategy.status_metadata
+    if request.subresource == "status":
+        allowed = _IDENTITY + request.resource.strategy.status_metadata
         metadata = {k: v for k, v in config["metadata"].items() if k in allowed}
         part = {k: v for k, v in config.items() if k in ("apiVersion", "kind", "status")}
         return {**part, "metadata": metadata}
-    if not action.subresource and action.resource.subresource("status") is not None:
+    if not request.subresource and request.resource.subresource("status") is not None:
         return {k: v for k, v in config.items() if k != "status"}
     return config

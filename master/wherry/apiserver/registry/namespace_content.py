@@ -14,7 +14,7 @@ from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.plan import Guard
 from wherry.apiserver.registry import prepare
 from wherry.apiserver.registry.parts import Parts
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Compare, Op, Put, Target
 
@@ -35,12 +35,12 @@ async def content_of(
     guards: list[Guard] = []
     ops: list[Op] = []
     for kind, obj in objects:
-        action = Action("create", BUILT_IN[kind], namespace, obj["metadata"]["name"])
-        if again and await parts.find(action.resource, namespace, action.name, fresh=True):
+        request = ApiRequest("create", BUILT_IN[kind], namespace, obj["metadata"]["name"])
+        if again and await parts.find(request.resource, namespace, request.name, fresh=True):
             continue
         obj |= {"apiVersion": kind.api_version, "kind": kind.kind}
-        prepare.begin_create(action, obj, now=parts.clock.now(), uid=new_uid(parts.rng))
-        key = action.resource.key(namespace, action.name)
+        prepare.begin_create(request, obj, now=parts.clock.now(), uid=new_uid(parts.rng))
+        key = request.resource.key(namespace, request.name)
         guards.append(Guard(Compare(key, Target.CREATE, "=", 0)))
         ops.append(Put(key, encode(obj)))
     return guards, ops

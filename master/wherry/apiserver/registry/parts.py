@@ -20,7 +20,7 @@ from wherry.apiserver.registry.prepare import check_types
 from wherry.apiserver.registry.read import Reader
 from wherry.apiserver.registry.subresources.token_request import TokenRequests
 from wherry.apiserver.registry.write import Outcome, Writer
-from wherry.apiserver.verbs import ANONYMOUS, Context, Written
+from wherry.apiserver.verbs import ApiRequest, Written
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.resource import Resource
 from wherry.store.kv import Store
@@ -55,7 +55,7 @@ class EventLease:
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """Shared by all verbs; also how admission sees other objects (`admission.View`)."""
+    """Shared by all verbs; also how admission sees other objects (`admission.view.View`)."""
 
     clock: Clock
     rng: random.Random
@@ -138,7 +138,7 @@ class Parts:
 
 def conformed(resource: Resource, obj: Object) -> Object:
     """Check a mutated object against its schema. The client is not warned of what it did not send."""
-    return check_types(Context(ANONYMOUS, field_validation="Ignore"), resource, obj)
+    return check_types(ApiRequest("update", resource, field_validation="Ignore"), obj)
 
 
 def written(outcome: Outcome, *, created: bool = False) -> Written:

@@ -13,7 +13,7 @@ import orjson
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.apiserver.access.authorization.authorizer import Authorizer
-from wherry.apiserver.admission.chain import Operation, Request
+from wherry.apiserver.admission.chain import Attempt, Operation
 from wherry.apiserver.admission.connect import connect_options
 from wherry.apiserver.admission.plugins import build_chain
 from wherry.apiserver.cache.cache import WatchCache
@@ -35,8 +35,7 @@ from wherry.apiserver.registry.subresources.actions import act
 from wherry.apiserver.registry.subresources.token_request import TokenRequests
 from wherry.apiserver.tunnel.outbound import Outbound
 from wherry.apiserver.verbs import (
-    Action,
-    Context,
+    ApiRequest,
     DeleteOptions,
     ListOptions,
     Page,
@@ -148,28 +147,27 @@ class Registry:
 
     # -- reading ----------------------------------------------------------------------------
 
-    async def get(self, ctx: Context, action: Action, revision: str = "") -> bytes:  # noqa: ARG002
+    async def get(self, request: ApiRequest, revision: str = "") -> bytes:
         """See `Verbs.get`."""
-        raw = await self._reader.get(action.resource, action.namespace, action.name, revision)
-        if action.subresource == "scale":
-            return orjson.dumps(scale.scale_of(action.resource, orjson.loads(raw)))
-        if action.subresource not in VIEWS:
-            raise not_served(action, "get")
+        raw = await self._reader.get(request.resource, request.namespace, request.name, revision)
+        if request.subresource == "scale":
+            return orjson.dumps(scale.scale_of(request.resource, orjson.loads(raw)))
+        if request.subresource not in VIEWS:
+            raise not_served(request, "get")
         return raw
 
-    async def list(self, ctx: Context, action: Action, options: ListOptions) -> Page:  # noqa: ARG002
+    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
         """See `Verbs.list`."""
-        return await self._reader.list(action.resource, action.namespace, options)
+        return await self._reader.list(request.resource, request.namespace, options)
 
     def watch(
         self,
-        ctx: Context,  # noqa: ARG002
-        action: Action,
+        request: ApiRequest,
         options: WatchOptions,
         push: Push | None = None,
     ) -> AsyncIterator[Sequence[WatchEvent]]:
         """See `Verbs.watch`."""
-        return self._reader.watch(action.resource, action.namespace, options, push)
+        return self._reader.watch(request.resource, request.namespace, options, push)
 
     async def find(
         self, resource: Resource, namespace: str, name: str, *, fresh: bool = False
@@ -185,33 +183,31 @@ class Registry:
             await self._reader.catch_up_to_now()
         return self._parts
 
-    async def admit_connect(self, ctx: Context, action: Action, target: str) -> None:
+    async def admit_connect(self, request: ApiRequest, target: str) -> None:
         """Ask admission about an exec, attach, port-forward or proxy; `target` is path and query."""
-        request = Request(Operation.CONNECT, ctx, action, connect_options(action, target))
-        await self._parts.admission.admit(request, await self._filled())
+        attempt = Attempt(Operation.CONNECT, request, connect_options(request, target))
+        await self._parts.admission.admit(attempt, await self._filled())
 
-    async def create(self, ctx: Context, action: Action, obj: Object) -> Written:
+    async def create(self, request: ApiRequest, obj: Object) -> Written:
         """See `Verbs.create`. `obj` is the registry's from now on."""
-        if action.subresource:
-            return await act(await self._filled(), ctx, action, obj)
-        return await create(await self._filled(), ctx, action, obj)
+        if request.subresource:
+            return await act(await self._filled(), request, obj)
+        return await create(await self._filled(), request, obj)
 
-    async def update(self, ctx: Context, action: Action, obj: Object) -> Written:
+    async def update(self, request: ApiRequest, obj: Object) -> Written:
         """See `Verbs.update`."""
-        return await change.update(await self._filled(), ctx, action, obj)
+        return await change.update(await self._filled(), request, obj)
 
-    async def patch(
-        self, ctx: Context, action: Action, patch: Any, patch_type: PatchType
-    ) -> Written:
+    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
         """See `Verbs.patch`."""
-        return await change.patch(await self._filled(), ctx, action, patch, patch_type)
+        return await change.patch(await self._filled(), request, patch, patch_type)
 
-    async def delete(self, ctx: Context, action: Action, options: DeleteOptions) -> Written:
+    async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
         """See `Verbs.delete`."""
-        return await remove.delete(await self._filled(), ctx, action, options)
+        return await remove.delete(await self._filled(), request, options)
 
     async def delete_collection(
-        self, ctx: Context, action: Action, selection: ListOptions, options: DeleteOptions
+        self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
     ) -> Page:
         """See `Verbs.delete_collection`."""
-        return await remove.delete_collection(await self._filled(), ctx, action, selection, options)
+        return await remove.delete_collection(await self._filled(), request, selection, options)

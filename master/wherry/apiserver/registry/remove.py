@@ -8,13 +8,13 @@ from msgspec.structs import replace
 
 from wherry.api.errors import NotFoundError, StatusError
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Operation, Request
+from wherry.apiserver.admission.chain import Attempt, Operation
 from wherry.apiserver.plan import Current, Plan
 from wherry.apiserver.registry import deletion
 from wherry.apiserver.registry.change import plan_of
 from wherry.apiserver.registry.parts import Parts, written
 from wherry.apiserver.registry.request import check_delete_preconditions
-from wherry.apiserver.verbs import Action, Context, DeleteOptions, ListOptions, Page, Written
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, Page, Written
 
 Object = dict[str, Any]
 _DELETES_AT_ONCE = 64
@@ -23,36 +23,34 @@ a watcher that comes back resumes behind a revision, and would miss the rest of 
 
 
 async def delete(
-    parts: Parts, ctx: Context, action: Action, options: DeleteOptions, *, listed: str = ""
+    parts: Parts, request: ApiRequest, options: DeleteOptions, *, listed: str = ""
 ) -> Written:
     """See `Verbs.delete`; with the uid `listed`, another object of that name counts as not found."""
-    told = deletion.warnings(action.resource.kind, options)
-    ctx.warnings += [warning for warning in told if warning not in ctx.warnings]
+    told = deletion.warnings(request.resource.kind, options)
+    request.warnings += [warning for warning in told if warning not in request.warnings]
 
     async def transform(current: Current) -> Plan:
         old = current.decode()
         if listed and old["metadata"].get("uid") != listed:
-            raise refusal.not_found(action.resource, action.name)
-        request = Request(
-            Operation.DELETE, ctx, action, old=old, fresh=current.fresh, deletion=options
-        )
-        await parts.admission.admit(request, parts)
-        return plan_deletion(parts, action, old, old, current, options)
+            raise refusal.not_found(request.resource, request.name)
+        attempt = Attempt(Operation.DELETE, request, old=old, fresh=current.fresh, deletion=options)
+        await parts.admission.admit(attempt, parts)
+        return plan_deletion(parts, request, old, old, current, options)
 
-    return written(await parts.writer.change(action, transform, dry_run=ctx.dry_run))
+    return written(await parts.writer.change(request, transform))
 
 
 def plan_deletion(
     parts: Parts,
-    action: Action,
+    request: ApiRequest,
     last: Object,
     old: Object,
     current: Current,
     options: DeleteOptions,
 ) -> Plan:
     """Plan the deletion of `old`, which is stored as `last` where it stays for a while."""
-    check_delete_preconditions(action, old, options)
-    resource = action.resource
+    check_delete_preconditions(request, old, options)
+    resource = request.resource
     decision = deletion.decide(resource.kind, last, options, now=parts.clock.now())
     if isinstance(decision, deletion.Mark):
         return plan_of(resource, decision.object, old, current)
@@ -60,21 +58,21 @@ def plan_deletion(
 
 
 async def delete_collection(
-    parts: Parts, ctx: Context, action: Action, selection: ListOptions, options: DeleteOptions
+    parts: Parts, request: ApiRequest, selection: ListOptions, options: DeleteOptions
 ) -> Page:
     """See `Verbs.delete_collection`; what vanishes meanwhile is as good as deleted.
 
     An object that is created under a listed name meanwhile was not selected, and stays.
     """
-    page = await parts.reader.list(action.resource, action.namespace, selection)
+    page = await parts.reader.list(request.resource, request.namespace, selection)
     todo = iter(page.items)
 
     async def work() -> None:
         for raw in todo:
             meta = orjson.loads(raw)["metadata"]
-            one = replace(action, namespace=meta.get("namespace", ""), name=meta["name"])
+            one = replace(request, namespace=meta.get("namespace", ""), name=meta["name"])
             try:
-                await delete(parts, ctx, one, options, listed=meta.get("uid", ""))
+                await delete(parts, one, options, listed=meta.get("uid", ""))
             except NotFoundError:
                 continue
 

@@ -17,7 +17,7 @@ from wherry.api.kinds import Kind
 from wherry.apiserver.bodies.go import go_value
 from wherry.apiserver.bodies.patch import json_patch, merge_patch
 from wherry.apiserver.bodies.strategic import strategic_merge_patch
-from wherry.apiserver.verbs import Action, DeleteOptions, decode_delete_options
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, decode_delete_options
 from wherry.client.api import PatchType
 from wherry.kinds.rules import fields
 from wherry.kinds.schema import GVK, Problem, Refuse
@@ -29,7 +29,7 @@ VIEWS = ("", "status", "approval", "ephemeralcontainers", "resize")
 _CHANGEABLE = ("status", "scale", "finalize", "approval", "ephemeralcontainers", "resize")
 
 
-def eviction_options(action: Action, body: Object) -> tuple[DeleteOptions, bool]:
+def eviction_options(request: ApiRequest, body: Object) -> tuple[DeleteOptions, bool]:
     """Return the delete options in an Eviction, and whether they ask for a dry run.
 
     Raises:
@@ -37,12 +37,12 @@ def eviction_options(action: Action, body: Object) -> tuple[DeleteOptions, bool]
         InvalidError: as the same options of a DELETE.
     """
     name = (body.get("metadata") or {}).get("name", "")
-    if name and name != action.name:
+    if name and name != request.name:
         raise BadRequestError("name in URL does not match name in Eviction object")
     return decode_delete_options(body.get("deleteOptions") or {})
 
 
-def check_delete_preconditions(action: Action, old: Object, options: DeleteOptions) -> None:
+def check_delete_preconditions(request: ApiRequest, old: Object, options: DeleteOptions) -> None:
     """Refuse a delete that was meant for another version or incarnation.
 
     Raises:
@@ -51,45 +51,47 @@ def check_delete_preconditions(action: Action, old: Object, options: DeleteOptio
     meta = old["metadata"]
     if (options.uid or "uid" in options.empty) and options.uid != meta["uid"]:
         gone = "The object might have been deleted and then recreated"
-        raise _precondition(action, "UID", options.uid, meta["uid"], gone)
+        raise _precondition(request, "UID", options.uid, meta["uid"], gone)
     stated = options.revision or "resourceVersion" in options.empty
     if stated and options.revision != meta["resourceVersion"]:
         changed = "The object might have been modified"
         raise _precondition(
-            action, "ResourceVersion", options.revision, meta["resourceVersion"], changed
+            request, "ResourceVersion", options.revision, meta["resourceVersion"], changed
         )
 
 
-def _precondition(action: Action, what: str, asked: str, actual: str, guess: str) -> ConflictError:
+def _precondition(
+    request: ApiRequest, what: str, asked: str, actual: str, guess: str
+) -> ConflictError:
     """Say why not to delete, as upstream's `BeforeDelete`: by the kind, where others say the resource."""
-    kind = action.resource.kind
+    kind = request.resource.kind
     name = f"{kind.kind}.{kind.group}" if kind.group else kind.kind
     return ConflictError(
-        f'Operation cannot be fulfilled on {name} "{action.name}": the {what} in the precondition '
+        f'Operation cannot be fulfilled on {name} "{request.name}": the {what} in the precondition '
         f"({asked}) does not match the {what} in record ({actual}). {guess}",
-        name=action.name,
+        name=request.name,
         kind=kind.kind,
         group=kind.group,
     )
 
 
-def check_subresource(action: Action) -> None:
+def check_subresource(request: ApiRequest) -> None:
     """Refuse to change a subresource that the kind does not have.
 
     Raises:
         NotFoundError, MethodNotAllowedError: there is none, or it cannot be changed.
     """
-    if action.subresource and (action.served is None or action.subresource not in _CHANGEABLE):
-        raise not_served(action, "update")
+    if request.subresource and (request.served is None or request.subresource not in _CHANGEABLE):
+        raise not_served(request, "update")
 
 
-def not_served(action: Action, verb: str) -> StatusError:
+def not_served(request: ApiRequest, verb: str) -> StatusError:
     """Return the refusal of a verb that a subresource does not have."""
-    if action.served is None:
+    if request.served is None:
         return NotFoundError("the server could not find the requested resource")
     return MethodNotAllowedError(
         f"the server does not allow this method on the requested resource: {verb} "
-        f"{action.resource.kind.qualified}/{action.subresource}"
+        f"{request.resource.kind.qualified}/{request.subresource}"
     )
 
 
@@ -101,7 +103,7 @@ def _patch_object(patch: Any, said: str = "") -> Object:
     return patch
 
 
-def apply_patch(action: Action, old: Object, patch: Any, patch_type: PatchType) -> Object:
+def apply_patch(request: ApiRequest, old: Object, patch: Any, patch_type: PatchType) -> Object:
     """Return `old` as the patch makes it.
 
     Raises:
@@ -111,14 +113,14 @@ def apply_patch(action: Action, old: Object, patch: Any, patch_type: PatchType) 
     match patch_type:
         case PatchType.JSON:
             return json_patch(old, patch)
-        case PatchType.STRATEGIC if action.resource.custom is not None:
+        case PatchType.STRATEGIC if request.resource.custom is not None:
             accepted = ", ".join(each for each in PatchType if each is not patch_type)
             raise UnsupportedMediaError(
                 f"the body of the request was in an unknown format - accepted media types include: {accepted}"
             )
-        case PatchType.STRATEGIC if action.subresource != "scale":
+        case PatchType.STRATEGIC if request.subresource != "scale":
             return strategic_merge_patch(
-                old, _patch_object({} if patch is None else patch), action.resource.kind
+                old, _patch_object({} if patch is None else patch), request.resource.kind
             )
         case PatchType.MERGE | PatchType.STRATEGIC:
             if patch is None:

@@ -26,8 +26,7 @@ from wherry.apiserver import refusal
 from wherry.apiserver.registry.prepare import check_types
 from wherry.apiserver.registry.request import apply_patch
 from wherry.apiserver.verbs import (
-    Action,
-    Context,
+    ApiRequest,
     DeleteOptions,
     ListOptions,
     Page,
@@ -53,153 +52,156 @@ class Versions:
         self._verbs = verbs
         self._clock = clock
 
-    async def get(self, ctx: Context, action: Action, revision: str = "") -> bytes:
+    async def get(self, request: ApiRequest, revision: str = "") -> bytes:
         """See `Verbs.get`."""
-        if action.resource.kind == kinds.COMPONENT_STATUS:
-            found = [raw for shown, raw in (await self._components(ctx))[0] if shown == action.name]
+        if request.resource.kind == kinds.COMPONENT_STATUS:
+            found = [
+                raw for shown, raw in (await self._components(request))[0] if shown == request.name
+            ]
             if not found:
-                raise refusal.not_found(action.resource, action.name)
+                raise refusal.not_found(request.resource, request.name)
             return found[0]
-        stored, conversion = _stored(ctx, action)
-        raw = await self._verbs.get(ctx, stored, revision)
+        stored, conversion = _stored(request)
+        raw = await self._verbs.get(stored, revision)
         return conversion.shown(raw) if conversion else raw
 
-    async def list(self, ctx: Context, action: Action, options: ListOptions) -> Page:
+    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
         """See `Verbs.list`."""
-        if action.resource.kind == kinds.COMPONENT_STATUS:
-            components, revision = await self._components(ctx)
+        if request.resource.kind == kinds.COMPONENT_STATUS:
+            components, revision = await self._components(request)
             return Page([raw for _, raw in components], revision)
-        stored, conversion = _stored(ctx, action)
+        stored, conversion = _stored(request)
         if conversion is None:
-            return await self._verbs.list(ctx, stored, options)
+            return await self._verbs.list(stored, options)
         options = replace(options, fields=conversion.stored_fields(options.fields))
-        page = await self._verbs.list(ctx, stored, options)
+        page = await self._verbs.list(stored, options)
         return replace(page, items=[conversion.shown(raw) for raw in page.items])
 
-    async def _components(self, ctx: Context) -> tuple[Sequence[tuple[str, bytes]], int]:
-        leases = Action("list", BUILT_IN[kinds.LEASE], NAMESPACE)
-        page = await self._verbs.list(ctx, leases, ListOptions())
+    async def _components(self, request: ApiRequest) -> tuple[Sequence[tuple[str, bytes]], int]:
+        leases = ApiRequest("list", BUILT_IN[kinds.LEASE], NAMESPACE, user=request.user)
+        page = await self._verbs.list(leases, ListOptions())
         found = component_statuses(map(orjson.loads, page.items), now=self._clock.now())
         return [(obj["metadata"]["name"], orjson.dumps(obj)) for obj in found], page.revision
 
     def watch(
-        self, ctx: Context, action: Action, options: WatchOptions, push: Push | None = None
+        self, request: ApiRequest, options: WatchOptions, push: Push | None = None
     ) -> AsyncIterator[Sequence[WatchEvent]]:
         """See `Verbs.watch`."""
-        stored, conversion = _stored(ctx, action)
+        stored, conversion = _stored(request)
         if conversion is None:
-            return self._verbs.watch(ctx, stored, options, push)
+            return self._verbs.watch(stored, options, push)
         options = replace(options, fields=conversion.stored_fields(options.fields))
-        return _shown_events(self._verbs.watch(ctx, stored, options), conversion)
+        return _shown_events(self._verbs.watch(stored, options), conversion)
 
-    async def create(self, ctx: Context, action: Action, obj: Object) -> Written:
+    async def create(self, request: ApiRequest, obj: Object) -> Written:
         """See `Verbs.create`."""
-        if action.resource.kind == kinds.BINDING:
-            pod = check_types(ctx, action.resource, obj)["metadata"].get("name") or action.name
+        if request.resource.kind == kinds.BINDING:
+            pod = check_types(request, obj)["metadata"].get("name") or request.name
             if not pod:
                 raise BadRequestError("name is required: a binding has the name of its pod")
-            binding = Action("create", BUILT_IN[kinds.POD], action.namespace, pod, "binding")
-            return await self._verbs.create(ctx, binding, obj)
-        stored, conversion = _stored(ctx, action)
+            binding = msgspec.structs.replace(
+                request, resource=BUILT_IN[kinds.POD], name=pod, subresource="binding"
+            )
+            return await self._verbs.create(binding, obj)
+        stored, conversion = _stored(request)
         if conversion is None:
-            return await self._verbs.create(ctx, stored, obj)
-        made = conversion.stored_object(check_types(ctx, action.resource, obj))
+            return await self._verbs.create(stored, obj)
+        made = conversion.stored_object(check_types(request, obj))
         _refuse(
             msgspec.structs.replace(stored, name=made["metadata"].get("name", "")),
             conversion, made, None,
         )  # fmt: skip
-        return _shown(await self._verbs.create(ctx, stored, made), conversion)
+        return _shown(await self._verbs.create(stored, made), conversion)
 
-    async def update(self, ctx: Context, action: Action, obj: Object) -> Written:
+    async def update(self, request: ApiRequest, obj: Object) -> Written:
         """See `Verbs.update`."""
-        stored, conversion = _stored(ctx, action)
+        stored, conversion = _stored(request)
         if conversion is None:
-            return await self._verbs.update(ctx, stored, obj)
-        made = conversion.stored_object(check_types(ctx, action.resource, obj))
+            return await self._verbs.update(stored, obj)
+        made = conversion.stored_object(check_types(request, obj))
         if conversion.refused is not None:
-            written = await self._checked_update(ctx, stored, conversion, made)
+            written = await self._checked_update(stored, conversion, made)
         else:
-            written = await self._verbs.update(ctx, stored, made)
+            written = await self._verbs.update(stored, made)
         return _shown(written, conversion)
 
-    async def patch(
-        self, ctx: Context, action: Action, patch: Any, patch_type: PatchType
-    ) -> Written:
+    async def patch(self, request: ApiRequest, patch: Any, patch_type: PatchType) -> Written:
         """See `Verbs.patch`."""
-        stored, conversion = _stored(ctx, action)
+        stored, conversion = _stored(request)
         if conversion is None or patch_type is PatchType.APPLY:
             if conversion is not None and isinstance(patch, dict):
                 patch = conversion.stored_object(patch)
-            written = await self._verbs.patch(ctx, stored, patch, patch_type)
+            written = await self._verbs.patch(stored, patch, patch_type)
             return _shown(written, conversion) if conversion else written
-        whole = msgspec.structs.replace(action, subresource="")
+        whole = msgspec.structs.replace(request, subresource="")
         for attempt in range(_ATTEMPTS):
-            old = orjson.loads(await self.get(ctx, whole))
-            new = apply_patch(action, old, patch, patch_type)
+            old = orjson.loads(await self.get(whole))
+            new = apply_patch(request, old, patch, patch_type)
             revision = old["metadata"]["resourceVersion"]
             stated = (new.get("metadata") or {}).get("resourceVersion") == revision
             try:
-                return await self.update(ctx, action, new)
+                return await self.update(request, new)
             except ConflictError:
                 if not stated or attempt == _ATTEMPTS - 1:
                     raise
         raise AssertionError("the last attempt returns or raises")
 
     async def _checked_update(
-        self, ctx: Context, action: Action, conversion: Conversion, stored: Object
+        self, request: ApiRequest, conversion: Conversion, stored: Object
     ) -> Written:
-        """Write what its version takes as a step from what is there, and nothing in between."""
-        action = msgspec.structs.replace(action, subresource="")
+        """Validate the change by the requested version's rules, and write it at the revision read."""
+        request = msgspec.structs.replace(request, subresource="")
         for attempt in range(_ATTEMPTS):
             meta, old = dict(stored["metadata"]), None
             with suppress(NotFoundError):
-                old = orjson.loads(await self._verbs.get(ctx, action))
+                old = orjson.loads(await self._verbs.get(request))
             pinned = old is not None and not meta.get("resourceVersion")
             if old is not None and pinned:
                 meta["resourceVersion"] = old["metadata"]["resourceVersion"]
             new = stored | {"metadata": meta}
-            _refuse(action, conversion, new, old)
+            _refuse(request, conversion, new, old)
             try:
-                return await self._verbs.update(ctx, action, new)
+                return await self._verbs.update(request, new)
             except ConflictError:
                 if not pinned or attempt == _ATTEMPTS - 1:
                     raise
         raise AssertionError("the last attempt returns or raises")
 
-    async def delete(self, ctx: Context, action: Action, options: DeleteOptions) -> Written:
+    async def delete(self, request: ApiRequest, options: DeleteOptions) -> Written:
         """See `Verbs.delete`."""
-        stored, conversion = _stored(ctx, action)
-        written = await self._verbs.delete(ctx, stored, options)
+        stored, conversion = _stored(request)
+        written = await self._verbs.delete(stored, options)
         return _shown(written, conversion) if conversion else written
 
     async def delete_collection(
-        self, ctx: Context, action: Action, selection: ListOptions, options: DeleteOptions
+        self, request: ApiRequest, selection: ListOptions, options: DeleteOptions
     ) -> Page:
         """See `Verbs.delete_collection`."""
-        stored, conversion = _stored(ctx, action)
+        stored, conversion = _stored(request)
         if conversion is None:
-            return await self._verbs.delete_collection(ctx, stored, selection, options)
+            return await self._verbs.delete_collection(stored, selection, options)
         selection = replace(selection, fields=conversion.stored_fields(selection.fields))
-        page = await self._verbs.delete_collection(ctx, stored, selection, options)
+        page = await self._verbs.delete_collection(stored, selection, options)
         return replace(page, items=[conversion.shown(raw) for raw in page.items])
 
 
-def _stored(ctx: Context, action: Action) -> tuple[Action, Conversion | None]:
-    """Return the same on the stored objects, and how they become those of the kind that is asked for."""
-    resource = action.resource
+def _stored(request: ApiRequest) -> tuple[ApiRequest, Conversion | None]:
+    """Return the request for the stored version, and the conversion to the requested version."""
+    resource = request.resource
     if resource.stored_as is None:
-        return action, None
+        return request, None
     if resource.conversion is None:
         raise MethodNotAllowedError(
             "the server does not allow this method on the requested resource"
         )
-    ctx.requested = resource
-    stored = msgspec.structs.replace(action, resource=BUILT_IN[resource.stored_as])
+    stored = msgspec.structs.replace(
+        request, resource=BUILT_IN[resource.stored_as], requested=resource
+    )
     return stored, resource.conversion
 
 
-def _refuse(action: Action, conversion: Conversion, new: Object, old: Object | None) -> None:
-    """Refuse what the version that was used does not take; the registry looks at the rest.
+def _refuse(request: ApiRequest, conversion: Conversion, new: Object, old: Object | None) -> None:
+    """Apply the requested version's own rules; the registry applies those of the stored version.
 
     Raises:
         InvalidError: with every cause there is.
@@ -207,9 +209,9 @@ def _refuse(action: Action, conversion: Conversion, new: Object, old: Object | N
     if conversion.refused is None:
         return
     meta = new["metadata"]
-    placed = new | {"metadata": meta | {"namespace": meta.get("namespace") or action.namespace}}
+    placed = new | {"metadata": meta | {"namespace": meta.get("namespace") or request.namespace}}
     if causes := conversion.refused(placed, old):
-        raise refusal.invalid(action.resource, action.name, causes)
+        raise refusal.invalid(request.resource, request.name, causes)
 
 
 def _shown(written: Written, conversion: Conversion) -> Written:

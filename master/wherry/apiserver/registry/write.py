@@ -24,7 +24,7 @@ from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.plan import Current, Guard, Plan, Stale, Transform
 from wherry.apiserver.registry.essential import is_essential
 from wherry.apiserver.registry.read import Reader
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.resource import Resource
 from wherry.store.kv import (
     Compare,
@@ -53,32 +53,30 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 class Writer:
-    """See the module."""
+    """Writes to the store; a dry run stops before the transaction."""
 
     def __init__(self, store: Store, reader: Reader, caches: dict[Resource, WatchCache]) -> None:
         self._store = store
         self._reader = reader
         self._caches = caches
 
-    async def create(
-        self, action: Action, make: Callable[[int], Awaitable[Plan]], *, dry_run: bool
-    ) -> Outcome:
+    async def create(self, request: ApiRequest, make: Callable[[int], Awaitable[Plan]]) -> Outcome:
         """Write a new object; `make(attempt)` plans it.
 
         Raises:
             AlreadyExistsError: there is one of this name.
         """
-        resource, name, key = action.resource, action.name, action.key
+        resource, name, key = request.resource, request.name, request.key
         taken = partial(refusal.already_exists, resource, name)
         absent = Guard(Compare(key, Target.CREATE, "=", 0), taken)
         for attempt in range(_ATTEMPTS):
             plan = await make(attempt)
-            if dry_run:
+            if request.dry_run:
                 if await self._reader.find(key) is not None:
                     raise refusal.already_exists(resource, name)
                 return Outcome(plan.value or b"", 0)
             try:
-                outcome = await self._perform(action, plan, [absent, *plan.guards])
+                outcome = await self._perform(request, plan, [absent, *plan.guards])
             except InsufficientStorageError as error:
                 if await self._reader.find(key) is not None:  # as an agent expects at its start
                     raise taken() from error
@@ -87,14 +85,14 @@ class Writer:
                 return outcome
         raise InternalError(f"{_ATTEMPTS} attempts to write {name!r} met another writer")
 
-    async def change(self, action: Action, transform: Transform, *, dry_run: bool) -> Outcome:
+    async def change(self, request: ApiRequest, transform: Transform) -> Outcome:
         """Read, transform and write until no other writer comes between.
 
         Raises:
             NotFoundError: there is no such object.
             StatusError: what `transform` raised on the object as it really is.
         """
-        resource, name, key = action.resource, action.name, action.key
+        resource, name, key = request.resource, request.name, request.key
         current = self._believed(resource, key) or await self._fresh(resource, key, name)
         for _ in range(_ATTEMPTS):
             try:
@@ -104,14 +102,14 @@ class Writer:
                     raise
                 current = await self._fresh(resource, key, name)
                 continue
-            if dry_run or (plan.value == current.value and not current.stale):
+            if request.dry_run or (plan.value == current.value and not current.stale):
                 if not current.fresh:
                     current = await self._fresh(resource, key, name)
                     continue
                 value = current.value if plan.value is None else plan.value
                 return Outcome(value, current.revision, deleted=plan.value is None)
             mine = Guard(Compare(key, Target.MOD, "=", current.revision))
-            outcome = await self._perform(action, plan, [mine, *plan.guards], last=current.value)
+            outcome = await self._perform(request, plan, [mine, *plan.guards], last=current.value)
             if isinstance(outcome, Outcome):
                 return outcome
             if outcome is None:
@@ -130,7 +128,7 @@ class Writer:
         return _current(kv)
 
     async def _perform(
-        self, action: Action, plan: Plan, guards: Sequence[Guard], last: bytes = b""
+        self, request: ApiRequest, plan: Plan, guards: Sequence[Guard], last: bytes = b""
     ) -> Outcome | KeyValue | None:
         """Run the transaction; on a lost race return the key as it is now.
 
@@ -139,9 +137,9 @@ class Writer:
             TimeoutStatusError: nobody can say whether it happened.
             InsufficientStorageError: the store is out of space.
         """
-        resource, name, key = action.resource, action.name, action.key
+        resource, name, key = request.resource, request.name, request.key
         compares = [guard.compare for guard in guards]
-        if is_essential(action, last, plan.value):
+        if is_essential(request, last, plan.value):
             compares.append(ESSENTIAL)
         op: Op = DeleteRange(key) if plan.value is None else Put(key, plan.value, plan.lease)
         puts = [guard.put for guard in guards if guard.put is not None]

@@ -31,7 +31,7 @@ from wherry.apiserver.metrics import Metrics, address_of
 from wherry.apiserver.rest.accept import check_plain
 from wherry.apiserver.rest.audit import describe, log_reply
 from wherry.apiserver.rest.documents import HEALTH, PUBLIC, Documents
-from wherry.apiserver.rest.info import PROXY, READS, STREAMS, Paths, action_of, request_info
+from wherry.apiserver.rest.info import PROXY, READS, STREAMS, Paths, request_info, request_of
 from wherry.apiserver.rest.objects import Objects
 from wherry.apiserver.rest.query import list_options
 from wherry.apiserver.rest.render import indented, is_for_people, warning_headers
@@ -39,7 +39,7 @@ from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
 from wherry.apiserver.tunnel.proxy.handler import Proxies
 from wherry.apiserver.tunnel.streams import PodStreams
 from wherry.apiserver.tunnel.usage import NodeUsage
-from wherry.apiserver.verbs import ANONYMOUS, Action, Attributes, Context, User, Verbs, not_allowed
+from wherry.apiserver.verbs import ANONYMOUS, ApiRequest, Attributes, User, Verbs, not_allowed
 from wherry.http.connection import OUT_OF_TIME
 from wherry.http.message import (
     NO_CACHE,
@@ -81,21 +81,21 @@ class RestHandler:
         direct: Dialer | None = None,
         rng: Random | None = None,
         filters: Filters | None = None,
-        admit_connect: Callable[[Context, Action, str], Awaitable[None]] | None = None,
+        admit_connect: Callable[[ApiRequest, str], Awaitable[None]] | None = None,
         aggregator: Aggregator | None = None,
     ) -> None:
-        """Build one.
+        """Put the parts of the REST API together.
 
         Args:
-            verbs: What can be done.
-            gate: Who is who and who may what.
-            documents: What is not an object.
+            verbs: The registry.
+            gate: Authentication and authorization.
+            documents: Discovery, OpenAPI, version and health.
             dialer: Connects to agents.
             clock: The time.
             metrics: Counters.
             catalogue: The kinds that are served.
-            watch_s: Tells how long a watch lasts whose client does not say.
-            direct: Connects to what is proxied and behind no agent; by TCP.
+            watch_s: Returns the timeout of a watch whose client names none.
+            direct: Connects to proxy targets that are behind no agent; by default over TCP.
             rng: Chooses among endpoints of a proxied Service; without one, the first is asked.
             filters: With audit and flow control; by default without.
             admit_connect: Admission of exec, attach, port-forward and proxy.
@@ -106,7 +106,7 @@ class RestHandler:
         self._admit_connect = admit_connect
         self._aggregator = aggregator
         self._documents = documents
-        self._objects = Objects(verbs, gate, clock, metrics, watch_s)
+        self._objects = Objects(verbs, clock, metrics, watch_s)
         self._streams = PodStreams(verbs, dialer, metrics)
         self._proxies = Proxies(verbs, dialer, direct or TcpDialer(), metrics, rng)
         self._reviews = Reviews(gate, clock)
@@ -116,15 +116,15 @@ class RestHandler:
         self._catalogue = catalogue
         self._paths = Paths(catalogue)
 
-    async def __call__(self, request: Request) -> Reply:
+    async def __call__(self, http: Request) -> Reply:
         """Answer one request; a refusal is an answer too."""
         record = Record(_NOTHING)
         if not self._filters.audited:
-            return await self._answer(request, record)
-        describe(record, request)
+            return await self._answer(http, record)
+        describe(record, http)
         reply = None
         try:
-            reply = await self._answer(request, record)
+            reply = await self._answer(http, record)
         except (asyncio.CancelledError, TimeoutError):
             record.code = TimeoutStatusError.code
             raise
@@ -133,66 +133,71 @@ class RestHandler:
             log_reply(self._filters, record, reply)
         return reply
 
-    async def _answer(self, request: Request, record: Record) -> Reply:
+    async def _answer(self, http: Request, record: Record) -> Reply:
         began = self._clock.monotonic()
-        path, _, raw_query = request.target.partition("?")
+        path, _, raw_query = http.target.partition("?")
         parts = self._paths.split(path)
-        action = ctx = seat = None
+        request = seat = None
+        served = False
         reply: Reply
         try:
             query = Query(raw_query)
-            action = self._action(request, path, parts, query)
-            asked = action.attributes if action else request_info(request.method, parts, query)
+            request = self._parse(http, path, parts, query)
+            asked = request.attributes if request else request_info(http.method, parts, query)
             record.asked = selected(asked, query.text("fieldSelector")) if raw_query else asked
-            user = await self._user(request) or self._anonymous(parts, record.asked)
-            ctx, seat = await self._filters.enter(record, user, request.header_lines)
-            if not (request.method in READS and parts[0] in PUBLIC):
-                self._filters.authorize(ctx, record.asked)
-            if action is not None:
-                reply = await self._perform(action, request, query, ctx)
+            user = await self._user(http) or self._anonymous(parts, record.asked)
+            seat = await self._filters.enter(record, user, http.header_lines, request)
+            served = request is not None
+            if not (http.method in READS and parts[0] in PUBLIC):
+                self._filters.authorize(record, record.asked)
+            if request is not None:
+                if request.subresource in STREAMS:
+                    # A WebSocket begins with GET, and a role that only reads must not run commands.
+                    self._filters.authorize(record, replace(asked, verb="create"))
+                reply = await self._perform(request, http, query)
             elif self._paths.route(path, parts) is not None:
                 raise not_allowed()
             else:
                 async with _allotted(query):
-                    reply = await self._other(parts, asked, request, query, ctx.user)
+                    reply = await self._other(parts, asked, http, query, record.acts_as)
         except StatusError as error:
             record.status = error.to_status()
             # A client that renewed its certificate shows it on a new connection only.
-            outdated = isinstance(error, UnauthorizedError) and request.peer.certificate is not None
+            outdated = isinstance(error, UnauthorizedError) and http.peer.certificate is not None
             reply = status_response(error, close=outdated)
         finally:
             self._filters.leave(seat)
-        if ctx is not None and ctx.warnings and not isinstance(reply, Upgrade):
-            reply.headers = [*reply.headers, *warning_headers(ctx.warnings)]
-        people = is_for_people(raw_query, request.headers.get("user-agent", ""))
+        if request is not None and request.warnings and not isinstance(reply, Upgrade):
+            reply.headers = [*reply.headers, *warning_headers(request.warnings)]
+        people = is_for_people(raw_query, http.headers.get("user-agent", ""))
         if people and path.startswith("/api") and record.asked.subresource != PROXY:
             reply = indented(reply)
         record.code = 101 if isinstance(reply, Upgrade) else reply.status
-        self._count(request, record, self._clock.monotonic() - began, served=bool(action and ctx))
+        self._count(http, record, self._clock.monotonic() - began, served=served)
         return reply
 
-    def _count(self, request: Request, record: Record, seconds: float, *, served: bool) -> None:
+    def _count(self, http: Request, record: Record, seconds: float, *, served: bool) -> None:
         """Count a request; only a resource that is `served` becomes a label."""
         asked = record.asked if served else _NOTHING
-        verb = asked.verb if served else request.method.lower()
-        if served and verb == "patch" and _APPLY in request.headers.get("content-type", ""):
+        verb = asked.verb if served else http.method.lower()
+        if served and verb == "patch" and _APPLY in http.headers.get("content-type", ""):
             verb = "apply"
         self._metrics.count("rest", verb, address_of(asked), record.code, seconds)
         if log.isEnabledFor(logging.DEBUG):
-            path = request.target.partition("?")[0]
-            extra = {"user": (record.impersonated or record.user).name, "seconds": seconds}
-            log.debug("%s %s %d", request.method, path, record.code, extra=extra)
+            path = http.target.partition("?")[0]
+            extra = {"user": record.acts_as.name, "seconds": seconds}
+            log.debug("%s %s %d", http.method, path, record.code, extra=extra)
 
-    async def _user(self, request: Request) -> User | None:
-        """Return who asks, None without credentials; a certificate's user is kept while it is valid."""
-        peer = request.peer
+    async def _user(self, http: Request) -> User | None:
+        """Return the user, None without credentials; a certificate's user is kept while it is valid."""
+        peer = http.peer
         known: Certified | None = peer.cache.get(_CERTIFIED)
         if known is not None and self._clock.now() <= known.until_s:
             return known.user
-        given = request.headers.get("authorization")
+        given = http.headers.get("authorization")
         token = bearer(given) if given else ""
-        if request.upgrade and not token:
-            token = websocket_bearer(request.headers.get("sec-websocket-protocol", ""))
+        if http.upgrade and not token:
+            token = websocket_bearer(http.headers.get("sec-websocket-protocol", ""))
         if not token and peer.certificate is None:
             return None
         user = await self._gate.authenticate(peer.certificate, token)
@@ -201,7 +206,7 @@ class RestHandler:
         return user
 
     def _anonymous(self, parts: Sequence[str], asked: Attributes) -> User:
-        """Accept a request without credentials only for what is public, or what a role allows."""
+        """Accept a request without credentials only if its path is public or a role allows it."""
         if parts[0] not in PUBLIC:
             try:
                 authorize(self._gate, ANONYMOUS, asked)
@@ -209,64 +214,61 @@ class RestHandler:
                 raise UnauthorizedError("Unauthorized") from None
         return ANONYMOUS
 
-    def _action(
-        self, request: Request, path: str, parts: tuple[str, ...], query: Query
-    ) -> Action | None:
-        """Return the action, if it is served. Why it is not is told only after authorization."""
+    def _parse(
+        self, http: Request, path: str, parts: tuple[str, ...], query: Query
+    ) -> ApiRequest | None:
+        """Return the request, or None if it is not served: 404 and 405 come after authorization."""
         try:
             route = self._paths.route(path, parts)
-            return None if route is None else action_of(request.method, route, query)
+            return None if route is None else request_of(http.method, route, query)
         except StatusError:
             return None
 
-    async def _perform(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
-        if action.resource.deprecated:
-            ctx.warnings.append(action.resource.deprecated)
-        if action.subresource == PROXY or action.subresource in STREAMS:
-            return await self._connect(action, request, query, ctx)
-        if action.verb == "watch" or action.subresource == "log":
-            return await self._stream(action, request, query, ctx)
+    async def _perform(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+        if request.resource.deprecated:
+            request.advise(request.resource.deprecated)
+        if request.subresource == PROXY or request.subresource in STREAMS:
+            return await self._connect(request, http, query)
+        if request.verb == "watch" or request.subresource == "log":
+            return await self._stream(request, http, query)
         if not query.text("timeout"):
-            return await self._objects.perform(action, request, query, ctx)
+            return await self._objects.perform(request, http, query)
         async with _allotted(query):
-            return await self._objects.perform(action, request, query, ctx)
+            return await self._objects.perform(request, http, query)
 
-    async def _connect(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
-        if action.subresource in STREAMS:
-            # A WebSocket begins with GET, and a role that only reads must not run commands.
-            self._filters.authorize(ctx, replace(action.attributes, verb="create"))
+    async def _connect(self, request: ApiRequest, http: Request, query: Query) -> Reply:
         if self._admit_connect is not None:
-            await self._admit_connect(ctx, action, request.target)
-        if action.subresource == PROXY:
-            return await self._proxies.connect(action, request, ctx.user)
-        return await self._streams.connect(action, request, query, ctx.user)
+            await self._admit_connect(request, http.target)
+        if request.subresource == PROXY:
+            return await self._proxies.connect(request, http)
+        return await self._streams.connect(request, http, query)
 
-    async def _stream(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
+    async def _stream(self, request: ApiRequest, http: Request, query: Query) -> Reply:
         socket = None
-        if request.upgrade and request.headers.get("upgrade", "").lower() == "websocket":
+        if http.upgrade and http.headers.get("upgrade", "").lower() == "websocket":
             from wherry.apiserver.rest.websocket import WebSocket  # rarely needed
 
-            socket = WebSocket(request, watch=action.verb == "watch")
-        if action.verb == "watch":
-            reply = await self._objects.perform(action, request, query, ctx)
+            socket = WebSocket(http, watch=request.verb == "watch")
+        if request.verb == "watch":
+            reply = await self._objects.perform(request, http, query)
         else:
-            reply = await self._streams.log(action, query, ctx.user)
+            reply = await self._streams.log(request, query)
         return reply if socket is None else socket.carry(reply)
 
     async def _other(
-        self, parts: Sequence[str], asked: Attributes, request: Request, query: Query, user: User
+        self, parts: Sequence[str], asked: Attributes, http: Request, query: Query, user: User
     ) -> Reply:
-        if self._aggregator and (forwarded := await self._aggregator.forward(parts, request, user)):
-            return await self._proxies.reply(forwarded, _NOTHING, request)
-        reads = request.method in READS
+        if self._aggregator and (forwarded := await self._aggregator.forward(parts, http, user)):
+            return await self._proxies.reply(forwarded, _NOTHING, http)
+        reads = http.method in READS
         if (row := self._review_row(parts)) is not None:
-            return await self._review(row, asked.namespace, request, user)
+            return await self._review(row, asked.namespace, http, user)
         if tuple(parts[:3]) == _METRICS and len(parts) > 3:
             options = partial(list_options, query)
-            body = await self._usage.answer(parts[3:], request.method, options, user)
+            body = await self._usage.answer(parts[3:], http.method, options, user)
             return Response(body=body, headers=[NO_CACHE])
         try:
-            answer = await self._documents.answer(parts, request, query)
+            answer = await self._documents.answer(parts, http, query)
         except NotFoundError:
             if parts[0] in ("api", "apis"):
                 raise
@@ -283,14 +285,12 @@ class RestHandler:
         row = self._catalogue.at(parts[1], parts[2], parts[-1], by="reviews")
         return row if row is not None and row.kind.namespaced == namespaced else None
 
-    async def _review(
-        self, row: Resource, namespace: str, request: Request, user: User
-    ) -> Response:
-        if request.method != "POST":
+    async def _review(self, row: Resource, namespace: str, http: Request, user: User) -> Response:
+        if http.method != "POST":
             raise not_allowed()
-        check_plain(request.headers.get("accept", ""), row.kind.qualified)
-        content_type = request.headers.get("content-type", "")
-        decoded, _ = decode_object(request.body, content_type, row.kind)
+        check_plain(http.headers.get("accept", ""), row.kind.qualified)
+        content_type = http.headers.get("content-type", "")
+        decoded, _ = decode_object(http.body, content_type, row.kind)
         obj, _ = normalize(row.kind, decoded, "Ignore")
         answered = await self._reviews.answer(row.kind.kind, obj, user, namespace)
         return Response(201, orjson.dumps(answered), headers=[NO_CACHE])
@@ -301,8 +301,8 @@ async def _allotted(query: Query) -> AsyncIterator[None]:
     """Give up when the client no longer waits; the server's own timeout is the HTTP server's.
 
     Raises:
-        BadRequestError: the client names a time that is none.
-        TimeoutStatusError: it is over.
+        BadRequestError: the parameter `timeout` is no duration.
+        TimeoutStatusError: the time is over.
     """
     try:
         timeout_s = parse_duration(query.text("timeout") or "0")

@@ -1,10 +1,10 @@
-"""Converts method, path and query to the `Action` that authorization checks and a verb performs. Pure.
+"""Converts method, path and query to an `ApiRequest`, or to `Attributes` alone. Pure.
 
     /api/v1/pods                                    every namespace
     /api/v1/namespaces/NS/pods[/NAME[/SUBRESOURCE]]
     /apis/apps/v1/namespaces/NS/deployments/...
     /api/v1/nodes[/NAME[/SUBRESOURCE]]
-    .../NAME/proxy/ANY/PATH                         what follows `proxy` is for somebody else
+    .../NAME/proxy/ANY/PATH                         the path after `proxy` is forwarded
     /api/v1/watch/...                               deprecated spelling of ?watch=true
 
 A slash at the end changes nothing.
@@ -20,14 +20,14 @@ from urllib.parse import unquote
 import msgspec
 
 from wherry.api.errors import BadRequestError
-from wherry.apiserver.verbs import Action, Attributes, check_segment, check_served, not_allowed
+from wherry.apiserver.verbs import ApiRequest, Attributes, check_segment, check_served, not_allowed
 from wherry.http.message import Query, Request
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.resource import Resource
 
 PROXY = "proxy"
 NAMESPACE_SUBRESOURCES: Final = ("status", "finalize")
-"""What follows a namespace's name and is no resource in it."""
+"""Segments after a namespace's name that are no resource in the namespace."""
 _REMEMBERED = 2048
 _SHORT = 200
 """Longer paths are not remembered."""
@@ -42,7 +42,7 @@ _STREAMED: Final = re.compile(rf"{_ONE}/(?:(?:attach|exec|log|portforward)/*$|pr
 
 
 class Route(msgspec.Struct, frozen=True):
-    """What a path names; `name` "" is the collection."""
+    """A parsed path, which `Paths` shares among requests; `name` "" is the collection."""
 
     resource: Resource
     namespace: str = ""
@@ -57,7 +57,7 @@ def split(path: str) -> tuple[str, ...]:
 
 
 class Paths:
-    """What paths name; clients ask for the same ones again and again."""
+    """A cache of parsed paths: clients ask for the same ones again and again."""
 
     def __init__(self, catalogue: Catalogue) -> None:
         self._catalogue = catalogue
@@ -70,7 +70,7 @@ class Paths:
         return self._split(path) if len(path) < _SHORT else split(path)
 
     def route(self, path: str, parts: tuple[str, ...]) -> Route | None:
-        """Return what a path and its segments name; see `parse`."""
+        """Return the route of a path and its segments; see `parse`."""
         if self._version != self._catalogue.version:  # routes would keep deleted kinds in memory
             self._version = self._catalogue.version
             self._parsed.cache_clear()
@@ -122,19 +122,19 @@ def _exists(route: Route) -> bool:
     return not route.subresource or route.resource.subresource(route.subresource) is not None
 
 
-def action_of(method: str, route: Route, query: Query) -> Action:
-    """Return the action, its verb as kube-apiserver names it for RBAC.
+def request_of(method: str, route: Route, query: Query) -> ApiRequest:
+    """Return the request on a route, with kube-apiserver's name for its verb.
 
     Raises:
-        MethodNotAllowedError: the resource does not serve it.
+        MethodNotAllowedError: the resource does not serve the verb.
     """
-    if route.subresource == PROXY:  # OPTIONS has no verb: who may do everything may do that
+    if route.subresource == PROXY:  # OPTIONS has no verb, so only the verb `*` allows it
         verb = _PROXIED.get(method, "")
-        return Action(verb, route.resource, route.namespace, route.name, PROXY)
+        return ApiRequest(verb, route.resource, route.namespace, route.name, PROXY)
     verb = _verb(method, route, query)
-    action = Action(verb, route.resource, route.namespace, route.name, route.subresource)
-    check_served(action)
-    return action
+    request = ApiRequest(verb, route.resource, route.namespace, route.name, route.subresource)
+    check_served(request)
+    return request
 
 
 def _verb(method: str, route: Route, query: Query) -> str:

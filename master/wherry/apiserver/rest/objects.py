@@ -7,21 +7,19 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-import msgspec
 import orjson
 
 from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, InvalidError, MethodNotAllowedError, StatusError
 from wherry.api.objects import Decoder, Meta
-from wherry.apiserver.access.gate import Gate, authorize
 from wherry.apiserver.bodies.decode import decode_object, decode_options, decode_patch, strictly
 from wherry.apiserver.bodies.patch import operation_of, unknown_members
 from wherry.apiserver.long_work import computed, is_large
 from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.rest.accept import OBJECT, TABLE, YAML, Form, negotiate, patch_type
 from wherry.apiserver.rest.query import (
+    add_write_options,
     check_selectors,
-    context,
     delete_options,
     include_object,
     list_options,
@@ -38,7 +36,7 @@ from wherry.apiserver.rest.render import (
     pieces,
     single,
 )
-from wherry.apiserver.verbs import Action, Context, Verbs, Written
+from wherry.apiserver.verbs import ApiRequest, Verbs, Written
 from wherry.client.api import PatchType, WatchEvent
 from wherry.http.message import JSON, NO_CACHE, Query, Reply, Request, Response, Stream
 from wherry.kinds.scale import SCALE_VIEW
@@ -48,80 +46,70 @@ _decode_meta = Decoder(Meta)
 
 
 class Objects:
-    """Performs one authorized action; every method raises `StatusError`."""
+    """Performs one authorized request; every method raises `StatusError`."""
 
     def __init__(
-        self,
-        verbs: Verbs,
-        gate: Gate,
-        clock: Clock,
-        metrics: Metrics,
-        watch_s: Callable[[], float | None],
+        self, verbs: Verbs, clock: Clock, metrics: Metrics, watch_s: Callable[[], float | None]
     ) -> None:
         self._watch_s = watch_s
         self._verbs = verbs
-        self._gate = gate
         self._clock = clock
         self._metrics = metrics
         self._live = LiveLines()
 
-    async def perform(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
-        """Dispatch by verb; `ctx` gets the warnings, also those of a refusal."""
-        match action.verb:
+    async def perform(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+        """Dispatch by verb; `request` gets the warnings, also those of a refusal."""
+        match request.verb:
             case "get":
-                return await self._get(action, request, query, ctx)
+                return await self._get(request, http, query)
             case "list":
-                return await self._list(action, request, query, ctx)
+                return await self._list(request, http, query)
             case "watch":
-                return self._watch(action, request, query, ctx)
+                return self._watch(request, http, query)
             case _:
-                own = _write_context(action, request, query, ctx)
                 try:
-                    return await self._change(action, request, query, own)
+                    return await self._change(request, http, query)
                 except InvalidError:
-                    own.warnings = [each for each in own.warnings if each not in own.if_valid]
+                    request.warnings = [w for w in request.warnings if w not in request.if_valid]
                     raise
-                finally:
-                    ctx.warnings += own.warnings
 
-    async def _change(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
-        match action.verb:
+    async def _change(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+        headers = http.headers
+        patch = patch_type(headers.get("content-type", "")) if request.verb == "patch" else None
+        add_write_options(request, query, headers.get("user-agent", ""), patch=patch)
+        match request.verb:
             case "create" | "update" | "patch":
-                return await self._write(action, request, query, ctx)
+                return await self._write(request, http, query)
             case "delete":
-                return await self._delete(action, request, query, ctx)
+                return await self._delete(request, http, query)
             case "deletecollection":
-                return await self._delete_collection(action, request, query, ctx)
+                return await self._delete_collection(request, http, query)
             case _:
-                raise MethodNotAllowedError(f"verb {action.verb} is not served")
+                raise MethodNotAllowedError(f"verb {request.verb} is not served")
 
-    async def _get(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
-        form = negotiate(request.headers.get("accept", ""))
+    async def _get(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+        form = negotiate(http.headers.get("accept", ""))
         revision = query.text("resourceVersion")
-        raw = await self._verbs.get(
-            ctx,
-            action,
-            revision,
-        )
-        return await self._one(action, raw, form, query)
+        raw = await self._verbs.get(request, revision)
+        return await self._one(request, raw, form, query)
 
-    async def _list(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
-        form = negotiate(request.headers.get("accept", ""))
-        resource = action.resource
-        page = await self._verbs.list(ctx, action, list_options(query))
+    async def _list(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+        form = negotiate(http.headers.get("accept", ""))
+        resource = request.resource
+        page = await self._verbs.list(request, list_options(query))
         include = include_object(query, form)
         body = await collection(resource, page, form, include=include, now=self._clock.now())
         return Response(200, body, YAML_TYPE if form.yaml else JSON, _NO_CACHE_ONLY)
 
-    def _watch(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
-        form = negotiate(request.headers.get("accept", ""))
+    def _watch(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+        form = negotiate(http.headers.get("accept", ""))
         form = form._replace(yaml=False)  # events have no form in YAML
-        resource = action.resource
+        resource = request.resource
         options = watch_options(query)
         if options.timeout_s is None:
             options = replace(options, timeout_s=self._watch_s())
-        if action.name:  # the deprecated /watch/.../NAME
-            name = re.sub(r"[\\,=]", r"\\\g<0>", action.name)
+        if request.name:  # the deprecated /watch/.../NAME
+            name = re.sub(r"[\\,=]", r"\\\g<0>", request.name)
             options = replace(options, fields=f"metadata.name={name}")
         check_selectors(resource, options.labels, options.fields)
         renderer = WatchRenderer(resource, form, include=include_object(query, form))
@@ -130,22 +118,17 @@ class Objects:
             lines = self._live.lines(batch)
             return len(lines) <= PIECE_BYTES and stream.push(lines)
 
-        events = self._verbs.watch(
-            ctx,
-            action,
-            options,
-            None if form.kind else push,
-        )
-        stream = Stream(self._lines(action, events, renderer), headers=[NO_CACHE])
+        events = self._verbs.watch(request, options, None if form.kind else push)
+        stream = Stream(self._lines(request, events, renderer), headers=[NO_CACHE])
         return stream
 
     async def _lines(
         self,
-        action: Action,
+        request: ApiRequest,
         events: AsyncIterator[Sequence[WatchEvent]],
         renderer: WatchRenderer,
     ) -> AsyncGenerator[bytes, None]:
-        self._metrics.opened("rest", action.attributes)
+        self._metrics.opened("rest", request.attributes)
         try:
             async for batch in events:
                 for index, piece in enumerate(pieces(batch)):
@@ -155,49 +138,42 @@ class Objects:
         except StatusError as error:
             yield error_line(error.to_status())
         finally:
-            self._metrics.closed("rest", action.attributes)
+            self._metrics.closed("rest", request.attributes)
             close = getattr(events, "aclose", None)
             if close is not None:
                 await close()
 
-    async def _write(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
-        form = negotiate(request.headers.get("accept", ""))
-        if action.verb != "create":
-            create = msgspec.structs.replace(action, verb="create").attributes
-            ctx.may_create = partial(authorize, self._gate, ctx.user, create)
-        if action.verb == "patch":
-            written = await self._patch(ctx, action, request)
+    async def _write(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+        form = negotiate(http.headers.get("accept", ""))
+        if request.verb == "patch":
+            written = await self._patch(request, http)
         else:
-            written = await self._put(ctx, action, request)
-        code = 201 if action.verb == "create" or written.created else 200
-        return await self._one(action, written.object, form, query, code)
+            written = await self._put(request, http)
+        code = 201 if request.verb == "create" or written.created else 200
+        return await self._one(request, written.object, form, query, code)
 
-    async def _put(self, ctx: Context, action: Action, request: Request) -> Written:
-        resource = action.resource
-        part = action.served
+    async def _put(self, request: ApiRequest, http: Request) -> Written:
+        resource = request.resource
+        part = request.served
         body_kind = part.body if part is not None else None
         decode = partial(
             decode_object,
-            request.body,
-            request.headers.get("content-type", ""),
+            http.body,
+            http.headers.get("content-type", ""),
             body_kind or resource.kind,
-            field_validation=ctx.field_validation,
+            field_validation=request.field_validation,
         )
-        obj, warnings = await computed(decode, long=is_large(request.body))
-        ctx.warnings.extend(warnings if ctx.field_validation != "Ignore" else ())
-        if action.verb == "update":
-            return await self._verbs.update(
-                ctx,
-                action,
-                obj,
-            )
-        return await self._verbs.create(ctx, action, obj)
+        obj, warnings = await computed(decode, long=is_large(http.body))
+        request.warnings.extend(warnings if request.field_validation != "Ignore" else ())
+        if request.verb == "update":
+            return await self._verbs.update(request, obj)
+        return await self._verbs.create(request, obj)
 
-    async def _patch(self, ctx: Context, action: Action, request: Request) -> Written:
-        kind = patch_type(request.headers.get("content-type", ""))
-        decode = partial(decode_patch, request.body, kind)
-        patch, found = await computed(decode, long=is_large(request.body))
-        if kind is PatchType.APPLY and found and ctx.field_validation == "Strict":
+    async def _patch(self, request: ApiRequest, http: Request) -> Written:
+        kind = patch_type(http.headers.get("content-type", ""))
+        decode = partial(decode_patch, http.body, kind)
+        patch, found = await computed(decode, long=is_large(http.body))
+        if kind is PatchType.APPLY and found and request.field_validation == "Strict":
             why = "; ".join(strictly(found))
             raise BadRequestError(
                 f"error strict decoding YAML: error converting YAML to JSON: {why}"
@@ -205,24 +181,19 @@ class Objects:
         if kind is PatchType.JSON:
             found = [f"json patch {each}" for each in [*found, *unknown_members(patch)]]
             found.sort(key=operation_of)
-        ctx.warnings.extend(found if ctx.field_validation != "Ignore" else ())
-        return await self._verbs.patch(
-            ctx,
-            action,
-            patch,
-            kind,
-        )
+        request.warnings.extend(found if request.field_validation != "Ignore" else ())
+        return await self._verbs.patch(request, patch, kind)
 
-    async def _delete(self, action: Action, request: Request, query: Query, ctx: Context) -> Reply:
-        form = negotiate(request.headers.get("accept", ""))
-        options, ctx.dry_run = delete_options(query, _options_body(request))
-        resource = action.resource
-        written = await self._verbs.delete(ctx, action, options)
+    async def _delete(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+        form = negotiate(http.headers.get("accept", ""))
+        options, request.dry_run = delete_options(query, _options_body(http))
+        resource = request.resource
+        written = await self._verbs.delete(request, options)
         if not written.deleted or resource.returns_deleted:
-            return await self._one(action, written.object, form, query)
+            return await self._one(request, written.object, form, query)
         meta = _decode_meta(written.object).metadata
         details = {
-            "name": meta.name or action.name,
+            "name": meta.name or request.name,
             "group": resource.kind.group,
             "kind": resource.kind.plural,
             "uid": meta.uid,
@@ -237,57 +208,35 @@ class Objects:
         shown = YAML if form.yaml else OBJECT
         return await _answer(200, orjson.dumps(status), shown)
 
-    async def _delete_collection(
-        self, action: Action, request: Request, query: Query, ctx: Context
-    ) -> Reply:
-        form = negotiate(request.headers.get("accept", ""))
-        options, ctx.dry_run = delete_options(query, _options_body(request))
-        resource = action.resource
-        page = await self._verbs.delete_collection(
-            ctx,
-            action,
-            list_options(query),
-            options,
-        )
+    async def _delete_collection(self, request: ApiRequest, http: Request, query: Query) -> Reply:
+        form = negotiate(http.headers.get("accept", ""))
+        options, request.dry_run = delete_options(query, _options_body(http))
+        resource = request.resource
+        page = await self._verbs.delete_collection(request, list_options(query), options)
         include = include_object(query, form)
         body = await collection(resource, page, form, include=include, now=self._clock.now())
         return Response(200, body, YAML_TYPE if form.yaml else JSON, _NO_CACHE_ONLY)
 
     async def _one(
-        self,
-        action: Action,
-        raw: bytes,
-        form: Form,
-        query: Query,
-        code: int = 200,
+        self, request: ApiRequest, raw: bytes, form: Form, query: Query, code: int = 200
     ) -> Response:
         if form is OBJECT:
             return await _answer(code, raw, form)
-        resource = action.resource
-        if action.subresource == "scale":
+        resource = request.resource
+        if request.subresource == "scale":
             resource = SCALE_VIEW
-        elif form.kind == TABLE and action.served is not None and action.served.body is not None:
+        elif form.kind == TABLE and request.served is not None and request.served.body is not None:
             form = OBJECT  # a TokenRequest: nobody has columns for it
         include = include_object(query, form)
         body = single(resource, raw, form, include=include, now=self._clock.now())
         return await _answer(code, body, form)
 
 
-def _write_context(action: Action, request: Request, query: Query, ctx: Context) -> Context:
-    """Return a context with the options of a write, and only its body's own warnings."""
-    headers = request.headers
-    kind = f"{action.verb.removesuffix('collection').capitalize()}Options"
-    patch = patch_type(headers.get("content-type", "")) if action.verb == "patch" else None
-    own = context(query, ctx.user, headers.get("user-agent", ""), kind, patch=patch)
-    own.annotations = ctx.annotations
-    return own
-
-
-def _options_body(request: Request) -> dict[str, Any]:
+def _options_body(http: Request) -> dict[str, Any]:
     """Return the DeleteOptions sent with a DELETE; no body at all is common."""
-    if not request.body:
+    if not http.body:
         return {}
-    value = decode_options(request.body, request.headers.get("content-type", ""))
+    value = decode_options(http.body, http.headers.get("content-type", ""))
     if (value.get("kind") or "DeleteOptions") != "DeleteOptions":
         raise BadRequestError("the body of a DELETE must be DeleteOptions")
     return value

@@ -9,10 +9,9 @@ from wherry.apiserver.registry.read import parse_revision
 from wherry.apiserver.rest.accept import TABLE, Form
 from wherry.apiserver.verbs import (
     PRECONDITIONS,
-    Context,
+    ApiRequest,
     DeleteOptions,
     ListOptions,
-    User,
     WatchOptions,
     check_options,
     decode_delete_options,
@@ -28,12 +27,12 @@ _UNKNOWN = "unknown"
 _EVERYWHERE = ("metadata.name", "metadata.namespace")
 
 
-def context(
-    query: Query, user: User, user_agent: str, kind: str, *, patch: PatchType | None = None
-) -> Context:
-    """Return what applies to any write; `patch` says which kind of patch it is, if it is one.
+def add_write_options(
+    request: ApiRequest, query: Query, user_agent: str, *, patch: PatchType | None = None
+) -> None:
+    """Set the options that all writes have; `patch` is the type of a patch.
 
-    Who applies says so, and only who applies may force.
+    A server-side apply must name its field manager, and no other patch may be forced.
 
     Raises:
         InvalidError: dryRun or fieldValidation have unknown values, the field manager's name is too long,
@@ -49,14 +48,11 @@ def context(
             wrong.append(fields.required("fieldManager", "is required for apply patch"))
     elif patch is not None and query.texts("force"):
         wrong.append(fields.forbidden("force", "may not be specified for non-apply patch"))
+    kind = f"{request.verb.removesuffix('collection').capitalize()}Options"
     check_options(kind, [*wrong, *write_causes(manager, validation, dry_run)])
-    return Context(
-        user,
-        dry_run=bool(dry_run),
-        field_manager=manager or manager_of(user_agent),
-        field_validation=validation or "Warn",
-        force=force,
-    )
+    request.dry_run, request.force = bool(dry_run), force
+    request.field_manager = manager or manager_of(user_agent)
+    request.field_validation = validation or "Warn"
 
 
 def manager_of(user_agent: str) -> str:

@@ -34,7 +34,7 @@ from wherry.api.kinds import Kind
 from wherry.apiserver.registry.allocator import first_address
 from wherry.apiserver.rest.render import to_yaml
 from wherry.apiserver.serving.names import keep_names
-from wherry.apiserver.verbs import Action, Context, DeleteOptions, ListOptions, User, Verbs
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, User, Verbs
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.classes import SYSTEM_CLASSES
@@ -267,7 +267,7 @@ class Bootstrap:
             try:
                 name = obj["metadata"]["name"]
                 await self._verbs.get(
-                    Context(_SELF), Action("get", BUILT_IN[kind], namespace, name)
+                    ApiRequest("get", BUILT_IN[kind], namespace, name, user=_SELF)
                 )
             except NotFoundError:
                 await self._create(kind, namespace, obj)
@@ -275,7 +275,7 @@ class Bootstrap:
     async def _create(self, kind: Kind, namespace: str, obj: Object) -> None:
         try:
             await self._verbs.create(
-                Context(_SELF), Action("create", BUILT_IN[kind], namespace), obj
+                ApiRequest("create", BUILT_IN[kind], namespace, user=_SELF), obj
             )
         except AlreadyExistsError:
             return
@@ -312,7 +312,7 @@ class Bootstrap:
         row = BUILT_IN[kinds.ENDPOINT_SLICE]
         options = ListOptions(labels=f"{_SERVICE_NAME}=kubernetes")
         for raw in (
-            await self._verbs.list(Context(_SELF), Action("list", row, "default"), options)
+            await self._verbs.list(ApiRequest("list", row, "default", user=_SELF), options)
         ).items:
             name = orjson.loads(raw)["metadata"]["name"]
             if name not in names:
@@ -322,16 +322,16 @@ class Bootstrap:
         row = BUILT_IN[kinds.ENDPOINT_SLICE]
         try:
             await self._verbs.delete(
-                Context(_SELF), Action("delete", row, "default", name), DeleteOptions()
+                ApiRequest("delete", row, "default", name, user=_SELF), DeleteOptions()
             )
         except NotFoundError:
             return
 
     async def _put(self, kind: Kind, obj: Object) -> None:
         """Create or replace; an object that is right already is not written."""
-        ctx, row, name = Context(_SELF), BUILT_IN[kind], obj["metadata"]["name"]
+        row, name = BUILT_IN[kind], obj["metadata"]["name"]
         try:
-            await self._verbs.update(ctx, Action("update", row, "default", name), obj)
+            await self._verbs.update(ApiRequest("update", row, "default", name, user=_SELF), obj)
         except NotFoundError:
             await self._create(kind, "default", obj)
 

@@ -15,7 +15,7 @@ import orjson
 from wherry.api.errors import NotFoundError, StatusError, UnavailableError
 from wherry.api.exchange import PatchType
 from wherry.api.kinds import CONFIG_MAP
-from wherry.apiserver.verbs import Action, Context, User, Verbs
+from wherry.apiserver.verbs import ApiRequest, User, Verbs
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.pki.certificates import hosts
 from wherry.pki.reserved import NAMES_CONFIG_MAP, NAMES_NAMESPACE
@@ -48,13 +48,15 @@ def _lines(address: str, certificate: Path | None) -> str:
 
 
 async def _publish(verbs: Verbs, key: str, text: str) -> None:
-    ctx, own = Context(_SELF), {"data": {key: text}}
+    own = {"data": {key: text}}
     try:
-        raw = await verbs.get(ctx, Action("get", _ROW, NAMES_NAMESPACE, NAMES_CONFIG_MAP))
+        raw = await verbs.get(
+            ApiRequest("get", _ROW, NAMES_NAMESPACE, NAMES_CONFIG_MAP, user=_SELF)
+        )
     except NotFoundError:
         obj = {"metadata": {"name": NAMES_CONFIG_MAP}, **own}
-        await verbs.create(ctx, Action("create", _ROW, NAMES_NAMESPACE), obj)
+        await verbs.create(ApiRequest("create", _ROW, NAMES_NAMESPACE, user=_SELF), obj)
         return
     if orjson.loads(raw).get("data", {}).get(key) != text:
-        action = Action("patch", _ROW, NAMES_NAMESPACE, NAMES_CONFIG_MAP)
-        await verbs.patch(ctx, action, own, PatchType.MERGE)
+        request = ApiRequest("patch", _ROW, NAMES_NAMESPACE, NAMES_CONFIG_MAP, user=_SELF)
+        await verbs.patch(request, own, PatchType.MERGE)

@@ -67,7 +67,7 @@ class ServerConfig:
         grpc_port: gRPC; 0 lets the system choose.
         limits: Bounds of the REST listener.
         advertise_address: Address under which others reach us; "" is `bind_address`.
-        reuse_port: Share both ports with other processes: see `workers.py`.
+        reuse_port: Share both ports with other processes: see `--workers`.
         min_request_timeout_s: How long a watch lasts at least whose client does not say, and up
             to twice as long: so their ends are spread out. 0 is no bound.
         tls_min_version: Of TLS, at the REST listener.

@@ -21,7 +21,7 @@ from wherry.api.errors import BadGatewayError, StatusError, UnavailableError
 from wherry.apiserver.tunnel.agent import Dialer, TcpDialer
 from wherry.apiserver.tunnel.proxy.target import Asked
 from wherry.apiserver.tunnel.routes import Routes, Way
-from wherry.apiserver.verbs import Context, User, Verbs
+from wherry.apiserver.verbs import User, Verbs
 from wherry.http.client import Answer, Connection, exchange
 from wherry.http.message import JSON
 
@@ -163,9 +163,7 @@ class Outbound:
         namespace, name = backend.service
         asked = Asked(name, str(backend.port), "https")
         try:
-            return await self._routes.to_service(
-                Context(API_SERVER), namespace, asked, pods_only=False
-            )
+            return await self._routes.to_service(API_SERVER, namespace, asked, pods_only=False)
         except StatusError as error:
             raise UnavailableError(error.message) from error
 

@@ -38,7 +38,7 @@ from wherry.apiserver.tunnel.proxy.target import (
     service_port,
     unreachable,
 )
-from wherry.apiserver.verbs import Action, Context, ListOptions, Verbs
+from wherry.apiserver.verbs import ApiRequest, ListOptions, User, Verbs
 from wherry.http.client import Connection
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -81,37 +81,36 @@ class Routes:
         self._rng = rng
         self._revision = revision
 
-    async def to(self, ctx: Context, action: Action, asked: Asked) -> Way:
+    async def to(self, request: ApiRequest, asked: Asked) -> Way:
         """Return the way to the target of a `proxy` subresource.
 
         Raises:
             StatusError: there is none.
         """
-        if action.resource.kind == kinds.NODE:
-            return await self._to_node(ctx, asked)
-        if action.resource.kind == kinds.SERVICE:
-            return await self.to_service(ctx, action.namespace, asked, pods_only=True)
-        pod = decode_pod(await self._get(ctx, kinds.POD, action.namespace, asked.name))
+        user = request.user
+        if request.resource.kind == kinds.NODE:
+            return await self._to_node(user, asked)
+        if request.resource.kind == kinds.SERVICE:
+            return await self.to_service(user, request.namespace, asked, pods_only=True)
+        pod = decode_pod(await self._get(user, kinds.POD, request.namespace, asked.name))
         address = next(iter(pod.addresses), "")
-        return await self._to_pod(ctx, pod, address, pod_port(pod, asked), asked)
+        return await self._to_pod(user, pod, address, pod_port(pod, asked), asked)
 
-    async def to_service(
-        self, ctx: Context, namespace: str, asked: Asked, *, pods_only: bool
-    ) -> Way:
+    async def to_service(self, user: User, namespace: str, asked: Asked, *, pods_only: bool) -> Way:
         """Return the way to a ready endpoint; without `pods_only` also to an external name or address.
 
         Raises:
             StatusError: there is none.
         """
-        spec = _decode_service(await self._get(ctx, kinds.SERVICE, namespace, asked.name)).spec
+        spec = _decode_service(await self._get(user, kinds.SERVICE, namespace, asked.name)).spec
         if spec.type == "ExternalName" and not pods_only:
             return Way(spec.external_name, port_number(asked.port), asked.secure)
         port = service_port(spec.ports, asked)
-        found = await self._candidates(ctx, namespace, asked.name, port, pods_only=pods_only)
+        found = await self._candidates(user, namespace, asked.name, port, pods_only=pods_only)
         if self._rng is not None:
             self._rng.shuffle(found)
         for one in found:
-            way = await self._to_endpoint(ctx, namespace, one, asked)
+            way = await self._to_endpoint(user, namespace, one, asked)
             if way is not None:
                 return way
         raise no_endpoints(asked.name)
@@ -154,60 +153,60 @@ class Routes:
             raise UnavailableError(str((await refusal(answer)).get("message", "")))
         return answer.connection
 
-    async def _get(self, ctx: Context, kind: Kind, namespace: str, name: str) -> bytes:
-        action = Action("get", BUILT_IN[kind], namespace, name)
-        return await self._verbs.get(ctx, action, self._revision)
+    async def _get(self, user: User, kind: Kind, namespace: str, name: str) -> bytes:
+        request = ApiRequest("get", BUILT_IN[kind], namespace, name, user=user)
+        return await self._verbs.get(request, self._revision)
 
-    async def _to_node(self, ctx: Context, asked: Asked) -> Way:
-        host, port = await self._agent(ctx, asked.name)
+    async def _to_node(self, user: User, asked: Asked) -> Way:
+        host, port = await self._agent(user, asked.name)
         if asked.port in ("", str(port)):
             return Way(host, port, agent=AgentAddress(asked.name, host, port))
         check_address(host)
         return Way(host, port_number(asked.port), asked.secure)
 
-    async def _agent(self, ctx: Context, node: str) -> tuple[str, int]:
-        host, port = decode_node(await self._get(ctx, kinds.NODE, "", node)).address
+    async def _agent(self, user: User, node: str) -> tuple[str, int]:
+        host, port = decode_node(await self._get(user, kinds.NODE, "", node)).address
         if not host:
             raise unreachable(f"node {node} has no address")
         return host, port
 
     async def _to_pod(
-        self, ctx: Context, pod: ProxyPod, address: str, port: int, asked: Asked
+        self, user: User, pod: ProxyPod, address: str, port: int, asked: Asked
     ) -> Way:
         check_address(address)
         node = pod.spec.node_name
         try:
-            agent = AgentAddress(node, *await self._agent(ctx, node))
+            agent = AgentAddress(node, *await self._agent(user, node))
         except NotFoundError as error:
             raise unreachable(f"no such node {node}") from error
         where = f"{quote(pod.metadata.namespace)}/{quote(pod.metadata.name)}"
         return Way(address, port, asked.secure, agent, where)
 
     async def _candidates(
-        self, ctx: Context, namespace: str, service: str, port: str, *, pods_only: bool
+        self, user: User, namespace: str, service: str, port: str, *, pods_only: bool
     ) -> list[Candidate]:
         options = ListOptions(f"kubernetes.io/service-name={service}", revision=self._revision)
-        slices = Action("list", BUILT_IN[kinds.ENDPOINT_SLICE], namespace)
-        page = await self._verbs.list(ctx, slices, options)
+        slices = ApiRequest("list", BUILT_IN[kinds.ENDPOINT_SLICE], namespace, user=user)
+        page = await self._verbs.list(slices, options)
         if page.items:
             return of_slices(map(decode_slice, page.items), port, namespace, pods_only=pods_only)
         try:  # a cluster without the controller that makes slices
-            raw = await self._get(ctx, kinds.ENDPOINTS, namespace, service)
+            raw = await self._get(user, kinds.ENDPOINTS, namespace, service)
         except NotFoundError:
             return []
         return of_endpoints(decode_endpoints(raw), port, namespace)
 
     async def _to_endpoint(
-        self, ctx: Context, namespace: str, one: Candidate, asked: Asked
+        self, user: User, namespace: str, one: Candidate, asked: Asked
     ) -> Way | None:
         """Return the way to an endpoint, None where its pod is gone or has another address."""
         if not one.pod:
             check_address(one.address)
             return Way(one.address, one.port, asked.secure)
         try:
-            pod = decode_pod(await self._get(ctx, kinds.POD, namespace, one.pod))
+            pod = decode_pod(await self._get(user, kinds.POD, namespace, one.pod))
         except NotFoundError:
             return None
         if one.address not in pod.addresses:
             return None
-        return await self._to_pod(ctx, pod, one.address, one.port, asked)
+        return await self._to_pod(user, pod, one.address, one.port, asked)

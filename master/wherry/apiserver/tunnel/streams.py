@@ -13,7 +13,9 @@ from wherry.apiserver.tunnel.agent import (
     AgentAddress,
     Dialer,
     refusal,
-    request,
+)
+from wherry.apiserver.tunnel.agent import (
+    request as ask_agent,
 )
 from wherry.apiserver.tunnel.pod import (
     StreamPod,
@@ -23,7 +25,7 @@ from wherry.apiserver.tunnel.pod import (
     node_of,
     websocket_protocols,
 )
-from wherry.apiserver.verbs import Action, Context, User, Verbs
+from wherry.apiserver.verbs import ApiRequest, User, Verbs
 from wherry.http.client import Answer, Connection
 from wherry.http.message import (
     NO_CACHE,
@@ -52,51 +54,51 @@ class PodStreams:
         self._dialer = dialer
         self._metrics = metrics
 
-    async def log(self, action: Action, query: Query, user: User) -> Reply:
+    async def log(self, request: ApiRequest, query: Query) -> Reply:
         """Return a container's log as text, as the agent sends it."""
-        pod = await self._pod(action, user)
+        pod = await self._pod(request)
         target = agent_target(pod, "log", query)
-        address = await self._address(node_of(pod), user)
-        answer = await request(self._dialer, address, "GET", target, [("Connection", "close")])
+        address = await self._address(node_of(pod), request.user)
+        answer = await ask_agent(self._dialer, address, "GET", target, [("Connection", "close")])
         if answer.status != 200:
             return await _failure(answer)
-        return Stream(self._copy(action, answer), content_type="text/plain", headers=[NO_CACHE])
+        return Stream(self._copy(request, answer), content_type="text/plain", headers=[NO_CACHE])
 
-    async def connect(self, action: Action, req: Request, query: Query, user: User) -> Reply:
+    async def connect(self, request: ApiRequest, http: Request, query: Query) -> Reply:
         """Upgrade to exec, attach or port-forward.
 
         Raises:
             BadRequestError: no upgrade, or to a protocol that is not spoken; kubectl then
                 tries SPDY by itself.
         """
-        pod = await self._pod(action, user)
-        target = agent_target(pod, action.subresource, query)
-        headers = _upgrade_headers(req)
-        address = await self._address(node_of(pod), user)
-        answer = await request(self._dialer, address, req.method, target, headers)
+        pod = await self._pod(request)
+        target = agent_target(pod, request.subresource, query)
+        headers = _upgrade_headers(http)
+        address = await self._address(node_of(pod), request.user)
+        answer = await ask_agent(self._dialer, address, http.method, target, headers)
         if answer.status != 101:
             return await _failure(answer)
 
         async def run(tunnel: Tunnel) -> None:
-            self._metrics.opened("rest", action.attributes)
+            self._metrics.opened("rest", request.attributes)
             try:
                 await tunnel.write(answer.head)
                 await relay(tunnel, answer.connection)
             finally:
                 answer.connection.writer.close()
-                self._metrics.closed("rest", action.attributes)
+                self._metrics.closed("rest", request.attributes)
 
         return Upgrade(run)
 
-    async def _pod(self, action: Action, user: User) -> StreamPod:
+    async def _pod(self, request: ApiRequest) -> StreamPod:
         raw = await self._verbs.get(
-            Context(user), Action("get", _POD, action.namespace, action.name)
+            ApiRequest("get", _POD, request.namespace, request.name, user=request.user)
         )
         return decode_pod(raw)
 
     async def _address(self, node_name: str, user: User) -> AgentAddress:
         try:
-            raw = await self._verbs.get(Context(user), Action("get", _NODE, "", node_name))
+            raw = await self._verbs.get(ApiRequest("get", _NODE, "", node_name, user=user))
         except NotFoundError as error:
             raise BadGatewayError(f"error dialing backend: no such node {node_name}") from error
         host, port = decode_node(raw).address
@@ -104,26 +106,26 @@ class PodStreams:
             raise BadGatewayError(f"error dialing backend: node {node_name} has no address")
         return AgentAddress(node_name, host, port)
 
-    async def _copy(self, action: Action, answer: Answer) -> AsyncGenerator[bytes, None]:
-        self._metrics.opened("rest", action.attributes)
+    async def _copy(self, request: ApiRequest, answer: Answer) -> AsyncGenerator[bytes, None]:
+        self._metrics.opened("rest", request.attributes)
         body = answer.body()
         try:
             async for piece in body:
                 yield piece
         finally:
             await body.aclose()
-            self._metrics.closed("rest", action.attributes)
+            self._metrics.closed("rest", request.attributes)
 
 
-def _upgrade_headers(req: Request) -> list[tuple[str, str]]:
+def _upgrade_headers(http: Request) -> list[tuple[str, str]]:
     """Return the headers of the request to the agent."""
-    protocol = req.headers.get("upgrade", "").lower()
-    if not req.upgrade or protocol not in ("websocket", "spdy/3.1"):
+    protocol = http.headers.get("upgrade", "").lower()
+    if not http.upgrade or protocol not in ("websocket", "spdy/3.1"):
         raise BadRequestError("Upgrade request required")
-    headers = [("Connection", "Upgrade"), ("Upgrade", req.headers["upgrade"])]
-    headers += [(name, value) for name, value in req.header_lines if name in _PASSED_ON]
+    headers = [("Connection", "Upgrade"), ("Upgrade", http.headers["upgrade"])]
+    headers += [(name, value) for name, value in http.header_lines if name in _PASSED_ON]
     if protocol == "websocket":
-        passed = websocket_protocols(req.headers.get("sec-websocket-protocol", ""))
+        passed = websocket_protocols(http.headers.get("sec-websocket-protocol", ""))
         if passed is None:
             raise BadRequestError("Upgrade request required: none of the subprotocols is served")
         if passed:

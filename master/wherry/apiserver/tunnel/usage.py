@@ -20,10 +20,11 @@ from wherry.api import kinds
 from wherry.api.errors import NotFoundError, StatusError
 from wherry.api.kinds import Kind
 from wherry.apiserver.access.gate import Gate, authorize
-from wherry.apiserver.tunnel.agent import AgentAddress, Dialer, request
+from wherry.apiserver.tunnel.agent import AgentAddress, Dialer
+from wherry.apiserver.tunnel.agent import request as ask_agent
 from wherry.apiserver.tunnel.pod import StreamNode, decode_node
 from wherry.apiserver.tunnel.usage_objects import node_metrics, pod_metrics
-from wherry.apiserver.verbs import Action, Context, ListOptions, Page, User, Verbs, not_allowed
+from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, User, Verbs, not_allowed
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.metrics import GROUP, NODE_METRICS, POD_METRICS
 
@@ -88,35 +89,35 @@ class NodeUsage:
         if method not in ("GET", "HEAD"):
             raise not_allowed()
         kind, namespace, name = _address(parts)
-        action = Action("get" if name else "list", BUILT_IN[kind], namespace, name)
-        authorize(self._gate, user, action.attributes)
+        request = ApiRequest("get" if name else "list", BUILT_IN[kind], namespace, name, user=user)
+        authorize(self._gate, user, request.attributes)
         if name:
-            return await self.get(Context(user), action)
-        page = await self.list(Context(user), action, options())
+            return await self.get(request)
+        page = await self.list(request, options())
         return b'{"kind":"%sList","apiVersion":"%s","metadata":{},"items":[%s]}' % (
             kind.kind.encode(),
             kind.api_version.encode(),
             b",".join(page.items),
         )
 
-    async def get(self, ctx: Context, action: Action) -> bytes:
+    async def get(self, request: ApiRequest) -> bytes:
         """Return the usage of one node or pod."""
-        read = replace(action, resource=_MEASURED[action.resource.kind])
-        found = await self._usage(read, [await self._verbs.get(ctx, read)])
+        read = replace(request, resource=_MEASURED[request.resource.kind])
+        found = await self._usage(read, [await self._verbs.get(read)])
         if found:
             return found[0]
-        kind = action.resource.kind
-        what, key = kind.kind.lower(), f"{action.namespace}/{action.name}".lstrip("/")
+        kind = request.resource.kind
+        what, key = kind.kind.lower(), f"{request.namespace}/{request.name}".lstrip("/")
         message = f'{what}.{GROUP} "{key}" not found'
         raise NotFoundError(message, name=key, kind=what, group=GROUP)
 
-    async def list(self, ctx: Context, action: Action, options: ListOptions) -> Page:
+    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
         """Return the usage of the nodes or pods of a page."""
-        read = replace(action, resource=_MEASURED[action.resource.kind])
-        page = await self._verbs.list(ctx, read, options)
+        read = replace(request, resource=_MEASURED[request.resource.kind])
+        page = await self._verbs.list(read, options)
         return dataclasses.replace(page, items=await self._usage(read, page.items))
 
-    async def _usage(self, read: Action, objects: Sequence[bytes]) -> Sequence[bytes]:
+    async def _usage(self, read: ApiRequest, objects: Sequence[bytes]) -> Sequence[bytes]:
         found = await (self._of_nodes if read.resource is _NODE else self._of_pods)(objects)
         return [orjson.dumps(each) for each in found]
 
@@ -137,7 +138,7 @@ class NodeUsage:
             try:
                 nodes.append(
                     decode_node(
-                        await self._verbs.get(Context(_SELF), Action("get", _NODE, "", name))
+                        await self._verbs.get(ApiRequest("get", _NODE, "", name, user=_SELF))
                     )
                 )
             except NotFoundError:
@@ -183,7 +184,7 @@ class NodeUsage:
         target = f"/stats/summary?only_cpu_and_memory=true&node={quote(name)}"
         try:
             async with asyncio.timeout(self._answer_s):
-                answer = await request(
+                answer = await ask_agent(
                     self._dialer, address, "GET", target, [("Connection", "close")]
                 )
                 body = bytearray()

@@ -5,7 +5,8 @@ Source: kubernetes `plugin/pkg/admission/certificates`.
 
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.verbs import Attributes
 from wherry.kinds.certificate import decode
 from wherry.pki.node import API_CLIENT, MASTERS
@@ -20,9 +21,9 @@ class CertificateRequests(Plugin):
         """Select new requests."""
         return (operation, kind, subresource) == (Operation.CREATE, CSR, "")
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Write down who asks, whatever the client says."""
-        spec, user = request.object.setdefault("spec", {}), request.user
+        spec, user = attempt.object.setdefault("spec", {}), attempt.user
         told = {
             "username": user.name,
             "uid": user.uid,
@@ -45,14 +46,14 @@ class CertificateSubjectRestriction(Plugin):
         """Select new requests."""
         return (operation, kind, subresource) == (Operation.CREATE, CSR, "")
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Check the requested user and groups."""
-        spec = request.object["spec"]
+        spec = attempt.object["spec"]
         signer, asked = spec["signerName"], parse_request(decode(spec["request"]))
         if asked.user in TRUSTED_USERS:
-            raise request.forbidden(f"use of {signer} signer with {asked.user} user is not allowed")
+            raise attempt.forbidden(f"use of {signer} signer with {asked.user} user is not allowed")
         if signer == API_CLIENT and MASTERS in asked.groups:
-            raise request.forbidden(
+            raise attempt.forbidden(
                 f"use of {API_CLIENT} signer with {MASTERS} group is not allowed"
             )
 
@@ -64,9 +65,9 @@ class CertificateApproval(Plugin):
         """Select approvals and denials."""
         return (operation, kind, subresource) == (Operation.UPDATE, CSR, "approval")
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Ask the authorizer."""
-        _require("approve", request, view)
+        _require("approve", attempt, view)
 
 
 class CertificateSigning(Plugin):
@@ -76,17 +77,17 @@ class CertificateSigning(Plugin):
         """Select writes of the status."""
         return (operation, kind, subresource) == (Operation.UPDATE, CSR, "status")
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Ask the authorizer if the certificate or a condition changes."""
-        if request.object.get("status", {}) != (request.old or {}).get("status", {}):
-            _require("sign", request, view)
+        if attempt.object.get("status", {}) != (attempt.old or {}).get("status", {}):
+            _require("sign", attempt, view)
 
 
-def _require(verb: str, request: Request, view: View) -> None:
+def _require(verb: str, attempt: Attempt, view: View) -> None:
     """Refuse unless the user has the verb on the signer, or on `DOMAIN/*`."""
-    signer = (request.old or {})["spec"]["signerName"]
+    signer = (attempt.old or {})["spec"]["signerName"]
     for name in (signer, f"{signer.partition('/')[0]}/*"):
         asked = Attributes(verb, CSR.group, "*", "signers", name=name)
-        if view.authorizer.decide(request.user, asked).allowed:
+        if view.authorizer.decide(attempt.user, asked).allowed:
             return
-    raise request.forbidden(f'user not permitted to {verb} requests with signerName "{signer}"')
+    raise attempt.forbidden(f'user not permitted to {verb} requests with signerName "{signer}"')

@@ -6,7 +6,8 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 
 _NOT_READY = ("node.kubernetes.io/not-ready", "NoSchedule")
@@ -25,9 +26,9 @@ class DefaultTolerationSeconds(Plugin):
         writes = operation in (Operation.CREATE, Operation.UPDATE)
         return writes and (kind, subresource) == (kinds.POD, "")
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Add tolerations of not-ready and unreachable to a pod that has none."""
-        spec = request.object.setdefault("spec", {})
+        spec = attempt.object.setdefault("spec", {})
         tolerations = spec.get("tolerations", [])
         for key in ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"):
             if not any(_tolerates(t, key) for t in tolerations):
@@ -58,9 +59,9 @@ class TaintNodesByCondition(Plugin):
         """Select new Nodes."""
         return (operation, kind, subresource) == (Operation.CREATE, kinds.NODE, "")
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Add the taint not-ready:NoSchedule to a new Node."""
-        spec = request.object.setdefault("spec", {})
+        spec = attempt.object.setdefault("spec", {})
         taints = spec.get("taints") or []
         if not any((t.get("key"), t.get("effect")) == _NOT_READY for t in taints):
             key, effect = _NOT_READY
@@ -74,9 +75,9 @@ class DefaultIngressClass(Plugin):
         """Select new Ingresses."""
         return (operation, kind, subresource) == (Operation.CREATE, kinds.INGRESS, "")
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Set `spec.ingressClassName`."""
-        obj = request.object
+        obj = attempt.object
         annotations = obj["metadata"].get("annotations", {})
         if "ingressClassName" in obj.get("spec", {}) or _OLD_CLASS in annotations:
             return

@@ -6,7 +6,8 @@ import orjson
 
 from wherry.api import kinds
 from wherry.apiserver.access.authorization.references import values_at
-from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 
 _LABEL: Final = "resource.kubernetes.io/admin-access"
@@ -28,12 +29,14 @@ class DeviceAdminAccess(Plugin):
         """Select claims and their templates."""
         return kind in (kinds.RESOURCE_CLAIM, kinds.RESOURCE_CLAIM_TEMPLATE)
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Refuse a new request or allocation with `adminAccess` in other namespaces."""
-        if _asked(request.object) <= _asked(request.old or {}):
+        if _asked(attempt.object) <= _asked(attempt.old or {}):
             return
-        found = await view.find(BUILT_IN[kinds.NAMESPACE], "", request.action.namespace, fresh=True)
+        found = await view.find(
+            BUILT_IN[kinds.NAMESPACE], "", attempt.request.namespace, fresh=True
+        )
         labels = orjson.loads(found.object)["metadata"].get("labels", {}) if found else {}
         if labels.get(_LABEL) != "true":
             needs = f"the `{_LABEL}: true` label on the containing namespace"
-            raise request.forbidden(f"admin access to devices requires {needs}")
+            raise attempt.forbidden(f"admin access to devices requires {needs}")

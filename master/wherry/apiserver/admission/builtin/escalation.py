@@ -16,7 +16,8 @@ from wherry.apiserver import refusal
 from wherry.apiserver.access.authentication.tokens import quoted
 from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS
 from wherry.apiserver.access.authorization.rule import EVERYTHING, Rule, rules_of, uncovered
-from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.verbs import Attributes
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -31,30 +32,30 @@ class PrivilegeEscalation(Plugin):
         """Select writes of roles and bindings."""
         return kind in RBAC_KINDS and operation is not Operation.DELETE
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Refuse a role or binding that grants more than its writer holds."""
-        new, old, action = request.object, request.old or {}, request.action
+        new, old, request = attempt.object, attempt.old or {}, attempt.request
         if old and _content(new) == _content(old):
             return
         # As in authorization, a create has no name, so no rule with resourceNames applies to it.
-        name = "" if action.verb == "create" else new["metadata"]["name"]
-        verb, kind = "escalate", action.resource.kind
+        name = "" if request.verb == "create" else new["metadata"]["name"]
+        verb, kind = "escalate", request.resource.kind
         if (ref := new.get("roleRef")) is not None:
             kind = kinds.ROLE if ref["kind"] == "Role" else kinds.CLUSTER_ROLE
             verb, name = "bind", ref["name"]
-        special = Attributes(verb, kind.group, "*", kind.plural, "", action.namespace, name)
-        if view.authorizer.decide(request.user, special).allowed:
+        special = Attributes(verb, kind.group, "*", kind.plural, "", request.namespace, name)
+        if view.authorizer.decide(attempt.user, special).allowed:
             return
-        role = new if ref is None else await _role(view, kind, action.namespace, name)
-        held = view.authorizer.held(request.user, action.namespace)
+        role = new if ref is None else await _role(view, kind, request.namespace, name)
+        held = view.authorizer.held(attempt.user, request.namespace)
         if lines := sorted(set(islice(_lines(uncovered(rules_of(role), held)), _MOST_LINES))):
-            who = f'user "{request.user.name}" (groups={quoted(request.user.groups)})'
+            who = f'user "{attempt.user.name}" (groups={quoted(attempt.user.groups)})'
             why = f"{who} is attempting to grant RBAC permissions not currently held:"
-            raise request.forbidden("\n".join((why, *lines)))
+            raise attempt.forbidden("\n".join((why, *lines)))
         # An aggregationRule can select any role.
         if "aggregationRule" in new | old and any(uncovered(EVERYTHING, held)):
             why = "must have cluster-admin privileges to use the aggregationRule"
-            raise request.forbidden(why)
+            raise attempt.forbidden(why)
 
 
 def _content(obj: Object) -> Object:

@@ -13,7 +13,8 @@ from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, TooManyRequestsError
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.process.config_file import convert
 
 _CACHE_SIZE: Final = 4096
@@ -43,9 +44,9 @@ class _Buckets:
         self._limit = limit
         self._levels: OrderedDict[bytes, tuple[float, float]] = OrderedDict()
 
-    def take(self, request: Request, now: float) -> str:
+    def take(self, attempt: Attempt, now: float) -> str:
         """Take a token; return why there is none, or ""."""
-        limit, key = self._limit, self._key(request)
+        limit, key = self._limit, self._key(attempt)
         digest = hashlib.sha256(key.encode()).digest()  # an Event's fields may be megabytes long
         tokens, counted_at = self._levels.pop(digest, (limit.burst, now))
         tokens = min(limit.burst, tokens + (now - counted_at) * limit.qps)
@@ -54,17 +55,17 @@ class _Buckets:
             self._levels.popitem(last=False)
         return "" if tokens >= 1 else f"limit reached on type {limit.type} for key {key}"
 
-    def _key(self, request: Request) -> str:
+    def _key(self, attempt: Attempt) -> str:
         match self._limit.type:
             case "Server":
                 return ""
             case "Namespace":
-                return request.action.namespace
+                return attempt.request.namespace
             case "User":
-                return request.user.name
+                return attempt.user.name
             case "SourceAndObject":
                 return "".join(
-                    request.object.get(part, {}).get(name, "")
+                    attempt.object.get(part, {}).get(name, "")
                     for part, names in _SOURCE_AND_OBJECT.items()
                     for name in names
                 )
@@ -87,12 +88,12 @@ class EventRateLimit(Plugin):
         """Select writes of Events."""
         return kind == kinds.EVENT and operation is not Operation.DELETE
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Take a token for each limit, once for all attempts."""
-        if request.ctx.dry_run:
+        if attempt.request.dry_run:
             return
-        if self not in request.memory:
+        if self not in attempt.memory:
             now = self._clock.monotonic()
-            request.memory[self] = [why for b in self._buckets if (why := b.take(request, now))]
-        if reached := request.memory[self]:
+            attempt.memory[self] = [why for b in self._buckets if (why := b.take(attempt, now))]
+        if reached := attempt.memory[self]:
             raise TooManyRequestsError(f"Too many requests: {', '.join(reached)}")

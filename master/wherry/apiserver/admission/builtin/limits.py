@@ -12,7 +12,8 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.rules.formats import amount_of
@@ -34,30 +35,30 @@ class LimitRanger(Plugin):
         created = operation is Operation.CREATE and not subresource
         return kind == kinds.POD and (created or subresource == "resize")
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Give containers the defaults for what they do not ask for."""
-        kind = request.action.resource.kind
-        if kind != kinds.POD or request.operation is not Operation.CREATE:
+        kind = attempt.request.resource.kind
+        if kind != kinds.POD or attempt.operation is not Operation.CREATE:
             return
-        for limit_range in _limit_ranges(request, view):
-            apply_defaults(request.object, limit_range)
+        for limit_range in _limit_ranges(attempt, view):
+            apply_defaults(attempt.object, limit_range)
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Refuse what is out of bounds."""
-        kind, obj = request.action.resource.kind, request.object
+        kind, obj = attempt.request.resource.kind, attempt.object
         claim = kind == kinds.PERSISTENT_VOLUME_CLAIM
         if obj["metadata"].get("deletionTimestamp"):
             return
-        for limit_range in _limit_ranges(request, view):
+        for limit_range in _limit_ranges(attempt, view):
             wrong = claim_problems(obj, limit_range) if claim else pod_problems(obj, limit_range)
             if wrong:
                 said = list(dict.fromkeys(wrong))
                 why = said[0] if len(said) == 1 else f"[{', '.join(said)}]"
-                raise request.forbidden(why)
+                raise attempt.forbidden(why)
 
 
-def _limit_ranges(request: Request, view: View) -> Iterable[Object]:
-    return [orjson.loads(e.object) for e in view.within(_LIMIT_RANGE, request.action.namespace)]
+def _limit_ranges(attempt: Attempt, view: View) -> Iterable[Object]:
+    return [orjson.loads(e.object) for e in view.within(_LIMIT_RANGE, attempt.request.namespace)]
 
 
 def _limits(limit_range: Object, type_: str) -> list[Object]:
@@ -148,10 +149,10 @@ def _too_large(item: Object, needed: str, amounts: Amounts, others: Amounts) -> 
 def _too_far_apart(item: Object, requests: Amounts, limits: Amounts) -> Iterable[str]:
     for name, most in sorted(item.get("maxLimitRequestRatio", {}).items()):
         bound = f"{name} max limit to request ratio per {item['type']} is {most}"
-        request, limit = amount_of(requests.get(name, "0")), amount_of(limits.get(name, "0"))
-        if not request:
+        attempt, limit = amount_of(requests.get(name, "0")), amount_of(limits.get(name, "0"))
+        if not attempt:
             yield f"{bound}, but no request is specified or request is 0"
         elif not limit:
             yield f"{bound}, but no limit is specified or limit is 0"
-        elif limit / request > amount_of(most):
-            yield f"{bound}, but provided ratio is {float(limit / request):f}"
+        elif limit / attempt > amount_of(most):
+            yield f"{bound}, but provided ratio is {float(limit / attempt):f}"

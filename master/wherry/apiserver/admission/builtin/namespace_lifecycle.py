@@ -4,7 +4,8 @@ from wherry.api import kinds
 from wherry.api.errors import Cause, ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.plan import Guard
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Compare, Put, Target
@@ -23,41 +24,41 @@ class NamespaceLifecycle(Plugin):
             return kind == kinds.NAMESPACE
         return operation is Operation.CREATE and kind.namespaced and not subresource
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Check the namespace of a creation, before anything else is said about the object."""
-        if request.operation is not Operation.CREATE:
+        if attempt.operation is not Operation.CREATE:
             return
-        name = request.action.namespace
-        found = None if request.fresh else view.cached(_NAMESPACE, "", name)
+        name = attempt.request.namespace
+        found = None if attempt.fresh else view.cached(_NAMESPACE, "", name)
         if found is None or found.index.metadata.deletion_timestamp:
             await view.catch_up()
             found = view.cached(_NAMESPACE, "", name)
         if found is None:
             raise refusal.not_found(_NAMESPACE, name)
         if found.index.metadata.deletion_timestamp:
-            raise _terminating(request)
+            raise _terminating(attempt)
         same = Compare(found.key, Target.MOD, "=", found.revision)
-        limits = request.action.resource.kind in (kinds.LIMIT_RANGE, kinds.RESOURCE_QUOTA)
+        limits = attempt.request.resource.kind in (kinds.LIMIT_RANGE, kinds.RESOURCE_QUOTA)
         # The caches have one revision: whoever's namespace is current has seen all of its limits,
         # since these are written together with it.
-        request.guards.append(Guard(same, put=Put(found.key, found.value) if limits else None))
+        attempt.guards.append(Guard(same, put=Put(found.key, found.value) if limits else None))
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Check that a namespace may be deleted."""
-        if request.operation is Operation.DELETE and request.action.name in IMMORTAL:
-            raise request.forbidden("this namespace may not be deleted")
+        if attempt.operation is Operation.DELETE and attempt.request.name in IMMORTAL:
+            raise attempt.forbidden("this namespace may not be deleted")
 
 
-def _terminating(request: Request) -> ForbiddenError:
+def _terminating(attempt: Attempt) -> ForbiddenError:
     why = (
-        f"unable to create new content in namespace {request.action.namespace} because it is being "
+        f"unable to create new content in namespace {attempt.request.namespace} because it is being "
         "terminated"
     )
-    error = request.forbidden(why)
+    error = attempt.forbidden(why)
     error.causes = (
         Cause(
             "NamespaceTerminating",
-            f"namespace {request.action.namespace} is being terminated",
+            f"namespace {attempt.request.namespace} is being terminated",
             "metadata.namespace",
         ),
     )

@@ -14,7 +14,8 @@ from wherry.apiserver import refusal
 from wherry.apiserver.access.authorization.node import OWN_CSI_NODE, OWN_LEASE, node_of
 from wherry.apiserver.access.authorization.references import used_resources
 from wherry.apiserver.admission.builtin.subnet_lease import mark_lease, why_not_lease
-from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.certificate import decode
 from wherry.kinds.pod import MIRROR
@@ -58,54 +59,54 @@ class NodeRestriction(Plugin):
         own = (kinds.NODE, kinds.POD, kinds.LEASE, kinds.CERTIFICATE_SIGNING_REQUEST)
         return kind in (*own, *_OF_DRIVERS, kinds.SUBNET_LEASE)
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Mark a node's subnet lease as its own."""
-        if request.action.resource.kind == kinds.SUBNET_LEASE:
-            mark_lease(request)
+        if attempt.request.resource.kind == kinds.SUBNET_LEASE:
+            mark_lease(attempt)
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Refuse what a node writes beyond its own."""
-        action = request.action
-        if action.resource.kind == kinds.SUBNET_LEASE:
-            why = await why_not_lease(request, view)
-        elif node := node_of(request.user):
-            why = _of_driver(node, request) or await _why_not(node, request, view)
-        elif request.user.name == _OVERLAY and action.resource.kind == kinds.NODE:
-            same = _without_cidr(request.object) == _without_cidr(request.old or {})
+        request = attempt.request
+        if request.resource.kind == kinds.SUBNET_LEASE:
+            why = await why_not_lease(attempt, view)
+        elif node := node_of(attempt.user):
+            why = _of_driver(node, attempt) or await _why_not(node, attempt, view)
+        elif attempt.user.name == _OVERLAY and request.resource.kind == kinds.NODE:
+            same = _without_cidr(attempt.object) == _without_cidr(attempt.old or {})
             why = "" if same else "the overlay may only set spec.podCIDR and spec.podCIDRs"
         else:
             return
         if why:
-            raise request.forbidden(why)
+            raise attempt.forbidden(why)
 
 
-async def _why_not(node: str, request: Request, view: View) -> str:
-    action = request.action
-    # With generateName, the action has only the prefix of the name.
-    name = request.object.get("metadata", {}).get("name", action.name)
-    match action.resource.kind:
+async def _why_not(node: str, attempt: Attempt, view: View) -> str:
+    request = attempt.request
+    # With generateName, the request has only the prefix of the name.
+    name = attempt.object.get("metadata", {}).get("name", request.name)
+    match request.resource.kind:
         case kinds.POD:
-            return await _pod(node, request, view)
+            return await _pod(node, attempt, view)
         case kinds.LEASE if name != node:
             return OWN_LEASE
         case kinds.NODE if name != node:
             return f'node "{node}" is not allowed to modify node "{name}"'
-        case kinds.NODE if request.operation is Operation.CREATE:
-            why = _new_node(node, request.object)
-            if why and await view.find(action.resource, "", node) is not None:
+        case kinds.NODE if attempt.operation is Operation.CREATE:
+            why = _new_node(node, attempt.object)
+            if why and await view.find(request.resource, "", node) is not None:
                 # An agent registers at each start, also with labels that its Node has had for long.
-                raise refusal.already_exists(action.resource, node)
+                raise refusal.already_exists(request.resource, node)
             return why
-        case kinds.NODE if request.operation is Operation.UPDATE:
-            return _changed_node(node, request.object, request.old or {})
-    asks = action.resource.kind == kinds.CERTIFICATE_SIGNING_REQUEST and request.old is None
-    return _signing_request(node, request.object["spec"]) if asks else ""
+        case kinds.NODE if attempt.operation is Operation.UPDATE:
+            return _changed_node(node, attempt.object, attempt.old or {})
+    asks = request.resource.kind == kinds.CERTIFICATE_SIGNING_REQUEST and attempt.old is None
+    return _signing_request(node, attempt.object["spec"]) if asks else ""
 
 
-def _of_driver(node: str, request: Request) -> str:
+def _of_driver(node: str, attempt: Attempt) -> str:
     """Check what an agent writes for its CSI and DRA drivers."""
-    new, old = request.object, request.old or {}
-    match request.action.resource.kind:
+    new, old = attempt.object, attempt.old or {}
+    match attempt.request.resource.kind:
         case kinds.CSI_NODE if (old or new)["metadata"]["name"] != node:
             return OWN_CSI_NODE
         case kinds.RESOURCE_SLICE if (old or new)["spec"].get("nodeName") != node:
@@ -121,21 +122,21 @@ def _without_size(claim: Object) -> list[Object]:
     return _without(claim, ("metadata", "spec", "status"), free)
 
 
-async def _pod(node: str, request: Request, view: View) -> str:
-    action, new, old = request.action, request.object, request.old
-    if request.operation is Operation.CREATE and not action.subresource:
+async def _pod(node: str, attempt: Attempt, view: View) -> str:
+    request, new, old = attempt.request, attempt.object, attempt.old
+    if attempt.operation is Operation.CREATE and not request.subresource:
         return await _mirror_pod(node, new, view)
-    if old is None and action.subresource == "eviction":
-        found = await view.find(action.resource, action.namespace, action.name, fresh=True)
+    if old is None and request.subresource == "eviction":
+        found = await view.find(request.resource, request.namespace, request.name, fresh=True)
         if found is None:
-            raise refusal.not_found(action.resource, action.name)
+            raise refusal.not_found(request.resource, request.name)
         old = orjson.loads(found.object)
-    does = {"status": "update pod status for", "eviction": "evict"}.get(action.subresource)
-    if old is None or not (does or request.operation is Operation.DELETE):
+    does = {"status": "update pod status for", "eviction": "evict"}.get(request.subresource)
+    if old is None or not (does or attempt.operation is Operation.DELETE):
         return f'node "{node}" can only delete and evict pods, and update their status'
     if old["spec"].get("nodeName") != node:
         return f'node "{node}" can only {does or "delete"} pods with spec.nodeName set to itself'
-    for part, field, what in _NOT_BY_STATUS if action.subresource == "status" else ():
+    for part, field, what in _NOT_BY_STATUS if request.subresource == "status" else ():
         if _differ(new, old, part, field):
             return f'node "{node}" cannot update {what}'
     return ""

@@ -7,7 +7,8 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.classes import SYSTEM_CLASSES
 
@@ -27,41 +28,41 @@ class Priority(Plugin):
         writes = operation is not Operation.DELETE and not subresource
         return writes and kind in (kinds.POD, kinds.PRIORITY_CLASS)
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Give a pod its priority."""
-        if request.action.resource.kind != kinds.POD:
+        if attempt.request.resource.kind != kinds.POD:
             return
-        spec = request.object.setdefault("spec", {})
-        if request.operation is Operation.UPDATE:
-            _keep_priority(spec, (request.old or {}).get("spec", {}))
+        spec = attempt.object.setdefault("spec", {})
+        if attempt.operation is Operation.UPDATE:
+            _keep_priority(spec, (attempt.old or {}).get("spec", {}))
             return
-        why = prioritize(spec, await self._class(request, spec, view))
+        why = prioritize(spec, await self._class(attempt, spec, view))
         if why:
-            raise request.forbidden(why)
+            raise attempt.forbidden(why)
 
-    async def _class(self, request: Request, spec: dict[str, Any], view: View) -> Any:
+    async def _class(self, attempt: Attempt, spec: dict[str, Any], view: View) -> Any:
         name = spec.get("priorityClassName")
         if not name:
             return default_class(one.object for one in view.known(_PRIORITY_CLASS))
         found = await view.find(_PRIORITY_CLASS, "", name)
         if found is None:
             why = f"no PriorityClass with name {name} was found"
-            raise request.forbidden(why)
+            raise attempt.forbidden(why)
         return orjson.loads(found.object)
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Refuse a second class for pods that name none."""
-        if request.action.resource is not _PRIORITY_CLASS:
+        if attempt.request.resource is not _PRIORITY_CLASS:
             return
-        if not request.object.get("globalDefault"):
+        if not attempt.object.get("globalDefault"):
             return
         known = default_class(one.object for one in view.known(_PRIORITY_CLASS))
-        name = known["metadata"]["name"] if known is not None else request.action.name
-        if name != request.action.name or (
-            known is not None and request.operation is Operation.CREATE
+        name = known["metadata"]["name"] if known is not None else attempt.request.name
+        if name != attempt.request.name or (
+            known is not None and attempt.operation is Operation.CREATE
         ):
             why = f"PriorityClass {name} is already marked as default. Only one default can exist"
-            raise request.forbidden(why)
+            raise attempt.forbidden(why)
 
 
 class SystemPriorityClasses(Plugin):
@@ -74,10 +75,10 @@ class SystemPriorityClasses(Plugin):
         """Select deletions of classes."""
         return (operation, kind) == (Operation.DELETE, kinds.PRIORITY_CLASS)
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Check the name."""
-        if request.action.name in SYSTEM_CLASSES:
-            raise request.forbidden("this is a system priority class and cannot be deleted")
+        if attempt.request.name in SYSTEM_CLASSES:
+            raise attempt.forbidden("this is a system priority class and cannot be deleted")
 
 
 def default_class(classes: Iterable[bytes]) -> Object | None:

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.kinds.rules import fields
 
@@ -19,19 +20,19 @@ class AlwaysPullImages(Plugin):
         """Select writes of pods."""
         return kind == kinds.POD and not subresource and operation is not Operation.DELETE
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Set the policies."""
-        if _has_new_image(request):
-            request.object["spec"] = copy_json(request.object["spec"])
-            for _, holder, field in _policies(request.object):
+        if _has_new_image(attempt):
+            attempt.object["spec"] = copy_json(attempt.object["spec"])
+            for _, holder, field in _policies(attempt.object):
                 holder[field] = "Always"
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Refuse a policy that a webhook has changed afterwards."""
-        for path, holder, field in _policies(request.object) if _has_new_image(request) else ():
+        for path, holder, field in _policies(attempt.object) if _has_new_image(attempt) else ():
             if holder.get(field) != "Always":
                 cause = fields.unsupported(f"{path}.{field}", holder.get(field, ""), ["Always"])
-                raise request.forbidden(f"{cause.field}: {cause.message}")
+                raise attempt.forbidden(f"{cause.field}: {cause.message}")
 
 
 def _policies(pod: Object) -> Iterator[tuple[str, Object, str]]:
@@ -44,8 +45,8 @@ def _policies(pod: Object) -> Iterator[tuple[str, Object, str]]:
             yield f"spec.volumes[{index}].image", volume["image"], "pullPolicy"
 
 
-def _has_new_image(request: Request) -> bool:
-    return request.old is None or not _images(request.object) <= _images(request.old)
+def _has_new_image(attempt: Attempt) -> bool:
+    return attempt.old is None or not _images(attempt.object) <= _images(attempt.old)
 
 
 def _images(pod: Object) -> set[str]:

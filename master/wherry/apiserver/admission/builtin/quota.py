@@ -27,10 +27,11 @@ from wherry.api.clock import Clock
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.plan import Guard
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.rules.formats import amount_of
 from wherry.kinds.usage import add, in_scope, missing, tracked, usage_of
@@ -96,49 +97,49 @@ class ResourceQuota(Plugin):
             operation is Operation.UPDATE and kind in _MAY_GROW
         )
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Refuse what exceeds a quota; else let the quota be written with the object."""
-        if not _takes(request):
+        if not _takes(attempt):
             return
-        if request.fresh:  # another writer came first, perhaps to a quota
+        if attempt.fresh:  # another writer came first, perhaps to a quota
             await view.catch_up()
         try:
-            guards = self._charge(request, view)
+            guards = self._charge(attempt, view)
         except ForbiddenError:
-            if request.fresh:
+            if attempt.fresh:
                 raise
             await view.catch_up()
-            guards = self._charge(request, view)
-        request.guards += guards
+            guards = self._charge(attempt, view)
+        attempt.guards += guards
 
-    def _charge(self, request: Request, view: View) -> list[Guard]:
-        guards, action = [], request.action
-        for entry in view.within(QUOTA, action.namespace):
+    def _charge(self, attempt: Attempt, view: View) -> list[Guard]:
+        guards, request = [], attempt.request
+        for entry in view.within(QUOTA, request.namespace):
             quota = orjson.loads(entry.object)
             try:
                 now = self._clock.now()
-                new = charged(action.resource.kind, request.object, request.old, quota, now)
+                new = charged(request.resource.kind, attempt.object, attempt.old, quota, now)
             except ExceededError as error:
-                raise refusal.forbidden(action.resource, action.name, str(error)) from error
+                raise refusal.forbidden(request.resource, request.name, str(error)) from error
             if new is not None:
                 compare = Compare(entry.key, Target.MOD, "=", entry.revision)
                 guards.append(Guard(compare, put=Put(entry.key, encode(new))))
         return guards
 
 
-def _takes(request: Request) -> bool:
+def _takes(attempt: Attempt) -> bool:
     """Leave out updates of a pod that change neither its resources nor its scope."""
-    action = request.action
-    if request.old is None or action.resource.kind != kinds.POD or action.subresource:
+    request = attempt.request
+    if attempt.old is None or request.resource.kind != kinds.POD or request.subresource:
         return True
-    spec, was = request.object["spec"], request.old["spec"]
+    spec, was = attempt.object["spec"], attempt.old["spec"]
     return ("activeDeadlineSeconds" in spec) != ("activeDeadlineSeconds" in was)
 
 
-def is_counted(action: Action, view: View) -> bool:
+def is_counted(request: ApiRequest, view: View) -> bool:
     """Tell whether a quota of the namespace counts objects of the kind."""
-    quotas = view.within(QUOTA, action.namespace) if action.namespace else ()
-    kind = action.resource.kind
+    quotas = view.within(QUOTA, request.namespace) if request.namespace else ()
+    kind = request.resource.kind
     return any(tracked(kind, orjson.loads(q.object)["spec"].get("hard", {})) for q in quotas)
 
 

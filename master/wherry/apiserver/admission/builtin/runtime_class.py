@@ -11,7 +11,8 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.rules.formats import amount_of
 
@@ -25,15 +26,15 @@ class RuntimeClass(Plugin):
         """Select new pods."""
         return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Copy what the class says into the pod."""
-        spec, chosen = request.object["spec"], await _class_of(request, view)
+        spec, chosen = attempt.object["spec"], await _class_of(attempt, view)
         if not spec.get("overhead") and (overhead := chosen.get("overhead", {}).get("podFixed")):
             spec["overhead"] = overhead
         scheduling = chosen.get("scheduling", {})
         for key, value in scheduling.get("nodeSelector", {}).items():
             if (own := spec.setdefault("nodeSelector", {}).setdefault(key, value)) != value:
-                raise request.forbidden(
+                raise attempt.forbidden(
                     f"conflict: runtimeClass.scheduling.nodeSelector[{key}] = {value}; "
                     f"pod.spec.nodeSelector[{key}] = {own}"
                 )
@@ -43,26 +44,26 @@ class RuntimeClass(Plugin):
                 kept = [each for each in there if not _covers(toleration, each)]
                 spec["tolerations"] = [*kept, toleration]
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Refuse an overhead that is not the class's."""
-        own, chosen = request.object["spec"].get("overhead", {}), await _class_of(request, view)
+        own, chosen = attempt.object["spec"].get("overhead", {}), await _class_of(attempt, view)
         if "overhead" in chosen:
             if _amounts(own) != _amounts(chosen["overhead"].get("podFixed", {})):
                 why = "Pod's Overhead doesn't match RuntimeClass's defined Overhead"
-                raise request.forbidden(f"pod rejected: {why}")
+                raise attempt.forbidden(f"pod rejected: {why}")
         elif own:
             why = "Pod Overhead set without corresponding RuntimeClass defined Overhead"
-            raise request.forbidden(f"pod rejected: {why}")
+            raise attempt.forbidden(f"pod rejected: {why}")
 
 
-async def _class_of(request: Request, view: View) -> Object:
+async def _class_of(attempt: Attempt, view: View) -> Object:
     """Return the pod's class, {} if it names none."""
-    name = request.object["spec"].get("runtimeClassName")
+    name = attempt.object["spec"].get("runtimeClassName")
     if not name:
         return {}
     found = await view.find(_RUNTIME_CLASS, "", name)
     if found is None:
-        raise request.forbidden(f'pod rejected: RuntimeClass "{name}" not found')
+        raise attempt.forbidden(f'pod rejected: RuntimeClass "{name}" not found')
     return dict(orjson.loads(found.object))
 
 

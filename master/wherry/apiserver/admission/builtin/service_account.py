@@ -11,7 +11,8 @@ from wherry.api.kinds import Kind
 from wherry.api.name import generate_name
 from wherry.api.namespace_content import CA_KEY, DEFAULT_ACCOUNT, ROOT_CA
 from wherry.apiserver.access.authorization.references import used_resources
-from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod import MIRROR
 
@@ -39,46 +40,46 @@ class ServiceAccount(Plugin):
         """Select new pods."""
         return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Give a new pod its account, the token, and the logins for its images."""
-        if _is_mirror(request.object):
+        if _is_mirror(attempt.object):
             return
-        spec = request.object.setdefault("spec", {})
+        spec = attempt.object.setdefault("spec", {})
         name = spec.get("serviceAccountName") or DEFAULT_ACCOUNT
         spec["serviceAccountName"] = spec["serviceAccount"] = name
-        account = await self._account(request, name, view)
+        account = await self._account(attempt, name, view)
         if account is None:
-            where = f"{request.action.namespace}/{name}"
+            where = f"{attempt.request.namespace}/{name}"
             why = f'error looking up service account {where}: serviceaccount "{name}" not found'
-            raise request.forbidden(why)
+            raise attempt.forbidden(why)
         if wants_token(spec, account):
             mount_token(spec, generate_name(VOLUME_PREFIX, self._rng))
         if not spec.get("imagePullSecrets") and account.get("imagePullSecrets"):
             spec["imagePullSecrets"] = account["imagePullSecrets"]
 
-    async def _account(self, request: Request, name: str, view: View) -> dict[str, Any] | None:
+    async def _account(self, attempt: Attempt, name: str, view: View) -> dict[str, Any] | None:
         """Return the account; `default` is waited for, since a controller brings it back."""
-        for attempt in range(_ATTEMPTS if name == DEFAULT_ACCOUNT else 1):
-            if attempt:
+        for retry in range(_ATTEMPTS if name == DEFAULT_ACCOUNT else 1):
+            if retry:
                 await asyncio.sleep(self._rng.uniform(*_RETRY_S))
-            found = await view.find(_ACCOUNT, request.action.namespace, name)
+            found = await view.find(_ACCOUNT, attempt.request.namespace, name)
             if found is not None:
                 account: dict[str, Any] = orjson.loads(found.object)
                 return account
         return None
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Let no mirror of a static pod have what its node may not give away."""
-        if not _is_mirror(request.object):
+        if not _is_mirror(attempt.object):
             return
-        spec = request.object["spec"]
+        spec = attempt.object["spec"]
         why = ""
         if spec.get("serviceAccountName"):
             why = "a mirror pod may not reference service accounts"
-        elif "secrets" in used_resources(request.object):
+        elif "secrets" in used_resources(attempt.object):
             why = "a mirror pod may not reference secrets"
         if why:
-            raise request.forbidden(why)
+            raise attempt.forbidden(why)
 
 
 def wants_token(spec: Object, account: Object) -> bool:

@@ -7,7 +7,8 @@ import msgspec
 from wherry.api import kinds
 from wherry.api.objects import storage
 from wherry.api.objects.storage import PersistentVolumeClaim, StorageClass
-from wherry.apiserver.admission.chain import Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 
 _CLASSES: Final = BUILT_IN[kinds.STORAGE_CLASS]
@@ -27,11 +28,11 @@ class DefaultStorageClass(Plugin):
         """Select new claims."""
         return (operation, kind, subresource) == (Operation.CREATE, _CLAIM, "")
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Set `spec.storageClassName`."""
         name = storage.default_class(_decode_class(each.object) for each in view.known(_CLASSES))
-        if name and storage.BETA_CLASS not in request.object["metadata"].get("annotations", {}):
-            request.object["spec"].setdefault("storageClassName", name)
+        if name and storage.BETA_CLASS not in attempt.object["metadata"].get("annotations", {}):
+            attempt.object["spec"].setdefault("storageClassName", name)
 
 
 class StorageObjectInUseProtection(Plugin):
@@ -41,9 +42,9 @@ class StorageObjectInUseProtection(Plugin):
         """Select new claims, volumes and VolumeAttributesClasses."""
         return operation is Operation.CREATE and kind in _FINALIZERS and not subresource
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Add the finalizer of the kind."""
-        meta, finalizer = request.object["metadata"], _FINALIZERS[request.action.resource.kind]
+        meta, finalizer = attempt.object["metadata"], _FINALIZERS[attempt.request.resource.kind]
         if finalizer not in meta.setdefault("finalizers", []):
             meta["finalizers"].append(finalizer)
 
@@ -55,16 +56,16 @@ class PersistentVolumeClaimResize(Plugin):
         """Select updates of claims."""
         return (operation, kind, subresource) == (Operation.UPDATE, _CLAIM, "")
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Refuse a larger request that nothing would act on."""
         new, old = (
-            msgspec.convert(o, PersistentVolumeClaim) for o in (request.object, request.old)
+            msgspec.convert(o, PersistentVolumeClaim) for o in (attempt.object, attempt.old)
         )
         if new.requested_bytes <= old.requested_bytes:
             return
         found = old.class_name and await view.find(_CLASSES, "", old.class_name, fresh=True)
         if not found or not _decode_class(found.object).allow_volume_expansion:
-            raise request.forbidden(
+            raise attempt.forbidden(
                 "only dynamically provisioned pvc can be resized and the storageclass that "
                 "provisions the pvc must support resize"
             )

@@ -4,7 +4,8 @@ from typing import Final
 
 from wherry.api import kinds
 from wherry.apiserver.access.authorization.node import node_of
-from wherry.apiserver.admission.chain import Operation, Request, View
+from wherry.apiserver.admission.chain import Attempt, Operation
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.pki.node import HELPERS
 
@@ -12,23 +13,23 @@ NODE_ONLY: Final = "wherry.io/node-only"
 """Annotation of a lease that its node has written: the shared user of older overlays may not."""
 
 
-def mark_lease(request: Request) -> None:
+def mark_lease(attempt: Attempt) -> None:
     """Annotate a lease that a node writes."""
-    if request.object and node_of(request.user):
-        meta = request.object["metadata"]
+    if attempt.object and node_of(attempt.user):
+        meta = attempt.object["metadata"]
         meta["annotations"] = {**meta.get("annotations", {}), NODE_ONLY: "true"}
 
 
-async def why_not_lease(request: Request, view: View) -> str:
+async def why_not_lease(attempt: Attempt, view: View) -> str:
     """Return why the request is refused, "" if it is not."""
-    node, old = node_of(request.user), request.old or {}
-    if request.user.name == HELPERS["overlay"].user:
+    node, old = node_of(attempt.user), attempt.old or {}
+    if attempt.user.name == HELPERS["overlay"].user:
         marked = NODE_ONLY in old.get("metadata", {}).get("annotations", {})
         return f'only node "{old.get("node")}" may write its subnet lease' if marked else ""
-    holders = {lease.get("node", "") for lease in (request.object, old) if lease}
+    holders = {lease.get("node", "") for lease in (attempt.object, old) if lease}
     if not node or holders == {node}:
         return ""
-    if request.operation is Operation.DELETE:  # to take over the subnet of a node that is gone
+    if attempt.operation is Operation.DELETE:  # to take over the subnet of a node that is gone
         holder = old.get("node")
         if not holder or await view.find(BUILT_IN[kinds.NODE], "", holder, fresh=True) is None:
             return ""

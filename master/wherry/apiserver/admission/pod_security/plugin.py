@@ -9,7 +9,7 @@ from wherry.api import kinds
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
 from wherry.apiserver.admission.pod_security.levels import (
     PREFIX,
     Configuration,
@@ -19,6 +19,7 @@ from wherry.apiserver.admission.pod_security.levels import (
 )
 from wherry.apiserver.admission.pod_security.pod import containers_of, dig, plural
 from wherry.apiserver.admission.review import name_of
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.process.config_file import convert
 
@@ -62,54 +63,56 @@ class PodSecurity(Plugin):
             and subresource in ("", "ephemeralcontainers")
         )
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Apply the three modes."""
-        resource = request.action.resource
+        resource = attempt.request.resource
         if resource is _NAMESPACE:
-            await self._check_namespace(request, view)
+            await self._check_namespace(attempt, view)
             return
-        pod = dig(request.object, *_POD_AT[resource.kind])
-        if pod is None or (resource is _POD and request.old and _same_images(pod, request.old)):
+        pod = dig(attempt.object, *_POD_AT[resource.kind])
+        if pod is None or (resource is _POD and attempt.old and _same_images(pod, attempt.old)):
             return  # labels and finalizers of a pod that is older than the level can still change
-        if exemption := self._exemption(request, pod):
-            request.annotate(f"{PREFIX}exempt", exemption)
+        if exemption := self._exemption(attempt, pod):
+            attempt.request.annotate(f"{PREFIX}exempt", exemption)
             return
         # A creation is guarded by the revision of its namespace; an update has to read it.
-        policy = await self._policy(request, view, fresh=resource is _POD and bool(request.old))
+        policy = await self._policy(attempt, view, fresh=resource is _POD and bool(attempt.old))
         found = _violations(policy, pod)
         if resource is _POD:
             if policy.enforce in found:  # the label may have been relaxed a moment ago
-                policy = await self._policy(request, view, fresh=True)
+                policy = await self._policy(attempt, view, fresh=True)
                 found = _violations(policy, pod)
-            request.annotate(f"{PREFIX}enforce-policy", str(policy.enforce))
+            attempt.request.annotate(f"{PREFIX}enforce-policy", str(policy.enforce))
         if policy.audit in found:
-            request.annotate(f"{PREFIX}audit-violations", f"would violate {found[policy.audit]}")
+            attempt.request.annotate(
+                f"{PREFIX}audit-violations", f"would violate {found[policy.audit]}"
+            )
         if resource is _POD and policy.enforce in found:
-            raise refusal.forbidden(_POD, name_of(request), f"violates {found[policy.enforce]}")
+            raise refusal.forbidden(_POD, name_of(attempt), f"violates {found[policy.enforce]}")
         if policy.warn in found:
-            request.warn(f"would violate {found[policy.warn]}")
+            attempt.request.advise(f"would violate {found[policy.warn]}")
 
-    def _exemption(self, request: Request, pod: Object) -> str:
-        if request.action.namespace in self._exempt.namespaces:
+    def _exemption(self, attempt: Attempt, pod: Object) -> str:
+        if attempt.request.namespace in self._exempt.namespaces:
             return "namespace"
-        if request.user.name in self._exempt.usernames:
+        if attempt.user.name in self._exempt.usernames:
             return "user"
         return "runtimeClass" if self._has_exempt_runtime(pod) else ""
 
     def _has_exempt_runtime(self, pod: Object) -> bool:
         return dig(pod, "spec", "runtimeClassName") in self._exempt.runtime_classes
 
-    async def _policy(self, request: Request, view: View, *, fresh: bool = False) -> Policy:
-        found = await view.find(_NAMESPACE, "", request.action.namespace, fresh=fresh)
+    async def _policy(self, attempt: Attempt, view: View, *, fresh: bool = False) -> Policy:
+        found = await view.find(_NAMESPACE, "", attempt.request.namespace, fresh=fresh)
         if found is None or _LABELS.isdisjoint(found.index.metadata.labels):
             return self._defaults
         return read_policy(found.index.metadata.labels, self._defaults)[0]
 
-    async def _check_namespace(self, request: Request, view: View) -> None:
-        name = name_of(request)
+    async def _check_namespace(self, attempt: Attempt, view: View) -> None:
+        name = name_of(attempt)
         (new, wrong), (old, wrong_before) = (
             read_policy(dig(obj, "metadata", "labels") or {}, self._defaults)
-            for obj in (request.object, request.old)
+            for obj in (attempt.object, attempt.old)
         )
         if wrong and wrong != wrong_before:
             raise refusal.invalid(_NAMESPACE, name, wrong)
@@ -119,15 +122,15 @@ class PodSecurity(Plugin):
         ):
             return
         if name in self._exempt.namespaces:
-            request.warn(
+            attempt.request.advise(
                 f'namespace "{name}" is exempt from Pod Security, '
                 f"and the policy (enforce={now}) will be ignored"
             )
-        elif request.old is not None:
-            await self._warn_of_existing_pods(request, view, name, now)
+        elif attempt.old is not None:
+            await self._warn_of_existing_pods(attempt, view, name, now)
 
     async def _warn_of_existing_pods(
-        self, request: Request, view: View, namespace: str, standard: Standard
+        self, attempt: Attempt, view: View, namespace: str, standard: Standard
     ) -> None:
         await view.catch_up()
         entries = list(view.within(_POD, namespace))
@@ -140,14 +143,14 @@ class PodSecurity(Plugin):
         level = "new PodSecurity enforce level"
         if len(entries) > _MOST_PODS:
             counts = f"{_MOST_PODS} of {len(entries)}"
-            request.warn(f"{level} only checked against the first {counts} existing pods")
+            attempt.request.advise(f"{level} only checked against the first {counts} existing pods")
         if by_reasons:
-            request.warn(
+            attempt.request.advise(
                 f'existing pods in namespace "{namespace}" violate the {level} "{standard}"'
             )
         for text, (first, *others) in by_reasons.items():
             more = f" (and {len(others)} other {plural('pod', others)})" if others else ""
-            request.warn(f"{first}{more}: {text}")
+            attempt.request.advise(f"{first}{more}: {text}")
 
 
 def _same_images(new: Object, old: Object) -> bool:

@@ -8,10 +8,11 @@ import orjson
 from wherry.api import kinds
 from wherry.api.errors import StatusError
 from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import DynamicPlugin, Object, Operation, Request, View
+from wherry.apiserver.admission.chain import Attempt, DynamicPlugin, Object, Operation
 from wherry.apiserver.admission.expressions import activation_of, expressions_of
 from wherry.apiserver.admission.matching import Matcher
 from wherry.apiserver.admission.policy import params
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.cel.program import Activation
 from wherry.kinds.resource import Resource
@@ -64,12 +65,12 @@ class Invocation:
     params: Object | None
     version: Resource
 
-    async def activation(self, asked: Object, request: Request, view: View) -> Activation:
+    async def activation(self, asked: Object, attempt: Attempt, view: View) -> Activation:
         """Return the variables of its expressions."""
-        name = request.action.namespace
+        name = attempt.request.namespace
         found = await view.find(_NAMESPACE, "", name) if name else None
         namespace = orjson.loads(found.object) if found else None
-        return activation_of(asked, request, view, params=self.params, namespaceObject=namespace)
+        return activation_of(asked, attempt, view, params=self.params, namespaceObject=namespace)
 
 
 class PolicyPlugin(DynamicPlugin):
@@ -79,7 +80,7 @@ class PolicyPlugin(DynamicPlugin):
         """Exempt policies and bindings. Webhook configurations are subject to policies."""
         return kind not in params.KINDS
 
-    async def select(self, request: Request, view: View) -> tuple[list[Invocation], list[Denial]]:
+    async def select(self, attempt: Attempt, view: View) -> tuple[list[Invocation], list[Denial]]:
         """Return what is to run, and the denials of misconfigured policies that fail closed."""
         bound: dict[str, list[Binding]] = {}
         for binding in view.parsed(self.configured_by, Binding):
@@ -89,16 +90,16 @@ class PolicyPlugin(DynamicPlugin):
         for policy in view.parsed(BUILT_IN[params.POLICY_OF[self.configured_by.kind]], Policy):
             if policy.name in bound:
                 invocations += await _invocations(
-                    policy, bound[policy.name], request, view, denials
+                    policy, bound[policy.name], attempt, view, denials
                 )
         return invocations, [denial for denial in denials if denial.policy.fails_closed]
 
 
 async def _invocations(
-    policy: Policy, bindings: list[Binding], request: Request, view: View, denials: list[Denial]
+    policy: Policy, bindings: list[Binding], attempt: Attempt, view: View, denials: list[Denial]
 ) -> list[Invocation]:
     try:
-        version = await policy.matcher.match(request, view)
+        version = await policy.matcher.match(attempt, view)
         if version is None:
             return []
         row = params.resource_of(policy.spec, view)
@@ -108,9 +109,9 @@ async def _invocations(
     found: list[Invocation] = []
     for binding in bindings:
         try:
-            if await binding.matcher.match(request, view):
+            if await binding.matcher.match(attempt, view):
                 ref = binding.spec.get("paramRef")
-                values = await params.collect(row, ref, request.action.namespace, view)
+                values = await params.collect(row, ref, attempt.request.namespace, view)
                 found += [Invocation(policy, binding, value, version) for value in values]
         except StatusError as error:
             denials.append(Denial(policy, binding, f"failed to configure binding: {error}"))

@@ -8,9 +8,10 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.errors import Cause, ForbiddenError, InvalidError, StatusError
-from wherry.apiserver.admission.chain import Object, Operation, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object, Operation
 from wherry.apiserver.admission.policy.dispatch import Denial, Invocation, PolicyPlugin
 from wherry.apiserver.admission.review import admission_request, replace_object
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.apply.merge import merge
 from wherry.apiserver.apply.typed import problems
 from wherry.apiserver.apply.types import DEDUCED, Shape, Type, type_of
@@ -27,54 +28,54 @@ class MutatingAdmissionPolicy(PolicyPlugin):
 
     configured_by = BUILT_IN[kinds.MUTATING_ADMISSION_POLICY_BINDING]
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Run the policies in the order of their names; each sees the changes before it."""
-        if request.operation is Operation.DELETE:
+        if attempt.operation is Operation.DELETE:
             return
-        invocations, denials = await self.select(request, view)
+        invocations, denials = await self.select(attempt, view)
         for invocation in invocations:
-            errors = await _invoke(invocation, request, view)
+            errors = await _invoke(invocation, attempt, view)
             if invocation.policy.fails_closed:
                 denials += [Denial(invocation.policy, invocation.binding, why) for why in errors]
         if denials:
             causes = [Cause("", f"policy {denial}") for denial in denials]
-            kind, name = request.action.resource.kind, request.action.name
+            kind, name = attempt.request.resource.kind, attempt.request.name
             raise ForbiddenError(
                 causes[0].message, name=name, kind=kind.plural, group=kind.group, causes=causes
             )
 
 
-async def _invoke(invocation: Invocation, request: Request, view: View) -> list[str]:
+async def _invoke(invocation: Invocation, attempt: Attempt, view: View) -> list[str]:
     """Apply a policy's mutations, and return the errors of those that failed."""
     policy, params = invocation.policy, invocation.params
     key = ("policy", invocation.binding.name, params["metadata"]["name"] if params else "")
-    if not request.is_due(key):
+    if not attempt.is_due(key):
         return []
     try:
-        asked = await admission_request(request, invocation.version, view)
-        if not policy.expressions.matches(await invocation.activation(asked, request, view)):
+        asked = await admission_request(attempt, invocation.version, view)
+        if not policy.expressions.matches(await invocation.activation(asked, attempt, view)):
             return []
     except (ExpressionError, StatusError) as error:
         return [str(error)]
     errors, budget = [], Budget()
     for mutation in policy.spec.get("mutations", ()):
         try:
-            await _mutate(mutation, invocation, request, view, budget)
+            await _mutate(mutation, invocation, attempt, view, budget)
         except (ExpressionError, StatusError) as error:
             errors.append(str(error))
     if policy.spec.get("reinvocationPolicy") == "IfNeeded":
-        request.may_reinvoke(key)
+        attempt.may_reinvoke(key)
     return errors
 
 
 async def _mutate(
-    mutation: Object, invocation: Invocation, request: Request, view: View, budget: Budget
+    mutation: Object, invocation: Invocation, attempt: Attempt, view: View, budget: Budget
 ) -> None:
     if mutation.get("patchType") not in MUTATIONS:  # an earlier release did not validate it
         raise ExpressionError(f'unsupported patchType "{mutation.get("patchType", "")}"')
     field, purpose = MUTATIONS[mutation["patchType"]]
-    asked = await admission_request(request, invocation.version, view)
-    activation = await invocation.activation(asked, request, view)
+    asked = await admission_request(attempt, invocation.version, view)
+    activation = await invocation.activation(asked, attempt, view)
     text = mutation.get(field, {}).get("expression", "")
     value = _as_json(invocation.policy.expressions.evaluate(text, purpose, activation, budget))
     if field == "jsonPatch":
@@ -82,7 +83,7 @@ async def _mutate(
     else:
         changed = _applied(asked, value, invocation.version)
     if changed != asked["object"]:
-        await replace_object(request, changed, invocation.version, view)
+        await replace_object(attempt, changed, invocation.version, view)
 
 
 def _as_json(value: Any) -> Any:

@@ -8,7 +8,8 @@ from wherry.api import kinds
 from wherry.api.errors import BadRequestError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Object, Operation, Plugin, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.verbs import Attributes
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
@@ -82,10 +83,10 @@ class ParamAccess(Plugin):
         """Select writes of policies and bindings."""
         return kind in KINDS and operation is not Operation.DELETE and not subresource
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Check a reference that is new or has changed."""
-        resource = request.action.resource
-        spec, old = request.object["spec"], (request.old or {}).get("spec", {})
+        resource = attempt.request.resource
+        spec, old = attempt.object["spec"], (attempt.old or {}).get("spec", {})
         field = "paramRef" if resource.kind in POLICY_OF else "paramKind"
         if field not in spec or all(spec.get(f) == old.get(f) for f in (field, "policyName")):
             return
@@ -106,8 +107,8 @@ class ParamAccess(Plugin):
         row = _served(named, view) if named else None
         group = named["apiVersion"].rpartition("/")[0] if named else "*"
         reading = Attributes(verb, group, "*", row.kind.plural if row else "*", "", namespace, name)
-        if not view.authorizer.decide(request.user, reading).allowed:
-            why = f'user {request.user.name} must have "{verb}" permission on {what}'
+        if not view.authorizer.decide(attempt.user, reading).allowed:
+            why = f'user {attempt.user.name} must have "{verb}" permission on {what}'
             raise refusal.invalid(
-                resource, request.action.name, [fields.forbidden(f"spec.{field}", why)]
+                resource, attempt.request.name, [fields.forbidden(f"spec.{field}", why)]
             )

@@ -8,9 +8,10 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.errors import Cause, StatusError, error_from_status
-from wherry.apiserver.admission.chain import Object, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object
 from wherry.apiserver.admission.policy.dispatch import Denial, Invocation, PolicyPlugin
 from wherry.apiserver.admission.review import admission_request
+from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.cel.admission import ANNOTATION, MESSAGE, VALIDATION, Purpose
 from wherry.kinds.cel.cost import Budget
@@ -37,33 +38,33 @@ class ValidatingAdmissionPolicy(PolicyPlugin):
 
     configured_by = BUILT_IN[kinds.VALIDATING_ADMISSION_POLICY_BINDING]
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Run every policy, so that each can warn and audit; the first denial is the answer."""
-        invocations, denials = await self.select(request, view)
+        invocations, denials = await self.select(attempt, view)
         outcome = _Outcome(denials)
         for invocation in invocations:
             try:
-                asked = await admission_request(request, invocation.version, view)
+                asked = await admission_request(attempt, invocation.version, view)
             except StatusError as error:
                 if invocation.policy.fails_closed:
                     why = f"failed to configure binding: failed to convert object version: {error}"
                     denials.append(Denial(invocation.policy, invocation.binding, why))
             else:
-                _Run(invocation, await invocation.activation(asked, request, view), outcome).run()
+                _Run(invocation, await invocation.activation(asked, attempt, view), outcome).run()
         for warning in outcome.warnings:
-            request.warn(warning)
+            attempt.request.advise(warning)
         for key, values in outcome.annotations.items():
-            request.annotate(key, ", ".join(dict.fromkeys(values)))
+            attempt.request.annotate(key, ", ".join(dict.fromkeys(values)))
         if outcome.audited:
-            request.annotate(_FAILURES, orjson.dumps(outcome.audited).decode())
+            attempt.request.annotate(_FAILURES, orjson.dumps(outcome.audited).decode())
         if denials:
-            raise _refusal(request, denials[0])
+            raise _refusal(attempt, denials[0])
 
 
-def _refusal(request: Request, denial: Denial) -> StatusError:
+def _refusal(attempt: Attempt, denial: Denial) -> StatusError:
     """Say "is forbidden" whatever the reason and its status code are, as upstream does."""
     message = f"ValidatingAdmissionPolicy {denial}"
-    error = request.forbidden(message)
+    error = attempt.forbidden(message)
     error.causes = (Cause("", message),)
     return error_from_status(error.to_status() | {"reason": denial.reason})
 

@@ -20,10 +20,11 @@ import orjson
 from wherry.api.errors import BadRequestError, ConflictError, UnavailableError
 from wherry.api.name import new_uid
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import Object, Request, View
+from wherry.apiserver.admission.chain import Attempt, Object
 from wherry.apiserver.admission.expressions import match_conditions
 from wherry.apiserver.admission.matching import Matcher
 from wherry.apiserver.admission.review import admission_request
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.admission.webhook.response import GROUP, DeniedError, Response, read_response
 from wherry.apiserver.tunnel.outbound import Outbound
 from wherry.kinds.cel.errors import ExpressionError
@@ -65,27 +66,27 @@ class Hook:
         )
         self._logged_s, self._unlogged = now_s, 0
 
-    async def invocation(self, request: Request, view: View) -> "Invocation | None":
+    async def invocation(self, attempt: Attempt, view: View) -> "Invocation | None":
         """Return what to ask the webhook, None if the request does not concern it.
 
         Raises:
             StatusError: a match condition failed, or the webhook cannot take a dry run.
         """
-        version = await self._matcher.match(request, view)
+        version = await self._matcher.match(attempt, view)
         if version is None:
             return None
-        asked = await admission_request(request, version, view)
+        asked = await admission_request(attempt, version, view)
         conditions = self.spec.get("matchConditions")
         try:
-            if conditions and not match_conditions(conditions, asked, request, view):
+            if conditions and not match_conditions(conditions, asked, attempt, view):
                 return None
         except ExpressionError as error:
             if self.fails_open:
                 return None
-            raise request.forbidden(str(error)) from error
-        if request.ctx.dry_run and self.spec.get("sideEffects") not in ("None", "NoneOnDryRun"):
+            raise attempt.forbidden(str(error)) from error
+        if attempt.request.dry_run and self.spec.get("sideEffects") not in ("None", "NoneOnDryRun"):
             raise BadRequestError(f'admission webhook "{self.name}" does not support dry run')
-        if request.old is not None and not request.fresh:
+        if attempt.old is not None and not attempt.fresh:
             raise _StaleError(refusal.MODIFIED)
         return Invocation(self, version, asked)
 
@@ -111,7 +112,7 @@ class Caller:
         self._outbound = outbound
         self._rng = rng
 
-    async def call(self, invocation: Invocation, request: Request) -> Response | None:
+    async def call(self, invocation: Invocation, attempt: Attempt) -> Response | None:
         """Return the webhook's consent, or None if it failed and its `failurePolicy` is Ignore.
 
         Raises:
@@ -120,21 +121,21 @@ class Caller:
         """
         hook = invocation.hook
         question = (hook.key, orjson.dumps(invocation.asked))
-        if question not in request.memory:
+        if question not in attempt.memory:
             try:
-                request.memory[question] = await self._ask(hook, invocation.asked)
+                attempt.memory[question] = await self._ask(hook, invocation.asked)
             except UnavailableError as error:
                 why = f'failed calling webhook "{hook.name}": {error}'
                 hook.failed(why, asyncio.get_running_loop().time())
                 if not hook.fails_open:
                     raise refusal.internal(why) from error
-                request.memory[question] = None
-        response: Response | None = request.memory[question]
+                attempt.memory[question] = None
+        response: Response | None = attempt.memory[question]
         if response is not None:
             for key, value in (response.audit_annotations or {}).items():
-                request.annotate(f"{hook.name}/{key}", value)
+                attempt.request.annotate(f"{hook.name}/{key}", value)
             for warning in response.bounded_warnings():
-                request.warn(warning)
+                attempt.request.advise(warning)
             if not response.allowed:
                 raise DeniedError(hook.name, response)
         return response

@@ -13,8 +13,9 @@ import orjson
 from wherry.api import kinds
 from wherry.api.errors import StatusError
 from wherry.apiserver import refusal
-from wherry.apiserver.admission.chain import DynamicPlugin, Object, Request, View
+from wherry.apiserver.admission.chain import Attempt, DynamicPlugin, Object
 from wherry.apiserver.admission.review import replace_object
+from wherry.apiserver.admission.view import View
 from wherry.apiserver.admission.webhook.hook import Caller, Hook, Invocation, hooks_of
 from wherry.apiserver.bodies.patch import json_patch
 from wherry.apiserver.tunnel.outbound import Outbound
@@ -34,30 +35,30 @@ class MutatingAdmissionWebhook(_Webhooks):
 
     configured_by = BUILT_IN[kinds.MUTATING_WEBHOOK_CONFIGURATION]
 
-    async def mutate(self, request: Request, view: View) -> None:
+    async def mutate(self, attempt: Attempt, view: View) -> None:
         """Apply the patch of each webhook that matches the object as it is by then."""
         for index, hook in enumerate(self._hooks(view)):
-            invocation = await hook.invocation(request, view) if request.is_due(hook.key) else None
+            invocation = await hook.invocation(attempt, view) if attempt.is_due(hook.key) else None
             if invocation is None:
                 continue
-            key = f"mutation.webhook.admission.k8s.io/round_{request.round}_index_{index}"
-            response, mutated = await self._caller.call(invocation, request), False
+            key = f"mutation.webhook.admission.k8s.io/round_{attempt.round}_index_{index}"
+            response, mutated = await self._caller.call(invocation, attempt), False
             if response is None:
-                request.annotate(f"failed-open.{key}", hook.name)
+                attempt.request.annotate(f"failed-open.{key}", hook.name)
             elif operations := response.operations():
-                mutated = await _apply(operations, invocation, request, view)
+                mutated = await _apply(operations, invocation, attempt, view)
             told = {"configuration": hook.configuration, "webhook": hook.name, "mutated": mutated}
-            request.annotate(key, orjson.dumps(told).decode())
+            attempt.request.annotate(key, orjson.dumps(told).decode())
             if hook.spec.get("reinvocationPolicy") == "IfNeeded":
-                request.may_reinvoke(hook.key)
+                attempt.may_reinvoke(hook.key)
 
 
 async def _apply(
-    operations: list[Object], invocation: Invocation, request: Request, view: View
+    operations: list[Object], invocation: Invocation, attempt: Attempt, view: View
 ) -> bool:
     """Apply a patch. One that does not fit fails the request, whatever the `failurePolicy`."""
     webhook = f'admission webhook "{invocation.hook.name}"'
-    if request.settle is None:
+    if attempt.settle is None:
         why = "attempted to modify the object, which is not supported for this operation"
         raise refusal.internal(f"{webhook} {why}")
     try:
@@ -65,7 +66,7 @@ async def _apply(
     except StatusError as error:
         raise refusal.internal(f"{webhook} returned a patch that does not apply") from error
     try:
-        return await replace_object(request, patched, invocation.version, view)
+        return await replace_object(attempt, patched, invocation.version, view)
     except StatusError as error:
         raise refusal.internal(f"{webhook} returned an unusable object: {error}") from error
 
@@ -75,26 +76,26 @@ class ValidatingAdmissionWebhook(_Webhooks):
 
     configured_by = BUILT_IN[kinds.VALIDATING_WEBHOOK_CONFIGURATION]
 
-    async def validate(self, request: Request, view: View) -> None:
+    async def validate(self, attempt: Attempt, view: View) -> None:
         """Ask each webhook that matches."""
         matching = [
-            found for hook in self._hooks(view) if (found := await hook.invocation(request, view))
+            found for hook in self._hooks(view) if (found := await hook.invocation(attempt, view))
         ]
         if not matching:
             return
         async with asyncio.TaskGroup() as tasks:
-            calls = [tasks.create_task(self._ask(*each, request)) for each in enumerate(matching)]
+            calls = [tasks.create_task(self._ask(*each, attempt)) for each in enumerate(matching)]
         for call in calls:
             if (error := call.result()) is not None:
                 raise error
 
     async def _ask(
-        self, index: int, invocation: Invocation, request: Request
+        self, index: int, invocation: Invocation, attempt: Attempt
     ) -> StatusError | None:
         try:
-            if await self._caller.call(invocation, request) is None:
+            if await self._caller.call(invocation, attempt) is None:
                 key = f"failed-open.validating.webhook.admission.k8s.io/round_0_index_{index}"
-                request.annotate(key, invocation.hook.name)
+                attempt.request.annotate(key, invocation.hook.name)
         except StatusError as error:
             return error
         return None

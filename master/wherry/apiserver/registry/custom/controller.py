@@ -21,7 +21,7 @@ from wherry.apiserver.registry.custom.definitions import RETRY_S, Definition, De
 from wherry.apiserver.registry.custom.storage import DEFINITIONS
 from wherry.apiserver.registry.parts import Parts
 from wherry.apiserver.registry.remove import plan_deletion
-from wherry.apiserver.verbs import Action, Context, DeleteOptions, User
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom import status
 from wherry.kinds.resource import Resource
@@ -107,24 +107,30 @@ class DefinitionController:
         `unchanged` holds while the definition does: removing its finalizer keeps the objects.
         """
         meta = entry.index.metadata
-        action, options = (
-            Action("delete", stored, meta.namespace, meta.name),
+        request, options = (
+            ApiRequest("delete", stored, meta.namespace, meta.name),
             DeleteOptions(uid=meta.uid),
         )
 
         async def transform(current: Current) -> Plan:
             old = current.decode()
-            plan = plan_deletion(self._parts, action, old, old, current, options)
+            plan = plan_deletion(self._parts, request, old, old, current, options)
             return replace(plan, guards=[*plan.guards, unchanged])
 
         with suppress(NotFoundError):
-            await self._parts.writer.change(action, transform, dry_run=False)
+            await self._parts.writer.change(request, transform)
 
     async def _update(self, crd: Object, subresource: str = "") -> None:
-        action = Action("update", DEFINITIONS, "", crd["metadata"]["name"], subresource)
-        await change.update(
-            self._parts, Context(_SELF, field_manager="kube-apiserver"), action, crd
+        request = ApiRequest(
+            "update",
+            DEFINITIONS,
+            "",
+            crd["metadata"]["name"],
+            subresource,
+            _SELF,
+            field_manager="kube-apiserver",
         )
+        await change.update(self._parts, request, crd)
 
 
 def _changed() -> ConflictError:

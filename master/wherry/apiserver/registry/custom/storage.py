@@ -20,7 +20,7 @@ from wherry.apiserver.registry.custom.conversion import Converter
 from wherry.apiserver.registry.custom.selection import SelectedWatch, custom_terms, matches
 from wherry.apiserver.registry.read import Reader
 from wherry.apiserver.registry.write import Outcome, Writer
-from wherry.apiserver.verbs import Action, ListOptions, Page, Push, WatchOptions
+from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, Push, WatchOptions
 from wherry.client.api import EventType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN, Catalogue
 from wherry.kinds.custom.validation import same
@@ -118,30 +118,28 @@ class ConvertingWriter(Writer):
         super().__init__(*args)
         self._converter = converter
 
-    async def create(
-        self, action: Action, make: Callable[[int], Awaitable[Plan]], *, dry_run: bool
-    ) -> Outcome:
+    async def create(self, request: ApiRequest, make: Callable[[int], Awaitable[Plan]]) -> Outcome:
         """See `Writer.create`."""
-        version = action.resource.custom
+        version = request.resource.custom
         if version is None:
-            return await super().create(action, make, dry_run=dry_run)
+            return await super().create(request, make)
 
         async def converting(attempt: int) -> Plan:
             if attempt:
                 await self._reader.catch_up_to_now()
-            defined = self._defined(action, version)
+            defined = self._defined(request, version)
             plan = await make(attempt)
             value = plan.value and await self._converter.stored(version, plan.value)
             return structs.replace(plan, value=value, guards=[*plan.guards, defined])
 
-        done = await super().create(action, converting, dry_run=dry_run)
+        done = await super().create(request, converting)
         return Outcome(await self._shown(version, done), done.revision)
 
-    async def change(self, action: Action, transform: Transform, *, dry_run: bool) -> Outcome:
+    async def change(self, request: ApiRequest, transform: Transform) -> Outcome:
         """See `Writer.change`. An update without a change still writes the storage version."""
-        version = action.resource.custom
+        version = request.resource.custom
         if version is None:
-            return await super().change(action, transform, dry_run=dry_run)
+            return await super().change(request, transform)
 
         async def converting(current: Current) -> Plan:
             plan = await transform(
@@ -153,17 +151,17 @@ class ConvertingWriter(Writer):
             unchanged = same(decode(value), decode(current.value))  # a webhook may reorder fields
             return structs.replace(plan, value=current.value if unchanged else value)
 
-        done = await super().change(action, converting, dry_run=dry_run)
+        done = await super().change(request, converting)
         return Outcome(await self._shown(version, done), done.revision, done.deleted)
 
-    def _defined(self, action: Action, version: CustomVersion) -> Guard:
+    def _defined(self, request: ApiRequest, version: CustomVersion) -> Guard:
         """Return the condition that the definition is not terminating: no object may outlive it."""
-        entry = self._caches[DEFINITIONS].get(DEFINITIONS.key("", action.resource.kind.qualified))
+        entry = self._caches[DEFINITIONS].get(DEFINITIONS.key("", request.resource.kind.qualified))
         if entry is None or entry.index.metadata.uid != version.uid:
             raise refusal.not_defined()
         if entry.index.metadata.deletion_timestamp:
             why = "create not allowed while custom resource definition is terminating"
-            raise refusal.forbidden(action.resource, action.name, why)
+            raise refusal.forbidden(request.resource, request.name, why)
         return Guard(Compare(entry.key, Target.MOD, "=", entry.revision))
 
     async def _shown(self, version: CustomVersion, stored: Current | Outcome) -> bytes:

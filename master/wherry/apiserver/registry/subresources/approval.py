@@ -5,13 +5,13 @@ from typing import Any
 from wherry.api import kinds
 from wherry.api.times import format_time
 from wherry.apiserver.registry import prepare
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.certificate import validate_approval
 
 Object = dict[str, Any]
 
 
-def decided(action: Action, sent: Object, old: Object, *, now: float) -> Object:
+def decided(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Object:
     """Return `old` with the conditions that were sent, dated where the client did not.
 
     Raises:
@@ -19,15 +19,15 @@ def decided(action: Action, sent: Object, old: Object, *, now: float) -> Object:
     """
     conditions = _dated(sent, old, now)
     new = prepare.with_status(
-        action, {**sent, "status": {**old.get("status", {}), "conditions": conditions}}, old
+        request, {**sent, "status": {**old.get("status", {}), "conditions": conditions}}, old
     )
-    prepare.check_status(action, new, old, validate_approval)
+    prepare.check_status(request, new, old, validate_approval)
     return new
 
 
-def dated(action: Action, sent: Object, old: Object, *, now: float) -> Object:
+def dated(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Object:
     """Return what was sent as a status, its conditions dated if they are of a request."""
-    if action.resource.kind != kinds.CERTIFICATE_SIGNING_REQUEST:
+    if request.resource.kind != kinds.CERTIFICATE_SIGNING_REQUEST:
         return sent
     conditions = _dated(sent, old, now)
     return {**sent, "status": {**sent["status"], "conditions": conditions}} if conditions else sent

@@ -6,13 +6,13 @@ from wherry.api.errors import BadRequestError
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.prepare import check_uid, failed_precondition
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.rules import fields
 
 Object = dict[str, Any]
 
 
-def bound(action: Action, pod: Object, binding: Object, *, now: float) -> Object:
+def bound(request: ApiRequest, pod: Object, binding: Object, *, now: float) -> Object:
     """Return the pod on the node that the binding (which has passed the schema) names.
 
     Raises:
@@ -20,7 +20,7 @@ def bound(action: Action, pod: Object, binding: Object, *, now: float) -> Object
         InvalidError: the binding names no node.
         BadRequestError: the binding is for another pod.
     """
-    meta, to, name = binding.get("metadata", {}), binding.get("target", {}), action.name
+    meta, to, name = binding.get("metadata", {}), binding.get("target", {}), request.name
     if meta.get("name", "") not in ("", name):
         raise BadRequestError("name in URL does not match name in Binding object")
     causes = []
@@ -29,13 +29,13 @@ def bound(action: Action, pod: Object, binding: Object, *, now: float) -> Object
     if not to.get("name"):
         causes.append(fields.required("target.name"))
     if causes:
-        raise refusal.invalid(action.resource, name, causes)
-    check_uid(action, binding, pod["metadata"]["uid"])
+        raise refusal.invalid(request.resource, name, causes)
+    check_uid(binding, pod["metadata"]["uid"])
     stated, actual = meta.get("resourceVersion"), pod["metadata"]["resourceVersion"]
     if stated and stated != actual:
-        raise failed_precondition(action, "ResourceVersion", stated, actual)
+        raise failed_precondition(request, "ResourceVersion", stated, actual)
     if why := _unbindable(name, pod):
-        raise refusal.conflict(action.resource, name, why, "binding")
+        raise refusal.conflict(request.resource, name, why, "binding")
     annotations = {**pod["metadata"].get("annotations", {}), **meta.get("annotations", {})}
     metadata = {**pod["metadata"], **({"annotations": annotations} if annotations else {})}
     status = pod.get("status", {})

@@ -8,7 +8,7 @@ from typing import Any
 from wherry.api.errors import Cause
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.registry import prepare
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.pod import MIRROR
 from wherry.kinds.rules import fields
 
@@ -16,7 +16,7 @@ Object = dict[str, Any]
 _PATH = "spec.ephemeralContainers"
 
 
-def added(action: Action, sent: Object, old: Object) -> Object:
+def added(request: ApiRequest, sent: Object, old: Object) -> Object:
     """Return `old` with the ephemeral containers that were sent, and nothing else of it.
 
     Raises:
@@ -26,7 +26,7 @@ def added(action: Action, sent: Object, old: Object) -> Object:
     spec["ephemeralContainers"] = sent.get("spec", {}).get("ephemeralContainers", [])
     if not spec["ephemeralContainers"]:
         del spec["ephemeralContainers"]
-    return prepare.update_containers(action, old, spec, lambda new: _causes(new, old))
+    return prepare.update_containers(request, old, spec, lambda new: _causes(new, old))
 
 
 def _causes(new: Object, old: Object) -> list[Cause]:

@@ -10,7 +10,7 @@ from typing import Any
 from wherry.api.errors import Cause
 from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.registry import prepare
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.rules import fields
 from wherry.kinds.strategy import keep
@@ -20,7 +20,7 @@ _LISTS = ("initContainers", "containers")
 _MUTABLE = ("cpu", "memory")
 
 
-def resized(action: Action, sent: Object, old: Object) -> Object:
+def resized(request: ApiRequest, sent: Object, old: Object) -> Object:
     """Return `old` with the resources that were sent, and nothing else of it.
 
     Raises:
@@ -35,7 +35,7 @@ def resized(action: Action, sent: Object, old: Object) -> Object:
             keep(container, new, "resources")
             keep(container, new, "resizePolicy")
     return prepare.update_containers(
-        action, old, spec, lambda new: order or _causes(new["spec"], old["spec"])
+        request, old, spec, lambda new: order or _causes(new["spec"], old["spec"])
     )
 
 

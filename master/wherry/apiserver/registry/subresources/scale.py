@@ -4,7 +4,7 @@ from typing import Any
 
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.prepare import check_address
-from wherry.apiserver.verbs import Action
+from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.custom.version import value_at, with_value
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
@@ -44,7 +44,7 @@ def scale_of(resource: Resource, obj: Object) -> Object:
     }
 
 
-def scaled(action: Action, old: Object, scale: Object) -> Object:
+def scaled(request: ApiRequest, old: Object, scale: Object) -> Object:
     """Return `old` with the replicas that `scale` (which has passed the schema) asks for.
 
     Raises:
@@ -52,21 +52,21 @@ def scaled(action: Action, old: Object, scale: Object) -> Object:
         ConflictError: it was made for another version.
         InvalidError: the number is negative.
     """
-    check_address(action, scale)
+    check_address(request, scale)
     meta, spec = scale["metadata"], scale.get("spec", {})
     stated = meta.get("resourceVersion")
     replicas = spec.get("replicas", 0)
     if replicas < 0:
         cause = fields.invalid("spec.replicas", replicas, "must be greater than or equal to 0")
-        raise refusal.invalid_kind("Scale", "autoscaling", action.name, [cause])
+        raise refusal.invalid_kind("Scale", "autoscaling", request.name, [cause])
     if stated and stated != old["metadata"]["resourceVersion"]:
-        raise refusal.conflict(action.resource, action.name)
+        raise refusal.conflict(request.resource, request.name)
     # A copy: an update carries metadata over in place, and managers are told by what was.
     metadata = dict(old["metadata"])
-    return with_replicas(action.resource, {**old, "metadata": metadata}, replicas)
+    return with_replicas(request.resource, {**old, "metadata": metadata}, replicas)
 
 
-def check_uid(action: Action, scale: Object, old: Object) -> None:
+def check_uid(request: ApiRequest, scale: Object, old: Object) -> None:
     """Refuse a patch for another incarnation; a PUT has been refused by the store's precondition.
 
     Raises:
@@ -75,7 +75,7 @@ def check_uid(action: Action, scale: Object, old: Object) -> None:
     uid, actual = (scale.get("metadata") or {}).get("uid"), old["metadata"]["uid"]
     if uid and uid != actual:
         why = f"Precondition failed: UID in precondition: {uid}, UID in object meta: {actual}"
-        raise refusal.conflict(action.resource, action.name, why, "scale")
+        raise refusal.conflict(request.resource, request.name, why, "scale")
 
 
 def format_selector(selector: Object) -> str:

@@ -41,7 +41,7 @@ from wherry.apiserver.tunnel.proxy.target import (
 )
 from wherry.apiserver.tunnel.routes import Routes, Way
 from wherry.apiserver.tunnel.streams import relay
-from wherry.apiserver.verbs import Action, Attributes, Context, User, Verbs
+from wherry.apiserver.verbs import ApiRequest, Attributes, Verbs
 from wherry.http.client import Answer, exchange
 from wherry.http.message import Reply, Request, Response, Stream, Tunnel, Upgrade
 
@@ -68,28 +68,28 @@ class Proxies:
         self._metrics = metrics
         self._held = 0
 
-    async def connect(self, action: Action, req: Request, user: User) -> Reply:
-        """Pass a request on, and the answer back.
+    async def connect(self, request: ApiRequest, http: Request) -> Reply:
+        """Forward a request to its pod, Service or node, and return the answer.
 
         Raises:
-            StatusError: nobody can be asked.
+            StatusError: the target does not exist or cannot be reached.
         """
-        path, _, query = req.target.partition("?")
-        prefix, rest = split_path(path, namespaced=action.resource.kind.namespaced)
-        asked = parse_name(action.name, action.resource.singular)
-        way = await self._routes.to(Context(user), action, asked)
-        if not rest and req.method in ("GET", "HEAD") and not req.upgrade:
+        path, _, query = http.target.partition("?")
+        prefix, rest = split_path(path, namespaced=request.resource.kind.namespaced)
+        asked = parse_name(request.name, request.resource.singular)
+        way = await self._routes.to(request, asked)
+        if not rest and http.method in ("GET", "HEAD") and not http.upgrade:
             where = f"{prefix}/?{query}" if query else f"{prefix}/"
             return Response(301, content_type="", headers=[("Location", where)])
         path = backend_path(rest or "/")
-        headers = forwarded_headers(req, prefix + path)
+        headers = forwarded_headers(http, prefix + path)
         if way.agent is not None and not way.pod:
             headers.append((NODE_HEADER, way.agent.node))
         target = f"{path}?{query}" if query else path
-        with self._hold(len(req.body)):
-            answer = await self._ask(way, req.method, target, headers, req.body)
-        hosts = (f"{way.host}:{way.port}", way.host, req.headers.get("host", ""))
-        return await self.reply(answer, action.attributes, req, prefix, hosts)
+        with self._hold(len(http.body)):
+            answer = await self._ask(way, http.method, target, headers, http.body)
+        hosts = (f"{way.host}:{way.port}", way.host, http.headers.get("host", ""))
+        return await self.reply(answer, request.attributes, http, prefix, hosts)
 
     @contextmanager
     def _hold(self, size: int) -> Iterator[None]:
@@ -131,13 +131,13 @@ class Proxies:
         self,
         answer: Answer,
         asked: Attributes,
-        req: Request,
+        http: Request,
         prefix: str = "",
         hosts: tuple[str, ...] = (),
     ) -> Reply:
         """Pass an answer on to the client; its links get the `prefix` (see `rewrite_url`)."""
         if answer.status == 101:
-            return self._upgraded(answer, asked, asked_for=req.upgrade)
+            return self._upgraded(answer, asked, asked_for=http.upgrade)
         try:
             headers = [
                 (name, rewrite_url(value, prefix, hosts) if name.lower() == "location" else value)
@@ -146,7 +146,7 @@ class Proxies:
         except BaseException:
             answer.connection.writer.transport.abort()
             raise
-        if req.method == "HEAD" or answer.status in _NO_BODY:
+        if http.method == "HEAD" or answer.status in _NO_BODY:
             answer.connection.writer.close()
             if answer.status in _NO_BODY:
                 return Response(answer.status, content_type="", headers=headers)
@@ -160,7 +160,7 @@ class Proxies:
             page = Page(partial(rewrite_link, prefix=prefix, hosts=hosts), gzipped=gzipped)
             headers = [(name, value) for name, value in headers if name.lower() != _ENCODING]
             length = None
-        pieces = self._pieces(answer, asked, len(req.body), page)
+        pieces = self._pieces(answer, asked, len(http.body), page)
         await anext(pieces)  # it has begun, so that its end comes, whatever becomes of the client
         return Stream(pieces, answer.status, content_type="", headers=headers, length=length)
 

@@ -1,0 +1,59 @@
+"""`View`: the interface by which admission plugins read other objects; the registry implements it."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Protocol, TypeVar
+
+from wherry.apiserver.access.authentication.authenticator import Lookup
+from wherry.apiserver.access.authorization.authorizer import Authorizer
+from wherry.apiserver.cache.storage import Entry
+from wherry.kinds.catalogue import Catalogue
+from wherry.kinds.resource import Resource
+
+Object = dict[str, Any]
+T = TypeVar("T")
+
+
+class View(Lookup, Protocol):
+    """The cluster as plugins see it, mostly from the watch caches."""
+
+    @property
+    def catalogue(self) -> Catalogue:
+        """The kinds that are served."""
+        ...
+
+    @property
+    def authorizer(self) -> Authorizer:
+        """The Node and RBAC authorizers."""
+        ...
+
+    def known(self, resource: Resource) -> Sequence[Entry]:
+        """Return all objects of a kind, as the cache has them: perhaps not the newest."""
+        ...
+
+    def parsed(self, resource: Resource, parse: Callable[[Object], T]) -> Sequence[T]:
+        """Return `parse` of each known object, by name; computed once for each change of the kind."""
+        ...
+
+    def cached(self, resource: Resource, namespace: str, name: str) -> Entry | None:
+        """Return an object if the cache has it."""
+        ...
+
+    def within(self, resource: Resource, namespace: str) -> Sequence[Entry]:
+        """Return a namespace's objects of a kind, as the cache has them."""
+        ...
+
+    async def catch_up(self) -> None:
+        """Wait until the cache has every write that was acknowledged before the call."""
+        ...
+
+    def versions(self, resource: Resource) -> Sequence[Resource]:
+        """Return every version in which the objects of a request's resource are served."""
+        ...
+
+    async def shown(self, resource: Resource, entries: Sequence[Entry]) -> list[Object]:
+        """Return stored objects as a client reads them in the version of `resource`."""
+        ...
+
+    async def convert(self, obj: Object, source: Resource, target: Resource) -> Object:
+        """Return an object in another of these versions; `obj` is left as it is."""
+        ...
