@@ -30,7 +30,7 @@ def bound(request: ApiRequest, pod: Object, binding: Object, *, now: float) -> O
         causes.append(fields.required("target.name"))
     if causes:
         raise refusal.invalid(request.resource, name, causes)
-    check_uid(binding, pod["metadata"]["uid"])
+    check_uid(request, binding, pod["metadata"]["uid"])
     stated, actual = meta.get("resourceVersion"), pod["metadata"]["resourceVersion"]
     if stated and stated != actual:
         raise failed_precondition(request, "ResourceVersion", stated, actual)
