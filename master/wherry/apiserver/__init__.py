@@ -1,15 +1,17 @@
 """The API server: REST and gRPC in front of one registry.
 
-A request passes, in this order:
+A request passes these parts in order, as one `ApiRequest` (`verbs.py`):
 
-    rest, grpc    the doors: paths and messages become an `Action` (`verbs.py`) on a kind
-    access        who asks, and whether they may
-    bodies        JSON, YAML, protobuf and patches, read
-    registry      creates, changes, deletes and reads objects, each write as one transaction
+    rest, grpc    the listeners, which parse a path or a message; `bodies` decodes objects and patches
+    access        authentication and authorization
+    filters       impersonation, `audit` and `flowcontrol`, in the same order for both listeners
+    registry      creates, changes, deletes and reads objects; each write is one `plan`
     admission     plugins that change or refuse an object on its way into the store
     apply         field managers and server-side apply
-    cache         one watch on the store, and what lists and watches are answered from
+    encryption    of the values in the store
+    cache         one watch on the store, from which lists and watches are answered
 
-Beside it: `documents` (discovery, OpenAPI), `tunnel` (to nodes and pods: logs, exec, proxy, usage),
-`serving` (the process). What is special about a kind stands in `wherry.kinds`.
+Other requests go to `documents` (discovery, OpenAPI), `tunnel` (logs, exec, proxy, usage) or
+`aggregation` (APIServices). `serving` and `command` make the process. The rules of each kind are in
+`wherry.kinds`. The contract `apiserver` in pyproject.toml says which package may import which.
 """

@@ -67,7 +67,7 @@ def _seconds(_context: click.Context, _parameter: click.Parameter, text: str) ->
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What the command line says, under kube-apiserver's names."""
+    """The flags, under kube-apiserver's names."""
 
     advertise_address: Annotated[str, "Where others reach us.", Flag(metavar="IP")]
     bind_address: Annotated[str, "Address of the REST and gRPC listeners.", Flag(metavar="IP")] = (
@@ -182,7 +182,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
 
 
 def _siblings(count: int, rng: Random) -> Supervisor:
-    """Return what keeps further processes with this one's command line running.
+    """Return the component that runs the workers, which have this process's command line.
 
     All of them listen on the same ports (SO_REUSEPORT), and the kernel gives each new connection to
     one of them. As masters, they share only the store: each has its own caches, and a read waits

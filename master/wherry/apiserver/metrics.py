@@ -46,7 +46,7 @@ Address = tuple[str, str, str, str, str]
 
 
 def address_of(asked: Attributes) -> Address:
-    """Return what of a request for a resource is counted; the scope is upstream's `CleanScope`."""
+    """Return the label values of a request for a resource; the scope is upstream's `CleanScope`."""
     if not asked.resource:
         return NO_RESOURCE
     scope = "namespace" if asked.namespace else "cluster"
@@ -70,7 +70,7 @@ class _Answers:
 class Metrics(Collector):
     """Requests by verb, resource, scope, listener and code; one instance for each API server.
 
-    They are counted here and become prometheus_client's values when somebody asks, because its own
+    They are counted here and become prometheus_client's values at each scrape, because its own
     counters cost more than all else that a listener does with a request.
     """
 
@@ -108,7 +108,7 @@ class Metrics(Collector):
                     self._open.pop(key, None)
 
     def collect(self) -> Iterable[Metric]:
-        """Return what was counted, as prometheus_client has it."""
+        """Return the counts as prometheus_client's metric families."""
         yield self._requests()
         yield self._durations("duration", "Seconds until a request was answered.", ())
         yield self._durations(

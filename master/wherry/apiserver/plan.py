@@ -1,11 +1,11 @@
-r"""What a write intends, as a value: computed from the object as it is, performed as one transaction.
+r"""`Plan`: a write as a value, computed from the current object and performed as one transaction.
 
 Pure.
 
     Current --(transform)--> Plan --(compares hold)--> one revision of the store
                                   \+-(not)--> read again, transform again
 
-A transform may run several times; nothing it does may matter unless its plan is performed.
+A transform may run several times; it must have no effect besides its plan.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -42,9 +42,10 @@ Lost = Callable[[], StatusError]
 
 
 class Guard(msgspec.Struct, frozen=True):
-    """A condition of a plan besides the object's own revision, and who to blame where it fails.
+    """A condition of a plan besides the object's own revision.
 
-    `lost` makes what to raise; None means: make a new plan. `put` is written if all conditions hold.
+    If the condition fails, the writer raises `lost()`, or without `lost` makes a new plan. `put` is
+    written if all conditions hold.
     """
 
     compare: Compare

@@ -24,7 +24,7 @@ class Access:
         authenticator: Finds the user.
         authorizer: Decides.
         ready: Tells whether the caches hold the roles. Until then only administrators are served.
-        tasks: What `run()` runs.
+        tasks: The background tasks that `run()` starts.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""The interface of authentication and authorization, and what requests say about their user.
+"""The interface of authentication and authorization, bearer tokens, and impersonation.
 
 The values made for every request are structs: a frozen dataclass costs ten times as much to make.
 
@@ -63,15 +63,15 @@ class Gate(Protocol):
         follows, or DER.
 
         Raises:
-            UnauthorizedError: neither names anybody.
+            UnauthorizedError: neither the certificate nor the token names a user.
         """
         ...
 
     def certified(self, certificate: bytes) -> Certified | None:
-        """Return the user of a certificate, and until when that may be cached; None: it names nobody.
+        """Return the user of a certificate, and how long it may be cached; None: no user.
 
         Raises:
-            UnauthorizedError: it is not valid (now, or here).
+            UnauthorizedError: the certificate has expired, or its authority is not trusted.
         """
         ...
 
@@ -79,20 +79,20 @@ class Gate(Protocol):
         """Return the user of a token under review, and which of the audiences (none: ours) it is for.
 
         Raises:
-            UnauthorizedError: it is not valid, or for others; the message says why.
+            UnauthorizedError: the token is invalid or for other audiences; the message says why.
         """
         ...
 
     def checks(self) -> dict[str, str]:
-        """Return readiness checks: by name what is wrong, "" if nothing is."""
+        """Return the failure of each readiness check by name, "" if the check passes."""
         ...
 
     def decide(self, user: User, attributes: Attributes) -> Decision:
-        """Tell whether `user` may."""
+        """Decide whether `user` may make the request."""
         ...
 
     def rules(self, user: User, namespace: str) -> tuple[Sequence[Any], Sequence[Any]]:
-        """Return what `user` may do in a namespace, as SelfSubjectRulesReview lists it.
+        """Return the rules of `user` in a namespace, as SelfSubjectRulesReview lists them.
 
         Returns:
             resourceRules and nonResourceRules, as dicts.
@@ -101,7 +101,7 @@ class Gate(Protocol):
 
 
 def authorize(gate: Gate, user: User, attributes: Attributes) -> None:
-    """Return if `user` may.
+    """Raise unless `user` may make the request.
 
     Raises:
         ForbiddenError: in kube-apiserver's words.
@@ -151,7 +151,7 @@ def required_value(fields: str, path: str) -> str:
 
 
 def forbidden(user: User, attributes: Attributes, reason: str = "") -> ForbiddenError:
-    """Say who may not do what, and where."""
+    """Return the 403 for a user and a request, in kube-apiserver's words."""
     tail = f": {reason}" if reason else ""
     who = f'User "{user.name}" cannot {attributes.verb}'
     if attributes.path:
@@ -212,10 +212,10 @@ class Impersonation:
 
 
 def impersonation(headers: Iterable[tuple[str, str]]) -> Impersonation | None:
-    """Return what the headers (names in lower case) ask for, None if nothing.
+    """Return the impersonation in the headers (names in lower case), None if there is none.
 
     Raises:
-        BadRequestError: they ask for groups, a uid or extra fields of nobody.
+        BadRequestError: the headers name groups, a uid or extra fields, but no user.
     """
     asked = [(name, value) for name, value in headers if name.startswith(PREFIX)]
     return _impersonation(tuple(asked)) if asked else None

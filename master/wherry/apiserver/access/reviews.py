@@ -35,14 +35,14 @@ class Reviews:
         """Return the review with its status.
 
         Args:
-            kind: What is asked.
+            kind: The kind of the review.
             obj: The question; it has passed the schema.
-            user: Who asks.
+            user: The sender of the review.
             namespace: That of a local one's path.
 
         Raises:
             BadRequestError: the review cannot be read.
-            InvalidError: it does not say what it asks.
+            InvalidError: the review has no valid question.
         """
         spec = obj.get("spec") or {}
         match kind:

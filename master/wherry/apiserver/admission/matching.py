@@ -73,7 +73,7 @@ class Matcher:
 
 
 def _covers(rule: Object, attempt: Attempt) -> bool:
-    """Match what is the same in every version: operation, scope, resource and name."""
+    """Match the parts that all versions share: operation, scope, resource and name."""
     kind, part = attempt.request.resource.kind, attempt.request.subresource
     resources = (text.partition("/") for text in rule.get("resources", ()))
     return (

@@ -34,7 +34,7 @@ from wherry.apiserver.tunnel.outbound import Outbound
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """What a plugin is built from; `configuration` is its part of the AdmissionConfiguration."""
+    """The dependencies of a plugin; `configuration` is its part of the AdmissionConfiguration."""
 
     clock: Clock
     rng: Random

@@ -46,7 +46,7 @@ async def list_metric(aggregator: Aggregator, request: ApiRequest, options: List
 
     Raises:
         NotFoundError: no adapter is registered.
-        UnclassifiedError: it fails. Its own code would make the client doubt this API server.
+        UnclassifiedError: the adapter fails. Its status code would make the client doubt this API server.
     """
     kind = request.resource.kind
     segments = [request.namespace, kind.plural, request.name, request.subresource]

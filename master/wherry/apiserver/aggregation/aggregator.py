@@ -54,7 +54,7 @@ _ATTEMPTS: Final = 3
 
 @dataclass(slots=True)
 class Api:
-    """An APIService's name and spec, and what the last check found."""
+    """An APIService's name and spec, and the result of the last check."""
 
     name: str
     spec: Object
@@ -62,7 +62,7 @@ class Api:
 
 
 class Aggregator:
-    """See the module. Raises `ConfigError` if the flags cannot work."""
+    """Serves the APIs of APIServices. Raises `ConfigError` if the flags cannot work."""
 
     def __init__(self, registry: Registry, flags: FrontProxyFlags, clock: Clock) -> None:
         self._registry = registry
@@ -72,7 +72,7 @@ class Aggregator:
         self._remote: Sequence[Api] = ()
 
     def discovered(self) -> tuple[Discovered, ...]:
-        """Return what discovery adds to the built-in and custom APIs, the preferred ones first."""
+        """Return the APIs that discovery adds to the built-in and custom APIs, the preferred ones first."""
         return tuple(api.found for api in self._remote if not self._is_local(api.found))
 
     def find(self, group: str, version: str) -> Api | None:
@@ -201,7 +201,7 @@ class Aggregator:
         return availability.service_problem(reference, service, own)
 
     async def _discover(self, api: Api) -> Availability:
-        """Ask the server what it offers; each attempt may reach another of its endpoints."""
+        """Fetch the server's discovery document; each attempt may reach another of its endpoints."""
         path, why = quote(api.found.path), ""
         for _ in range(_ATTEMPTS):
             try:

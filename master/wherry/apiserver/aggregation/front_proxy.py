@@ -27,7 +27,7 @@ CONFIG_MAP: Final = "extension-apiserver-authentication"
 HEADER_PREFIX: Final = "x-remote-"
 _USER, _UID, _GROUP, _EXTRA = "X-Remote-User", "X-Remote-Uid", "X-Remote-Group", "X-Remote-Extra-"
 _ALTERED: Final = re.compile(r"[\x00-\x1f\x7f]|^ | $")
-"""What a header cannot carry: the group " system:masters" would arrive as "system:masters"."""
+"""Text that a header cannot carry: the group " system:masters" would arrive as "system:masters"."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

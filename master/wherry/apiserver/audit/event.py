@@ -1,4 +1,4 @@
-"""`Event` of audit.k8s.io/v1, made from what a listener knows about a request. Pure."""
+"""`Event` of audit.k8s.io/v1, made from a listener's `Record` of a request. Pure."""
 
 import json
 from collections.abc import Sequence
@@ -25,7 +25,7 @@ _LONGEST_URI: Final = 48 << 10
 
 
 class Record(msgspec.Struct):
-    """What is known about a request so far; `code` is 0 until there is an answer."""
+    """The facts about a request so far; `code` is 0 until there is an answer."""
 
     asked: Attributes
     user: User = _NOT_AUTHENTICATED

@@ -82,7 +82,7 @@ def _unreadable(kv: KeyValue, why: str) -> ConfigError:
 
 
 class TransformingStore:
-    """See the module. Comparisons of values see what is stored; the API server compares revisions."""
+    """Wraps a store. A comparison of values would see ciphertext; the API server compares revisions."""
 
     def __init__(
         self, store: Store, encryption: Encryption, *, skip_unreadable: bool = False

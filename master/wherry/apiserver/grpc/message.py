@@ -62,7 +62,7 @@ def batches(events: Sequence[WatchEvent]) -> Iterator[pb.WatchBatch]:
 
 
 def check_asked(*texts: str) -> None:
-    """Limit selectors and tokens to what fits into the URL of a REST request.
+    """Limit selectors and tokens to the size of a REST request's URL.
 
     Raises:
         TooLargeError: they are longer; parsing a million requirements would block all clients.
@@ -80,7 +80,7 @@ def object_of(request: ApiRequest, message: Any) -> dict[str, Any]:
     as reading the object, and our own processes do not repeat themselves.
 
     Raises:
-        BadRequestError: it is none, or of another kind.
+        BadRequestError: the body is no object, or of another kind.
     """
     part = request.served
     body = part.body if part is not None else None
@@ -96,7 +96,7 @@ def patch_of(request: ApiRequest, message: pb.PatchRequest) -> Any:
     """Return the decoded patch, as `object_of`.
 
     Raises:
-        BadRequestError: it cannot be read.
+        BadRequestError: the patch cannot be decoded.
     """
     validation = message.options.field_validation or "Ignore"
     patch, warnings = decode_body(
@@ -107,9 +107,9 @@ def patch_of(request: ApiRequest, message: pb.PatchRequest) -> Any:
 
 
 def manager(user: User, message: Any) -> str:
-    """Return whom a write is ascribed to where its client names nobody: the component that it is.
+    """Return the default field manager of a write: the name of the client's component.
 
-    Who applies has to say so.
+    A server-side apply has no default.
     """
     if isinstance(message, pb.PatchRequest) and message.patch_type == PatchType.APPLY:
         return ""

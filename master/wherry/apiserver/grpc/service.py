@@ -49,7 +49,7 @@ from wherry.wire.v1.cluster_pb2_grpc import ClusterServicer
 _BATCH_WRITES = 32
 """Writes of one Batch stream under way at once."""
 _STREAM_BYTES = 4 * BATCH_BYTES
-"""What a watch costs whose client does not read: a batch as objects, as bytes and as frames."""
+"""The memory of a watch whose client does not read: a batch as objects, as bytes and as frames."""
 _BURST = 4
 _GATHER_S = 0.02
 """In a burst a watch waits this long for more events: a message costs as much as ten of them."""

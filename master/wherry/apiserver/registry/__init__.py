@@ -1,11 +1,13 @@
 """The registry: Kubernetes' verbs on objects, performed as transactions on the store.
 
-prepare, deletion, scale, binding, approval,
-ephemeral, resize, eviction, managed    decisions: objects in, objects out
-namespace_content, token_request        what comes with a namespace; a ServiceAccount's token
-write                                   a plan becomes one transaction, retried and settled
-read                                    get, list and watch with resourceVersion semantics
-create, change, remove, actions         one verb each: which decisions are taken, in which order
-parts                                   what they share
-registry                                `Registry`, which puts them together
+registry, parts, config          `Registry`, and the dependencies that its verbs share
+create, change, remove           one verb each: its steps in order
+prepare, managed, deletion,
+request, namespace_content       the steps: metadata and validation, field managers, finalizers
+allocator                        cluster IPs and node ports
+subresources/                    binding, eviction, scale, token and others
+write, essential                 performs a plan as one transaction; the writes that a full store takes
+read, revision, compaction       get, list and watch with resourceVersion semantics
+versions, custom/                kinds with several versions; custom resources
+local_api                        the client's `Api` over a registry in the same process
 """

@@ -8,7 +8,7 @@ Every address and port in use has a key of its own:
 The key is created in the *same transaction* as the Service, under the condition that it does not
 exist yet, and deleted in the transaction that deletes the Service or changes the field. So two
 Services never have one address, no repair loop is needed, and nothing leaks when a process dies.
-The allocator chooses a free value from what the watch has shown. If another server took it
+The allocator chooses a value that is free according to the watch. If another server took it
 meanwhile, the transaction fails, and the allocator chooses again.
 
 Automatic allocation uses the lower end of a range only when the rest is taken: Kubernetes documents
@@ -81,7 +81,7 @@ class Taken:
 
 @dataclass(slots=True)
 class Allocation:
-    """What a transaction that writes a Service must check and do besides."""
+    """The further conditions and writes of a transaction that writes a Service."""
 
     guards: list[Guard] = field(default_factory=list)
     ops: list[Op] = field(default_factory=list)
@@ -105,8 +105,8 @@ class ServiceAllocator:
             resource: The row of Service, for messages.
             cidr: The ClusterIPs of each family, with a comma; a range's ends are never used.
             node_ports: First and last node port.
-            reserved: Addresses that are only given to who asks for them by name.
-            rng: Chooses among what is free.
+            reserved: Addresses that only a Service that names them can get.
+            rng: Chooses among the free addresses and ports.
         """
         self._resource = resource
         self._networks = {family_of(each): ipaddress.ip_network(each) for each in cidr.split(",")}
@@ -117,10 +117,10 @@ class ServiceAllocator:
         self.ports = Taken(PORT_PREFIX)
 
     def allocate(self, new: Object, old: Object | None) -> Allocation:
-        """Fill in what is missing and claim what is new, release what `new` no longer has.
+        """Fill in missing addresses and ports, claim new ones, and release those that `new` lacks.
 
         Raises:
-            InvalidError: what was asked for is taken or out of range.
+            InvalidError: a requested address or port is taken or out of range.
             InternalError: nothing is free, or the port of a health check is taken.
         """
         allocation = Allocation()
@@ -138,7 +138,7 @@ class ServiceAllocator:
         return allocation
 
     def release(self, old: Object) -> list[Op]:
-        """Return what frees everything that a Service holds."""
+        """Return the writes that free a Service's addresses and ports."""
         allocation = Allocation()
         self._release(*held(old), allocation)
         return allocation.ops
@@ -282,7 +282,7 @@ class ServiceAllocator:
 
 
 def band(size: int, *, least: int, part: int, most: int) -> int:
-    """Return how many, from the lower end of a range, are for those who choose; 0 if it is small."""
+    """Return the size of a range's lower band, for static assignment; 0 if the range is small."""
     return 0 if size <= least else min(max(least, size // part), most)
 
 
@@ -321,7 +321,7 @@ class ServiceAddresses:
     async def allocate(
         self, resource: Resource, new: Object, old: Object | None, *, again: bool
     ) -> Allocation:
-        """Claim what `new` needs, in place; `again`: the caches were behind, let them catch up."""
+        """Put addresses and ports into `new`; with `again`, let the caches catch up first."""
         if resource.kind != kinds.SERVICE:
             return Allocation()
         if again:
@@ -329,7 +329,7 @@ class ServiceAddresses:
         return self._allocator.allocate(new, old)
 
     def freed(self, resource: Resource, old: Object) -> Sequence[Op]:
-        """Return what gives the addresses of a removed object back."""
+        """Return the writes that free the addresses of a removed object."""
         return self._allocator.release(old) if resource.kind == kinds.SERVICE else ()
 
 

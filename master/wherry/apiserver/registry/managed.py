@@ -33,10 +33,10 @@ _IDENTITY = ("name", "namespace", "uid", "resourceVersion")
 
 
 class Edited(msgspec.Struct, frozen=True):
-    """What a write makes of an object.
+    """An object as a write has changed it.
 
-    `managers` are decided already where it was applied; `sent` is what a client said they are.
-    `refuse` is how to refuse what is no object of the kind: a patch is told so in other words than a body.
+    `managers` are the result of a server-side apply; `sent` is the client's own `managedFields`.
+    `refuse` makes the error if the object does not fit its schema, which differs for a patch.
     """
 
     object: Object
@@ -83,7 +83,7 @@ def apply(request: ApiRequest, old: Object, config: Object, *, now: float) -> Ed
     """Return `old` with a configuration applied.
 
     Raises:
-        ConflictError: others own what it changes, and it is not forced.
+        ConflictError: other managers own a field that changes, and the apply is not forced.
         BadRequestError: its lists cannot be merged.
     """
     tracker = _tracker(request, format_time(now))
@@ -92,7 +92,7 @@ def apply(request: ApiRequest, old: Object, config: Object, *, now: float) -> Ed
 
 
 def check_absent(request: ApiRequest, config: Object) -> None:
-    """Refuse to create what was meant for an object that existed.
+    """Refuse to create an object from a configuration that was meant for a deleted one.
 
     Raises:
         ConflictError: the configuration has a uid.
@@ -110,11 +110,11 @@ def check_absent(request: ApiRequest, config: Object) -> None:
 
 
 def configuration(request: ApiRequest, patch: Any) -> Object:
-    """Return what an apply sets, in the form of the kind's schema.
+    """Return the configuration of an apply, in the form of the kind's schema.
 
     Raises:
-        InvalidError: nobody says who applies.
-        BadRequestError: it is no configuration of this kind.
+        InvalidError: the request names no field manager.
+        BadRequestError: the patch is no configuration of this kind.
     """
     if not request.field_manager:
         raise _no_manager()
@@ -166,7 +166,7 @@ def _no_manager() -> InvalidError:
 
 
 def _of_parent(request: ApiRequest, patch: Object) -> Object:
-    """Return what a Scale says about the object that is scaled."""
+    """Convert the configuration of a Scale to one of the scaled object."""
     kind = request.resource.kind
     replicas = _member(patch, "spec").get("replicas")
     metadata = {k: v for k, v in _member(patch, "metadata").items() if k in _IDENTITY}
@@ -175,7 +175,7 @@ def _of_parent(request: ApiRequest, patch: Object) -> Object:
 
 
 def _check_types(row: Resource, patch: Object) -> None:
-    """Refuse what is no configuration of the kind, whatever the field validation (upstream: a 500)."""
+    """Refuse a patch that does not fit the schema, with any field validation (upstream: a 500)."""
     kind = row.kind
     found = problems(patch, (kind.group, kind.version, kind.kind), row.custom)
     if not found:

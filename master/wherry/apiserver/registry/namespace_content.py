@@ -22,12 +22,12 @@ from wherry.store.kv import Compare, Op, Put, Target
 async def content_of(
     parts: Parts, namespace: str, *, again: bool
 ) -> tuple[Sequence[Guard], Sequence[Op]]:
-    """Return what must not be there yet, and the writes that create it.
+    """Return the guards that the two objects are absent, and the writes that create them.
 
     Args:
         parts: The registry's.
         namespace: Its name.
-        again: The first attempt failed: leave out what an earlier namespace of this name left behind.
+        again: The first attempt failed: skip objects that an earlier namespace left behind.
     """
     objects = [(kinds.SERVICE_ACCOUNT, default_account(namespace))]
     if parts.root_ca:

@@ -137,7 +137,7 @@ class Parts:
 
 
 def conformed(resource: Resource, obj: Object) -> Object:
-    """Check a mutated object against its schema. The client is not warned of what it did not send."""
+    """Check a mutated object against its schema. Fields that a plugin added cause no warnings."""
     return check_types(ApiRequest("update", resource, field_validation="Ignore"), obj)
 
 

@@ -170,12 +170,12 @@ def finish_create(request: ApiRequest, obj: Object) -> None:
 
 
 def begin_update(request: ApiRequest, new: Object, old: Object) -> Object:
-    """Carry over what a client may not change, and apply defaults.
+    """Copy the fields that a client may not change, and apply defaults.
 
     Raises:
         BadRequestError: the object contradicts the URL.
         ConflictError: its resourceVersion is not the stored one's.
-        InvalidError: it has no resourceVersion, and its kind needs one.
+        InvalidError: the object has no resourceVersion, and its kind needs one.
     """
     check_address(request, new)
     check_preconditions(request, new, old)
@@ -186,7 +186,7 @@ def begin_update(request: ApiRequest, new: Object, old: Object) -> Object:
 
 
 def check_preconditions(request: ApiRequest, new: Object, old: Object) -> None:
-    """Refuse a write that was made for another version; whoever replaces has passed `check_uid` too.
+    """Refuse a write that was made for another resourceVersion; a PUT has passed `check_uid` too.
 
     Raises:
         ConflictError: resourceVersion is not the stored one's.
@@ -208,7 +208,7 @@ def check_preconditions(request: ApiRequest, new: Object, old: Object) -> None:
 
 
 def check_uid(request: ApiRequest, sent: Object, actual: str) -> None:
-    """Refuse to replace another incarnation than the one that was sent; what is gone has no uid.
+    """Refuse an object whose uid is not the stored one; a deleted object's uid is "".
 
     A patch that changes the uid is refused for that: it is immutable (`validate_metadata_update`).
 
@@ -222,7 +222,7 @@ def check_uid(request: ApiRequest, sent: Object, actual: str) -> None:
 
 
 def check_part(request: ApiRequest, sent: Object, old: Object) -> None:
-    """Refuse what was made for another object, version or incarnation, where only a part is changed.
+    """Refuse the update of a subresource with another name, resourceVersion or uid.
 
     Raises:
         BadRequestError: the object contradicts the URL.
@@ -248,7 +248,7 @@ def failed_precondition(request: ApiRequest, what: str, asked: str, actual: str)
 
 
 def carry_metadata(meta: Object, was: Object) -> None:
-    """Give new metadata what only the server sets."""
+    """Copy the fields that only the server sets into new metadata."""
     for field in _CARRIED:
         keep(meta, was, field)
     for field in _CARRIED_IF_THERE:  # who marks an object by an update is told that he may not
@@ -291,13 +291,13 @@ def finish_update(request: ApiRequest, new: Object, old: Object) -> None:
 def update_containers(
     request: ApiRequest, old: Object, spec: Object, causes: Callable[[Object], list[Cause]]
 ) -> Object:
-    """Return `old` with another spec: what a subresource of pods let through of `sent`.
+    """Return `old` with another spec, which a subresource of pods has made.
 
     Args:
         request: Names the pod.
         old: The pod as it is.
         spec: The new spec; nothing of it may be shared with `old` and still lack defaults.
-        causes: What is wrong with the step to the new pod.
+        causes: Returns the errors in the change to the new pod.
 
     Raises:
         InvalidError: with every cause there is.
@@ -317,7 +317,7 @@ def _count_generation(request: ApiRequest, new: Object, old: Object) -> None:
 
 
 def update_status(request: ApiRequest, new: Object, old: Object) -> Object:
-    """Return `old` with the status of `new`, and what of its metadata the kind lets through.
+    """Return `old` with the status of `new`, and the metadata that a status update may set.
 
     Raises:
         InvalidError: with every cause there is.
@@ -329,7 +329,7 @@ def update_status(request: ApiRequest, new: Object, old: Object) -> Object:
 
 
 def with_status(request: ApiRequest, new: Object, old: Object) -> Object:
-    """Return `old` with the status of `new`, and what of its metadata the kind lets through."""
+    """Return `old` with the status of `new`, and the metadata that a status update may set."""
     out = {k: v for k, v in old.items() if k != "status"}
     if "status" in new:
         out["status"] = new["status"]

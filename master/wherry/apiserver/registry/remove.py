@@ -60,7 +60,7 @@ def plan_deletion(
 async def delete_collection(
     parts: Parts, request: ApiRequest, selection: ListOptions, options: DeleteOptions
 ) -> Page:
-    """See `Verbs.delete_collection`; what vanishes meanwhile is as good as deleted.
+    """See `Verbs.delete_collection`; an object that vanishes meanwhile counts as deleted.
 
     An object that is created under a listed name meanwhile was not selected, and stays.
     """

@@ -132,7 +132,7 @@ def apply_patch(request: ApiRequest, old: Object, patch: Any, patch_type: PatchT
 
 
 def refusal_of(made: Object, patch: Any, patch_type: PatchType) -> Refuse:
-    """Return how to refuse what a patch has made of an object: with the patch, or with all of the result."""
+    """Return the maker of the error for a patch's result; it quotes the patch or the result."""
 
     def refuse(kind: Kind | GVK, problem: Problem) -> InvalidError:  # noqa: ARG001  (a Refuse)
         why, value = problem.message, ""

@@ -41,11 +41,11 @@ from wherry.store.kv import (
 from wherry.store.quota.space import ESSENTIAL
 
 _ATTEMPTS = 100
-"""Each lost race means that somebody else has written, so this ends long before."""
+"""Each lost race means that another write succeeded, so this ends long before."""
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """What is true after a write: the stored value, or with `deleted` the last one there was."""
+    """The result of a write: the stored value, or with `deleted` the object's last value."""
 
     value: bytes
     revision: int
@@ -90,7 +90,7 @@ class Writer:
 
         Raises:
             NotFoundError: there is no such object.
-            StatusError: what `transform` raised on the object as it really is.
+            StatusError: `transform` refused the object as the store has it.
         """
         resource, name, key = request.resource, request.name, request.key
         current = self._believed(resource, key) or await self._fresh(resource, key, name)
@@ -134,7 +134,7 @@ class Writer:
 
         Raises:
             StatusError: the `lost` of the first guard that does not hold and has one.
-            TimeoutStatusError: nobody can say whether it happened.
+            TimeoutStatusError: the store's answer was lost, and the outcome is unknown.
             InsufficientStorageError: the store is out of space.
         """
         resource, name, key = request.resource, request.name, request.key
@@ -169,8 +169,8 @@ class Writer:
     async def _settle(self, key: bytes, plan: Plan) -> Outcome | None:
         """Look whether a write went through whose answer was lost.
 
-        What was written is recognised by its bytes: they contain the uid. A deletion is not
-        recognised: somebody else's would look the same, and the caller reads again anyway.
+        A stored object is recognised by its bytes, which contain the uid. A deletion is not
+        recognised: another client's would look the same, and the caller reads again anyway.
         """
         try:
             kv = await self._reader.find(key)

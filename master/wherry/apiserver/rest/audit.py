@@ -12,7 +12,7 @@ _MOST_PROXIES = 10
 
 
 def describe(record: Record, request: Request) -> None:
-    """Note what was sent. Of the addresses only the last is certain: clients write the others."""
+    """Record the HTTP request. Only the last address is certain: clients write the others."""
     headers = request.headers
     record.audit_id, record.uri = request.audit_id, request.target
     record.user_agent = headers.get("user-agent", "")

@@ -55,9 +55,9 @@ class Documents:
         discovery: Discovery documents.
         openapi: OpenAPI documents; they are computed at first use, beside the event loop.
         clock: For `Expires`.
-        checks: Readiness: by name what is wrong, "" if nothing is.
+        checks: Returns the failure of each readiness check by name, "" if the check passes.
         warning: Why writes fail, for `/readyz`; None if they do not.
-        issuer: Whose tokens can be verified by what is published here; None: nobody's.
+        issuer: The issuer whose public keys are published, if any.
         address: `host:port` under which strangers reach us.
     """
 
@@ -119,7 +119,7 @@ class Documents:
         return health(name, checks, query, self._warning() or "")
 
     def _issuer_document(self, path: str) -> Response:
-        """Answer what strangers verify ServiceAccount tokens with (OpenID Connect discovery)."""
+        """Serve OpenID Connect discovery, by which other systems verify ServiceAccount tokens."""
         if self._issuer is None:
             raise _nothing_here()
         headers = [("Cache-Control", "public, max-age=3600")]

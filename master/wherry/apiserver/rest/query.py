@@ -64,7 +64,7 @@ def manager_of(user_agent: str) -> str:
 
 
 def include_object(query: Query, form: Form) -> str:
-    """Return what a table's rows carry of their objects, "" for what they do by default.
+    """Return the parameter `includeObject` of a table, "" for the default.
 
     Raises:
         BadRequestError: a table is asked for, with something that rows cannot carry.
@@ -188,7 +188,7 @@ _DELETE_FIELDS = {
     "preconditions": ("object", "v1.Preconditions"),
     "dryRun": ("array", "[]string"),
 }
-"""What each is in JSON, and in Go."""
+"""The type of each field in JSON, and in Go."""
 _CONDITION_FIELDS = {"uid": ("string", "types.UID"), "resourceVersion": ("string", "string")}
 
 

@@ -88,7 +88,7 @@ def set_up(
 
 
 def oidc_config(flags: AccessFlags) -> OidcConfig | None:
-    """Return what the flags `--oidc-*` say, None if there are none.
+    """Return the configuration in the flags `--oidc-*`, None if there are none.
 
     Raises:
         ConfigError: they are incomplete or wrong.

@@ -1,6 +1,6 @@
 """Reconciles the default roles and bindings when an API server starts.
 
-Missing objects, rules and subjects are added; what an administrator added stays. An object with
+Missing objects, rules and subjects are added; an administrator's additions stay. An object with
 the annotation `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone.
 
 The objects are written to the store directly, each by a compare-and-swap. Through admission, a
@@ -65,7 +65,7 @@ def _union(actual: Object, desired: Object, field: str) -> Object:
 
 
 class BootstrapRoles:
-    """See the module. `done` is set once the watch caches hold all default objects."""
+    """Writes the default roles. `done` is set once the watch caches hold all default objects."""
 
     def __init__(self, registry: Registry, store: Store, *, clock: Clock, rng: Random) -> None:
         self._registry = registry

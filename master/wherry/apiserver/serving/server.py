@@ -50,7 +50,7 @@ _PROBE_TIMEOUT_S: Final = 3.0
 _MEASURED_S: Final = 4.0
 """How long a node may take to tell its usage: `GrpcApi` waits 5 s for an answer."""
 _KEPT_S: Final = 5.0
-"""How long what a node told counts for the next autoscaler."""
+"""How long a node's usage summary is reused for autoscalers."""
 _PROBED = Range(b"/registry/health", count_only=True)
 T = TypeVar("T")
 
@@ -118,11 +118,11 @@ class ApiServer:
 
     Args:
         config: See `ServerConfig`.
-        store: The store; the only one who talks to it.
+        store: The store; the API server is its only client.
         registry: The verbs over that store.
-        gate: Who is who and who may what.
+        gate: Authentication and authorization.
         clock: The time.
-        bootstrap: Makes what every cluster has (namespaces, the kubernetes Service); it is
+        bootstrap: Creates the first objects (namespaces, the kubernetes Service); it is
             run beside the listeners and retries by itself.
         dialer: Connects to agents; by TLS unless a test or a simulated world brings its own.
         metrics: Counters.
@@ -224,7 +224,7 @@ class ApiServer:
         )
 
     def checks(self) -> dict[str, str]:
-        """Return the readiness checks: by name what is wrong, "" if nothing is."""
+        """Return the failure of each readiness check by name, "" if the check passes."""
         return {
             "etcd": self._store_failure,
             "informer-sync": "" if self._registry.synced.is_set() else "not filled yet",
@@ -259,7 +259,7 @@ class ApiServer:
                     task.cancel()
 
     async def _forget_deleted(self) -> None:
-        """Free what is kept for deleted kinds; at intervals, because requests may outlast a kind."""
+        """Free the memory held for deleted kinds; at intervals, because requests may outlast a kind."""
         catalogue, version = self._registry.catalogue, None
         while True:
             await asyncio.sleep(_FORGET_S)

@@ -91,7 +91,7 @@ class Backend:
 
 
 class Outbound:
-    """See the module. Every failure is an `UnavailableError` whose text says why."""
+    """Calls servers. Every failure is an `UnavailableError` whose text says why."""
 
     def __init__(self, verbs: Verbs, rng: Random) -> None:
         self._routes_by = partial(Routes, verbs, direct=TcpDialer(), rng=rng, revision="0")

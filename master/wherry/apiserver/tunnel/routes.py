@@ -49,7 +49,7 @@ _decode_service = Decoder(Service)
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """How to reach what is meant; `pod` (`NAMESPACE/NAME`) is dialled by the agent.
+    """How to reach a target; `pod` (`NAMESPACE/NAME`) is dialled by the agent.
 
     Without an agent it is dialled from here, with an agent and no pod the agent itself is meant.
     """
@@ -62,12 +62,12 @@ class Way:
 
 
 class Routes:
-    """See the module.
+    """Resolves pods, Services and nodes to a `Way`, and connects.
 
     Args:
         verbs: Where the objects are.
         dialer: Connects to agents.
-        direct: Connects to what is no agent.
+        direct: Connects to targets that are behind no agent.
         rng: Chooses among endpoints; without one, they are asked in order.
         revision: "0" reads the objects from the caches.
     """

@@ -37,7 +37,7 @@ _MOST_BYTES = 16 << 20
 
 @dataclass(slots=True)
 class _Kept:
-    """A node's last answer; who comes while it is under way waits for it."""
+    """A node's last answer; concurrent requests share one call to the agent."""
 
     asking: asyncio.Lock = field(default_factory=asyncio.Lock)
     until: float = 0.0
@@ -49,7 +49,7 @@ class NodeUsage:
 
     Args:
         verbs: Reads nodes and pods.
-        gate: Who may what.
+        gate: Authorization.
         dialer: Connects to agents.
         answer_s: How long a node may take to answer.
         keep_s: How long its answer, or its silence, counts for later requests: many autoscalers
@@ -81,7 +81,7 @@ class NodeUsage:
             parts: The path after the version: `nodes`, `namespaces/NS/pods/NAME`, ...
             method: Only GET and HEAD are served.
             options: Parses the options of a list.
-            user: Who asks; authorized here.
+            user: The request's user, who is authorized here.
 
         Raises:
             NotFoundError: no such path, object, or no figures of it yet.

@@ -109,7 +109,7 @@ class Lookup(Protocol):
 
 
 class Authenticator:
-    """See the module."""
+    """Checks certificates and tokens, and remembers the valid ones for a short time."""
 
     def __init__(
         self,
@@ -121,7 +121,7 @@ class Authenticator:
         authorities: Authorities | None = None,
         oidc: Oidc | None = None,
     ) -> None:
-        """Build one.
+        """Combine the ways to authenticate.
 
         Args:
             lookup: Finds ServiceAccounts, pods and Secrets (the registry).
@@ -141,10 +141,10 @@ class Authenticator:
         self._accounts: Recent[tuple[Identity, User]] = Recent(clock.monotonic)
 
     async def authenticate(self, certificate: bytes | None, token: str) -> User:
-        """Return who presents this certificate (verified by TLS) or token.
+        """Return the user of a client certificate (verified by TLS) or token.
 
         Raises:
-            UnauthorizedError: the certificate names nobody, or does no longer, and the token is not
+            UnauthorizedError: the certificate has no user or has expired, and the token is not
                 valid, or there is neither (the listeners let ANONYMOUS see health and version).
         """
         refusal = UnauthorizedError("Unauthorized")
@@ -170,10 +170,10 @@ class Authenticator:
 
         Args:
             token: A bearer token.
-            audiences: Who asks; none named: this cluster's API servers.
+            audiences: The token must be for one of them; by default this cluster's API servers.
 
         Raises:
-            UnauthorizedError: it is not valid, or for others.
+            UnauthorizedError: the token is invalid, or for other audiences.
         """
         wanted = tuple(audiences or self._audiences)
         if (
@@ -231,7 +231,7 @@ class Authenticator:
             raise _refused(str(error)) from error
 
     async def _still_there(self, who: Identity, token: str) -> None:
-        """Refuse a token whose account was deleted, or what it is bound to."""
+        """Refuse a token whose ServiceAccount or bound object was deleted."""
         row = BUILT_IN[kinds.SERVICE_ACCOUNT]
         account = await self._lookup.find(row, who.namespace, who.name)
         if account is None:
@@ -307,7 +307,7 @@ def _user_of(who: Identity) -> User:
 
 
 def _refused(why: str) -> UnauthorizedError:
-    """Say what is wrong with a signed token, as upstream's chain of authenticators does."""
+    """Return the error for an invalid signed token, as upstream's chain of authenticators does."""
     return UnauthorizedError(f"[{_INVALID}, {why}]")
 
 

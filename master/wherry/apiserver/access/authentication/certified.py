@@ -26,7 +26,7 @@ CREDENTIAL: Final = "authentication.kubernetes.io/credential-id"
 
 @dataclass(slots=True, eq=False, weakref_slot=True)
 class Certified:
-    """Whom a certificate names: to be asked for anew once the time is after `until_s`.
+    """The user of a certificate; after `until_s` the certificate must be verified again.
 
     That is brought forward when the authorities change.
     """
@@ -36,7 +36,7 @@ class Certified:
 
 
 class Certificates:
-    """See the module.
+    """Verifies client certificates, and caches their users.
 
     Args:
         clock: The time.
@@ -56,13 +56,13 @@ class Certificates:
             certified.until_s = float("-inf")
 
     def certified(self, presented: bytes) -> Certified | None:
-        """Return whom a certificate names, None where it names nobody.
+        """Return the user of a certificate, None if it names no user.
 
         Args:
             presented: The certificate, PEM, those that were sent along after it; or it alone, DER.
 
         Raises:
-            UnauthorizedError: it is not valid now, or its authority is not believed.
+            UnauthorizedError: the certificate is not valid now, or its authority is not trusted.
         """
         digest = hashlib.sha256(presented).digest()
         now_s = self._clock.now()
@@ -98,7 +98,7 @@ class Certificates:
 
 
 def _refused(certificate: Certificate, why: str) -> UnauthorizedError:
-    """Say what is wrong with a certificate, in upstream's words."""
+    """Return the error for an invalid certificate, in upstream's words."""
     number = certificate.serial_number
     return UnauthorizedError(f"verifying certificate SN={number} failed: x509: {why}")
 

@@ -74,7 +74,7 @@ def user_of(claims: dict[str, Any], config: OidcConfig, now: float) -> User:
     """Return the user of claims whose signature is verified.
 
     Raises:
-        InvalidTokenError: they are for another client or time, or name nobody.
+        InvalidTokenError: the claims are for another client or time, or name no user.
     """
     try:
         token = msgspec.convert(claims, _Registered)
@@ -106,7 +106,7 @@ def _list(value: Any) -> Any:
 
 
 class Oidc:
-    """See the module."""
+    """Verifies ID tokens with the provider's keys."""
 
     def __init__(self, config: OidcConfig, fetch: Fetch, clock: Clock) -> None:
         self.config = config
@@ -120,7 +120,7 @@ class Oidc:
         """Return the user of an ID token.
 
         Raises:
-            InvalidTokenError: it is not valid, or the provider's keys are not known.
+            InvalidTokenError: the token is invalid, or the provider's keys are not known.
         """
         claims = self._verified(token) if self._age_s() < _KEYS_S else None
         if claims is None:

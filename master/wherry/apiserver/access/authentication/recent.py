@@ -11,7 +11,7 @@ V = TypeVar("V")
 
 
 class Recent(Generic[V]):
-    """The values used last, by digest: what was presented is not kept in memory."""
+    """The values used last, by digest: the credentials themselves are not kept in memory."""
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic

@@ -1,4 +1,4 @@
-"""ServiceAccount tokens: JSON web tokens signed with ES256, bound to what they were made for.
+"""ServiceAccount tokens: JSON web tokens signed with ES256, bound to a pod, node or Secret.
 
 Claims as kube-apiserver's: iss, sub `system:serviceaccount:NAMESPACE:NAME`, aud, iat, nbf,
 exp, jti, and `kubernetes.io` with namespace, serviceaccount{name, uid} and, where bound,
@@ -118,8 +118,8 @@ class TokenIssuer:
             now: The date.
             lifetime_s: How long it is accepted.
             token_id: Names this one token in logs.
-            audiences: Who is to accept it; none named: this cluster's API servers.
-            bound: What it dies with, besides the account.
+            audiences: The recipients of the token; by default this cluster's API servers.
+            bound: An object whose deletion also ends the token.
             node: Where the pod runs that it is bound to.
             warn_after_s: From when on its holder should have had a newer one.
         """
@@ -218,7 +218,7 @@ class TokenIssuer:
 
 
 def issuer_of(token: str) -> str:
-    """Return who a JSON web token says has issued it, unverified; "" if it cannot be read."""
+    """Return the unverified issuer of a JSON web token; "" if the token cannot be read."""
     try:
         issuer = orjson.loads(urlsafe_b64decode(token.split(".")[1] + "=="))["iss"]
     except (ValueError, LookupError, TypeError):

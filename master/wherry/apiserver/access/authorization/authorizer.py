@@ -34,7 +34,7 @@ RBAC_KINDS: Final = (kinds.CLUSTER_ROLE, kinds.CLUSTER_ROLE_BINDING, kinds.ROLE,
 
 
 class Authorizer:
-    """See the module."""
+    """Decides by the roles, bindings and pods in the watch caches."""
 
     def __init__(self, caches: Mapping[Resource, WatchCache]) -> None:
         self._graph = NodeGraph(caches)

@@ -194,7 +194,7 @@ def default_objects() -> Iterator[Object]:
 
 
 def upgrade_binding(accounts: Iterable[str]) -> Object:
-    """Return the binding for those who were administrators before there was RBAC.
+    """Return the binding for the administrators of a cluster that was made without RBAC.
 
     These are the controller manager and the `accounts` of kube-system. They are named one by one,
     because their group includes `default` and the controllers.

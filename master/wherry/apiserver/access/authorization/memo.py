@@ -1,4 +1,4 @@
-"""Remembers what rules say about a user's verb on a resource, for all objects alike. Pure."""
+"""Caches a result for a user's verb on a resource, which holds for all its objects. Pure."""
 
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar

@@ -1,4 +1,4 @@
-"""The Node authorizer: an agent reads only what the pods on its node refer to. Pure.
+"""The Node authorizer: an agent reads only the objects that its node's pods refer to. Pure.
 
 An authorizer does not see objects. It therefore allows writes such as `patch pods/status` in
 general, and the admission plugin NodeRestriction narrows them to the node's own objects. What this

@@ -33,7 +33,7 @@ class _Pod:
 
 
 class NodeGraph:
-    """See the module."""
+    """An index of the objects that each node's pods and volumes refer to."""
 
     def __init__(self, caches: Mapping[Resource, WatchCache]) -> None:
         self._caches = caches

@@ -34,7 +34,7 @@ class _Answer(NamedTuple):
 
 
 class Rbac:
-    """See the module."""
+    """The roles and bindings of a cluster, indexed by subject."""
 
     def __init__(self) -> None:
         self._roles: dict[_Key, tuple[Rule, ...]] = {}

@@ -55,7 +55,7 @@ _VOLUME_SECRETS: Final = (
 
 
 def of_pod(pod: Object) -> set[Reference]:
-    """Return the pod itself and what it refers to; a mirror pod gives its node nothing."""
+    """Return the pod and the objects that it refers to; a mirror pod gives its node nothing."""
     meta = pod["metadata"]
     found = {("pods", meta["name"])}
     if MIRROR not in meta.get("annotations", {}):

@@ -70,7 +70,7 @@ def rules_of(role: dict[str, Any]) -> tuple[Rule, ...]:
 
 
 def uncovered(wanted: Sequence[Rule], held: Sequence[Rule]) -> Iterator[Rule]:
-    """Yield rules for exactly what `wanted` allows and `held` does not.
+    """Yield rules for exactly the requests that `wanted` allows and `held` does not.
 
     Several rules may cover one together: "get pods" and "list pods" cover "get, list pods".
     """

@@ -1,4 +1,4 @@
-"""Admission of CertificateSigningRequests: who asks, for what, and who may approve and sign.
+"""Admission of CertificateSigningRequests: requester, subject, approval and signing.
 
 Source: kubernetes `plugin/pkg/admission/certificates`.
 """
@@ -15,14 +15,14 @@ from wherry.pki.reserved import TRUSTED_USERS
 
 
 class CertificateRequests(Plugin):
-    """Records who makes a request. Approvers rely on it, so it runs after mutating webhooks."""
+    """Records the requester. Approvers rely on that, so the plugin runs after mutating webhooks."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
         """Select new requests."""
         return (operation, kind, subresource) == (Operation.CREATE, CSR, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Write down who asks, whatever the client says."""
+        """Overwrite the requester's fields with the authenticated user."""
         spec, user = attempt.object.setdefault("spec", {}), attempt.user
         told = {
             "username": user.name,

@@ -22,7 +22,7 @@ class DefaultTolerationSeconds(Plugin):
     seconds = 300
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select updates too, which may set the list without what was added to it."""
+        """Select updates too, which may set the list without the added tolerations."""
         writes = operation in (Operation.CREATE, Operation.UPDATE)
         return writes and (kind, subresource) == (kinds.POD, "")
 

@@ -23,7 +23,7 @@ def _asked(obj: Object) -> set[str]:
 
 
 class DeviceAdminAccess(Plugin):
-    """See the module."""
+    """Refuses claims with `adminAccess` in a namespace without the label."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
         """Select claims and their templates."""

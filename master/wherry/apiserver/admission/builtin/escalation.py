@@ -26,7 +26,7 @@ _MOST_LINES: Final = 100
 
 
 class PrivilegeEscalation(Plugin):
-    """See the module."""
+    """Refuses roles and bindings that grant more than their writer holds."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
         """Select writes of roles and bindings."""

@@ -72,7 +72,7 @@ class _Buckets:
 
 
 class EventRateLimit(Plugin):
-    """See the module. Raises `ConfigError` if the configuration is missing or wrong."""
+    """Limits Events. Raises `ConfigError` if the configuration is missing or wrong."""
 
     def __init__(self, configuration: Object | None, clock: Clock) -> None:
         if configuration is None:

@@ -1,4 +1,4 @@
-"""LimitRange: what a container gets unasked, and bounds for containers, pods and claims.
+"""LimitRange: default resources of containers, and bounds for containers, pods and claims.
 
 The bounds hold for new pods and for pods that are resized.
 
@@ -36,7 +36,7 @@ class LimitRanger(Plugin):
         return kind == kinds.POD and (created or subresource == "resize")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Give containers the defaults for what they do not ask for."""
+        """Fill in the default requests and limits that containers lack."""
         kind = attempt.request.resource.kind
         if kind != kinds.POD or attempt.operation is not Operation.CREATE:
             return
@@ -44,7 +44,7 @@ class LimitRanger(Plugin):
             apply_defaults(attempt.object, limit_range)
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Refuse what is out of bounds."""
+        """Refuse a pod or claim whose resources are out of bounds."""
         kind, obj = attempt.request.resource.kind, attempt.object
         claim = kind == kinds.PERSISTENT_VOLUME_CLAIM
         if obj["metadata"].get("deletionTimestamp"):

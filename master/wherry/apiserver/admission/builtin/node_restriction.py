@@ -52,7 +52,7 @@ _KUBELET_LABELS: Final = (
 
 
 class NodeRestriction(Plugin):
-    """See the module."""
+    """Refuses a node's writes to objects that are not its own."""
 
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
         """Select the kinds of which the Node authorizer lets a node write any object."""
@@ -65,7 +65,7 @@ class NodeRestriction(Plugin):
             mark_lease(attempt)
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Refuse what a node writes beyond its own."""
+        """Refuse a node's write to an object of another node."""
         request = attempt.request
         if request.resource.kind == kinds.SUBNET_LEASE:
             why = await why_not_lease(attempt, view)
@@ -104,7 +104,7 @@ async def _why_not(node: str, attempt: Attempt, view: View) -> str:
 
 
 def _of_driver(node: str, attempt: Attempt) -> str:
-    """Check what an agent writes for its CSI and DRA drivers."""
+    """Check the objects that an agent writes for its CSI and DRA drivers."""
     new, old = attempt.object, attempt.old or {}
     match attempt.request.resource.kind:
         case kinds.CSI_NODE if (old or new)["metadata"]["name"] != node:

@@ -1,7 +1,7 @@
 """ResourceQuota: nothing is created that a namespace's quotas do not allow, however many ask at once.
 
 The object and the quota's new `status.used` are written in one transaction, on condition that the
-quota is as it was read. So two writers can never spend the same rest. What goes is not credited
+quota is as it was read. So two writers can never spend the same rest. Deletions are not credited
 here: the resourcequota controller counts again, and its write fails when anything was charged since.
 
     hard pods=2, used pods=1      A reads 1, B reads 1
@@ -9,7 +9,7 @@ here: the resourcequota controller counts again, and its write fails when anythi
     B: if quota at revision 7 ...                            fails; B reads 2 and is refused
 
 A quota of which something is not counted yet is written unchanged for the same reason: the
-controller's first count fails and is repeated. And who creates a quota writes the namespace too
+controller's first count fails and is repeated. The creation of a quota also writes the namespace
 (`NamespaceLifecycle`), so that no server overlooks a new quota.
 Source: kubernetes `apiserver/pkg/admission/plugin/resourcequota`.
 """
@@ -84,13 +84,13 @@ def _shown(amounts: Mapping[str, str], names: list[str]) -> str:
 
 
 class ResourceQuota(Plugin):
-    """Charges the quotas of a namespace for what is created in it; the last plugin that is asked."""
+    """Charges the quotas of a namespace for its new objects; this plugin runs last."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
-        """Select what may take more than there was before."""
+        """Select the requests that can increase usage."""
         if not kind.namespaced or subresource not in ("", "resize"):
             return False
         return operation is Operation.CREATE or (
@@ -98,7 +98,7 @@ class ResourceQuota(Plugin):
         )
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Refuse what exceeds a quota; else let the quota be written with the object."""
+        """Refuse an object that exceeds a quota; else write the quota with the object."""
         if not _takes(attempt):
             return
         if attempt.fresh:  # another writer came first, perhaps to a quota
@@ -154,7 +154,7 @@ class Turns:
 
     @asynccontextmanager
     async def turn(self, namespace: str, view: View) -> AsyncIterator[None]:
-        """Wait until nobody else creates there."""
+        """Wait until no other counted creation runs in the namespace."""
         lock = self._locks.setdefault(namespace, asyncio.Lock())
         waited = lock.locked()
         async with lock:

@@ -20,14 +20,14 @@ _RUNTIME_CLASS: Final = BUILT_IN[kinds.RUNTIME_CLASS]
 
 
 class RuntimeClass(Plugin):
-    """See the module."""
+    """Applies a pod's RuntimeClass."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
         """Select new pods."""
         return (operation, kind, subresource) == (Operation.CREATE, kinds.POD, "")
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
-        """Copy what the class says into the pod."""
+        """Copy the overhead and the scheduling rules of the class into the pod."""
         spec, chosen = attempt.object["spec"], await _class_of(attempt, view)
         if not spec.get("overhead") and (overhead := chosen.get("overhead", {}).get("podFixed")):
             spec["overhead"] = overhead

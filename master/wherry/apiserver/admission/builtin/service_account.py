@@ -23,12 +23,12 @@ _RETRY_S = (0.1, 0.2)
 MOUNT_PATH: Final = "/var/run/secrets/kubernetes.io/serviceaccount"
 VOLUME_PREFIX: Final = "kube-api-access-"
 LIFETIME_S: Final = 3607
-"""An hour and a bit: by the bit others know that nobody chose it (`tokens.EXTENDED_S`)."""
+"""A little over an hour: the odd value marks the lifetime as the default (`tokens.EXTENDED_S`)."""
 _MODE: Final = 0o644
 
 
 class ServiceAccount(Plugin):
-    """Every pod runs as somebody: `default` where it names nobody; and has that account's token.
+    """Gives each pod a ServiceAccount, `default` if it names none, and that account's token.
 
     Source: kubernetes `plugin/pkg/admission/serviceaccount`.
     """
@@ -69,7 +69,7 @@ class ServiceAccount(Plugin):
         return None
 
     async def validate(self, attempt: Attempt, view: View) -> None:
-        """Let no mirror of a static pod have what its node may not give away."""
+        """Refuse a mirror pod that refers to credentials, which its node may not grant."""
         if not _is_mirror(attempt.object):
             return
         spec = attempt.object["spec"]

@@ -45,7 +45,7 @@ _MOST_PODS: Final = 3000
 
 
 class PodSecurity(Plugin):
-    """See the module. Raises `ConfigError` if the configuration is wrong."""
+    """Enforces the levels. Raises `ConfigError` if the configuration is wrong."""
 
     def __init__(self, configuration: Object | None) -> None:
         try:

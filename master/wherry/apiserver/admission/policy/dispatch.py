@@ -33,7 +33,7 @@ class Policy:
 
 
 class Binding:
-    """A binding of either kind. Without `resourceRules` it matches what its policy does."""
+    """A binding of either kind. Without `resourceRules` it matches the same requests as its policy."""
 
     def __init__(self, obj: Object) -> None:
         self.name: str = obj["metadata"]["name"]
@@ -74,14 +74,14 @@ class Invocation:
 
 
 class PolicyPlugin(DynamicPlugin):
-    """What both plugins share; `configured_by` is the kind of the bindings."""
+    """The base of both policy plugins; `configured_by` is the kind of the bindings."""
 
     def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
         """Exempt policies and bindings. Webhook configurations are subject to policies."""
         return kind not in params.KINDS
 
     async def select(self, attempt: Attempt, view: View) -> tuple[list[Invocation], list[Denial]]:
-        """Return what is to run, and the denials of misconfigured policies that fail closed."""
+        """Return the policies to run, and the denials of misconfigured policies that fail closed."""
         bound: dict[str, list[Binding]] = {}
         for binding in view.parsed(self.configured_by, Binding):
             bound.setdefault(binding.spec["policyName"], []).append(binding)

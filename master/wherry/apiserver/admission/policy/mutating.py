@@ -24,7 +24,7 @@ from wherry.kinds.resource import Resource
 
 
 class MutatingAdmissionPolicy(PolicyPlugin):
-    """See the module."""
+    """Applies the mutations of each matching policy, in order."""
 
     configured_by = BUILT_IN[kinds.MUTATING_ADMISSION_POLICY_BINDING]
 
@@ -122,7 +122,7 @@ def _applied(asked: Object, configuration: Any, version: Resource) -> Object:
 
 
 def _atomic(value: Any, typ: Type, path: str) -> Iterator[str]:
-    """Yield the paths of values that would replace, unnoticed, what the object has there."""
+    """Yield the paths of values that would silently replace the object's own values."""
     if isinstance(value, dict | list) and typ.shape is Shape.LEAF:
         yield path
     elif isinstance(value, dict) and typ.shape is Shape.STRUCT:

@@ -25,7 +25,7 @@ _LONGEST_ANNOTATION: Final = 10 * 1024
 
 @dataclass(slots=True)
 class _Outcome:
-    """What all policies say of one request."""
+    """The results of all policies for one request."""
 
     denials: list[Denial]
     warnings: list[str] = field(default_factory=list)
@@ -34,7 +34,7 @@ class _Outcome:
 
 
 class ValidatingAdmissionPolicy(PolicyPlugin):
-    """See the module."""
+    """Evaluates the validations of each matching policy."""
 
     configured_by = BUILT_IN[kinds.VALIDATING_ADMISSION_POLICY_BINDING]
 

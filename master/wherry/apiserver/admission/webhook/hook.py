@@ -67,7 +67,7 @@ class Hook:
         self._logged_s, self._unlogged = now_s, 0
 
     async def invocation(self, attempt: Attempt, view: View) -> "Invocation | None":
-        """Return what to ask the webhook, None if the request does not concern it.
+        """Return the invocation of the webhook, None if the request does not concern it.
 
         Raises:
             StatusError: a match condition failed, or the webhook cannot take a dry run.
@@ -116,8 +116,8 @@ class Caller:
         """Return the webhook's consent, or None if it failed and its `failurePolicy` is Ignore.
 
         Raises:
-            DeniedError: it refuses the request.
-            InternalError: it failed, and its `failurePolicy` is Fail.
+            DeniedError: the webhook refuses the request.
+            InternalError: the call failed, and its `failurePolicy` is Fail.
         """
         hook = invocation.hook
         question = (hook.key, orjson.dumps(invocation.asked))

@@ -4,7 +4,7 @@
     controller     writes the status of definitions, and deletes the objects of terminating ones
     storage        reads and writes in the version of the request
     selection      field selectors on `selectableFields`
-    conversion     between versions; `review` is what a conversion webhook is asked and answers
+    conversion     between versions; `review` has the messages of a conversion webhook
 
-Schemas and what follows from them are in `wherry.kinds.custom`.
+Schemas, validation and printer columns are in `wherry.kinds.custom`.
 """

@@ -34,7 +34,7 @@ _FAILED_S: Final = 5.0
 
 
 class DefinitionController:
-    """See the module."""
+    """The control loop of CustomResourceDefinitions, inside the API server."""
 
     def __init__(self, definitions: Definitions, parts: Parts) -> None:
         self._definitions = definitions

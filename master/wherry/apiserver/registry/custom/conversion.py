@@ -34,7 +34,7 @@ _REMEMBERED_BYTES: Final = 32 << 20
 
 
 class Converter:
-    """See the module. Every method raises `InternalError` if the webhook fails."""
+    """Converts objects. Every method raises `InternalError` if the webhook fails."""
 
     def __init__(self, outbound: Outbound, rng: Random) -> None:
         self._outbound = outbound
@@ -82,7 +82,7 @@ class Converter:
         return [obj if obj["apiVersion"] == api_version else next(made) for obj in objects]
 
     def forget(self) -> None:
-        """Drop what is remembered, which would keep the schemas of former definitions in memory."""
+        """Clear the cache, which would keep the schemas of former definitions in memory."""
         self._shown.clear()
         self._bytes = 0
 

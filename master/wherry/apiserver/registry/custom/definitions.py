@@ -78,7 +78,7 @@ class Definition:
 
 
 class Definitions:
-    """See the module. `known` has them by uid; `listeners` are called when that has changed."""
+    """Follows the definitions. `known` has them by uid; `listeners` are called after each change."""
 
     def __init__(
         self,

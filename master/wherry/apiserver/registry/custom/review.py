@@ -1,4 +1,4 @@
-"""ConversionReview: the request to a conversion webhook, and what its answer may change. Pure."""
+"""ConversionReview: the request to a conversion webhook, and the checks of its answer. Pure."""
 
 from collections.abc import Sequence
 from typing import Any

@@ -24,7 +24,7 @@ def custom_terms(resource: Resource, selector: str) -> Sequence[FieldTerm]:
     """Return the terms of a selector; none if the watch cache can serve all of them.
 
     Raises:
-        BadRequestError: it cannot be read, or names a field that is not selectable.
+        BadRequestError: the selector cannot be parsed, or names a field that is not selectable.
     """
     try:
         terms = parse_fields(selector).terms
@@ -59,7 +59,7 @@ class SelectedWatch:
         self._selected = {_decode(raw).metadata.uid: raw for raw in selected}
 
     def filter(self, events: Iterable[WatchEvent]) -> Iterator[WatchEvent]:
-        """Yield what the client sees of these events."""
+        """Yield the events as a client with this selector sees them."""
         for event in events:
             if event.type is EventType.BOOKMARK:
                 yield event

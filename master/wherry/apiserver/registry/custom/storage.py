@@ -32,7 +32,7 @@ DEFINITIONS = BUILT_IN[kinds.CUSTOM_RESOURCE_DEFINITION]
 
 
 class ConvertingReader(Reader):
-    """See the module; the other arguments are those of `Reader`."""
+    """A `Reader` that converts custom resources to the version of the request."""
 
     def __init__(
         self, converter: Converter, catalogue: Catalogue, *args: Any, **kwargs: Any
@@ -89,7 +89,7 @@ class ConvertingReader(Reader):
     async def _beginning(
         self, resource: Resource, namespace: str, options: WatchOptions
     ) -> tuple[Sequence[bytes], str]:
-        """Return what the client of a watch has already, and the revision to go on from."""
+        """Return the objects that the client of a watch has already, and the revision to resume at."""
         since = "" if options.revision == "0" else options.revision
         if options.send_initial_events or (options.send_initial_events is None and not since):
             return (), options.revision
@@ -112,7 +112,7 @@ class ConvertingReader(Reader):
 
 
 class ConvertingWriter(Writer):
-    """See the module; the other arguments are those of `Writer`."""
+    """A `Writer` that converts custom resources to their storage version."""
 
     def __init__(self, converter: Converter, *args: Any) -> None:
         super().__init__(*args)

@@ -91,7 +91,7 @@ async def _evict(parts: Parts, request: ApiRequest, body: Object) -> Written:
 async def _spend(
     parts: Parts, request: ApiRequest, pod: Object, *, fresh: bool, now: float
 ) -> tuple[Sequence[Guard], Sequence[Op]]:
-    """Return what makes the pod's budget pay: another writer of it means to plan again."""
+    """Return the write that charges the pod's budget, and a guard on the budget's revision."""
     if fresh:
         await parts.reader.catch_up_to_now()
     entry = eviction.covering(parts.caches[eviction.BUDGETS].scan(request.namespace), pod)

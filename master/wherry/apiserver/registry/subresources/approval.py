@@ -26,7 +26,7 @@ def decided(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Ob
 
 
 def dated(request: ApiRequest, sent: Object, old: Object, *, now: float) -> Object:
-    """Return what was sent as a status, its conditions dated if they are of a request."""
+    """Return the sent object; the conditions of a CertificateSigningRequest get their times."""
     if request.resource.kind != kinds.CERTIFICATE_SIGNING_REQUEST:
         return sent
     conditions = _dated(sent, old, now)

@@ -1,4 +1,4 @@
-"""The eviction subresource of pods: may this pod go, and what does that cost its budget? Pure.
+"""The eviction subresource of pods: checks and charges the pod's PodDisruptionBudget. Pure.
 
     finished, pending or going already       -> deleted; no budget is asked
     one budget, with disruptions left        -> deleted, and one disruption fewer
@@ -6,8 +6,8 @@
     one budget, nothing left                 -> 429, with the cause DisruptionBudget
     several budgets                          -> 500: upstream cannot do that either
 
-Source: kubernetes `pkg/registry/core/pod/storage/eviction.go`. What is written about the budget
-and what about the pod is one transaction here, so no disruption is paid for and not had.
+Source: kubernetes `pkg/registry/core/pod/storage/eviction.go`. Here one transaction writes the
+budget and the pod, so a budget is never charged for a pod that stays.
 """
 
 from collections.abc import Iterable

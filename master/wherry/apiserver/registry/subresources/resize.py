@@ -95,7 +95,7 @@ def _container(path: str, container: Object, was: Object) -> list[Cause]:
 
 
 def _fixed(container: Object) -> Object:
-    """Return what of a container may not change."""
+    """Return the parts of a container that a resize may not change."""
     resources = {
         part: {k: v for k, v in values.items() if k not in _MUTABLE} if part != "claims" else values
         for part, values in container.get("resources", {}).items()

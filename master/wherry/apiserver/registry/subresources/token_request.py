@@ -1,7 +1,7 @@
 """The token subresource of ServiceAccounts: `authentication.k8s.io/v1 TokenRequest`.
 
-Source: kubernetes `pkg/registry/core/serviceaccount/storage/token.go`, `ValidateTokenRequest`, and what
-NodeRestriction says about agents, who ask for their pods' tokens.
+Source: kubernetes `pkg/registry/core/serviceaccount/storage/token.go`, `ValidateTokenRequest`, and
+NodeRestriction's rules for agents, which ask for their pods' tokens.
 """
 
 import random
@@ -47,7 +47,7 @@ _BINDABLE = {"Pod": kinds.POD, "Secret": kinds.SECRET, "Node": kinds.NODE}
 
 @dataclass(frozen=True, slots=True)
 class _Bound:
-    """What a token is bound to; `node` is where a pod runs."""
+    """The object that a token is bound to; `node` is the node of a pod."""
 
     object: BoundObject | None = None
     node: BoundObject | None = None

@@ -56,8 +56,8 @@ class Proxies:
     Args:
         verbs: Where the objects are.
         dialer: Connects to agents.
-        direct: Connects to what is no agent.
-        metrics: Counts what is open.
+        direct: Connects to targets that are behind no agent.
+        metrics: Counts the open streams.
         rng: Chooses among endpoints; without one, they are asked in order.
     """
 
