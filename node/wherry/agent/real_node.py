@@ -46,13 +46,13 @@ from wherry.agent.storage.node_storage import NodeStorage, StorageFlags
 from wherry.agent.storage.tokens import TokenSource
 from wherry.api.clock import Clock
 from wherry.api.kinds import NODE, POD, SERVICE
+from wherry.api.memory import Turnover
 from wherry.api.objects import Node, Service
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
 from wherry.client.informer import Informer
 from wherry.host.resolver import ResolvConf
 from wherry.process.health import Health
-from wherry.process.memory import Turnover
 from wherry.process.side_task import keep_running
 
 _STATUS_GATHER_S: Final = 0.0001
