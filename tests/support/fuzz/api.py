@@ -28,12 +28,12 @@ from wherry.apiserver.registry.read import decode_token
 from wherry.apiserver.rest.accept import negotiate, patch_type
 from wherry.apiserver.rest.info import parse, split
 from wherry.apiserver.rest.query import (
-    context,
+    add_write_options,
     delete_options,
     list_options,
     watch_options,
 )
-from wherry.apiserver.verbs import User
+from wherry.apiserver.verbs import ApiRequest
 from wherry.http.message import Limits, Peer, Query, Request
 from wherry.http.parser import RequestParser
 from wherry.kinds.schema import get_schema
@@ -176,7 +176,7 @@ def targets(data: bytes) -> None:
             with suppress(StatusError):
                 read(query)
         with suppress(StatusError):
-            context(query, User("u"), raw[:40], "CreateOptions")
+            add_write_options(ApiRequest("create", CATALOGUE.of(kinds.POD)), query, raw[:40])
         with suppress(StatusError):
             delete_options(query, {})
         decode_token(query.text("continue"))
