@@ -2,7 +2,7 @@
 
 Each kind, or family of kinds, has one file:
 
-    ROWS             address, short names, subresources, columns of `kubectl get`
+    ROWS             address, short names, subresources, columns of `kubectl get`, schema, effect
     *Strategy        defaults, validation, warnings, immutable fields (see `strategy`)
 
     catalogue        `Catalogue`: finds these files, and is where all others look a kind up
@@ -12,5 +12,13 @@ Each kind, or family of kinds, has one file:
     custom/          the rows and rules that a CustomResourceDefinition gives its kind
     schema/          the types: which field holds what
 
-To add a kind, add its file. `scripts/schema` fetches its types, if they are Kubernetes' own.
+A built-in kind is served as soon as a file here has its row and its schema is known:
+
+* A kind of Wherry's own has the schema in its row; `pod_network.py` is the example.
+* For a kind of Kubernetes, run `scripts/schema`. Go clients send such kinds as protobuf, so add the
+  numbers of the fields to `apiserver/bodies/protobuf/fields.txt`.
+
+Three things lie outside the API server's rules: a constant in `api/kinds.py`, by which clients name
+the kind; rules in `apiserver/access/authorization/roles/`, if users other than administrators need
+it; and the page that `scripts/docs` generates. An add-on uses a CustomResourceDefinition instead.
 """

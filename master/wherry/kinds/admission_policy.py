@@ -307,12 +307,14 @@ ROWS = (
         MutatingAdmissionPolicyStrategy(),
         columns("Name", ("Mutations:integer", _rules), _KIND, "Age"),
         categories=_EXTENSIONS,
+        effect="admission",
     ),
     Resource(
         kinds.MUTATING_ADMISSION_POLICY_BINDING,
         MutatingAdmissionPolicyBindingStrategy(),
         _BINDING_COLUMNS,
         categories=_EXTENSIONS,
+        effect="admission",
     ),
     Resource(
         kinds.VALIDATING_ADMISSION_POLICY,
@@ -320,11 +322,13 @@ ROWS = (
         columns("Name", ("Validations:integer", _rules), _KIND, "Age"),
         categories=_EXTENSIONS,
         subresources=(STATUS,),
+        effect="admission",
     ),
     Resource(
         kinds.VALIDATING_ADMISSION_POLICY_BINDING,
         ValidatingAdmissionPolicyBindingStrategy(),
         _BINDING_COLUMNS,
         categories=_EXTENSIONS,
+        effect="admission",
     ),
 )

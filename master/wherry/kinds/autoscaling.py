@@ -308,6 +308,7 @@ ROWS = (
         short_names=("hpa",),
         categories=ALL,
         subresources=(STATUS,),
+        effect="HorizontalPodAutoscaler controller",
     ),
     Resource(
         kinds.HORIZONTAL_POD_AUTOSCALER_V1,

@@ -389,6 +389,7 @@ ROWS = (
         short_names=("cj",),
         categories=ALL,
         subresources=(STATUS,),
+        effect="CronJob controller",
     ),
     Resource(
         kinds.JOB,
@@ -406,5 +407,6 @@ ROWS = (
         subresources=(STATUS,),
         field_selectors=("status.successful",),
         unknown_field_words='field label "{path}" not supported for Job',
+        effect="Job controller",
     ),
 )

@@ -1,6 +1,6 @@
 """The catalogue of all kinds that are served. Pure.
 
-It collects `ROWS` from every module of this package, so a new kind needs no entry elsewhere.
+The catalogue collects `ROWS` from every module of this package; `wherry.kinds` says how to add one.
 """
 
 from collections.abc import Iterable, Mapping
@@ -28,19 +28,19 @@ def _described() -> dict[Kind, Resource]:
 BUILT_IN: Final[Mapping[Kind, Resource]] = MappingProxyType(_described())
 """The kinds that every API server has."""
 KINDS: Final = tuple(row.kind for row in BUILT_IN.values() if row.storage_prefix)
-"""Those with objects of their own: what a namespace holds, and what owns or is owned."""
+"""The kinds with stored objects, which the garbage collector and the namespace controller visit."""
 _GROUPS: Final = frozenset(kind.group for kind in BUILT_IN)
 
 
 class Catalogue:
-    """The kinds of one API server. Who needs them asks again each time: custom ones come and go."""
+    """The kinds of one API server. Callers must not keep rows, because custom kinds come and go."""
 
     def __init__(self, rows: Iterable[Resource] = BUILT_IN.values()) -> None:
         self._rows: dict[Kind, Resource] = {}
         self._by_address: dict[tuple[str, str, str], Resource] = {}
         self._ordered: tuple[Resource, ...] = ()
         self.version = 0
-        """Counts changes: what was made of an older version is outdated."""
+        """Counts changes, so that cached documents and routes can be made again."""
         self.complete = True
         """False from the start of a server until it has read the CustomResourceDefinitions."""
         self.add(*rows)
@@ -76,10 +76,10 @@ class Catalogue:
         return tuple(row for row in self._rows.values() if row.storage_prefix)
 
     def at(self, group: str, version: str, plural: str, by: str = "registry") -> Resource | None:
-        """Return the kind that a request names, if it is answered `by` whom it has reached.
+        """Return the kind that a request names, if the component `by` answers for it.
 
         Raises:
-            ServiceUnavailableError: it is not known yet. A client would take a 404 for a deletion.
+            ServiceUnavailableError: custom kinds are not loaded yet. A client would take a 404 for a deletion.
         """
         row = self._by_address.get((group, version, plural))
         if row is None and not self.complete and "." in group and group not in _GROUPS:
@@ -92,9 +92,9 @@ class Catalogue:
         return next((row for row in named if row.kind.api_version == api_version), None)
 
     def of(self, kind: Kind) -> Resource:
-        """Return what is known of a kind.
+        """Return the row of a kind.
 
         Raises:
-            KeyError: it is not served.
+            KeyError: the kind is not served.
         """
         return self._rows[kind]

@@ -88,10 +88,12 @@ ROWS = (
             ("PreemptionPolicy", "preemptionPolicy", UNSET),
         ),
         short_names=("pc",),
+        effect="sets a pod's priority, which orders the scheduling queue",
     ),
     Resource(
         kinds.RUNTIME_CLASS,
         RuntimeClassStrategy(),
         columns("Name", ("Handler", "handler", ""), "Age"),
+        effect="adds overhead, node selector and tolerations to new pods; their sandboxes run with its handler",
     ),
 )

@@ -23,5 +23,6 @@ ROWS = (
         kinds.LEASE,
         LeaseStrategy(),
         columns("Name", ("Holder", "spec.holderIdentity", ""), "Age"),
+        effect="leader election, node heartbeats",
     ),
 )

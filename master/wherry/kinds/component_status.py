@@ -82,5 +82,6 @@ ROWS = (
         verbs=("get", "list"),
         stored_as=kinds.LEASE,
         deprecated="v1 ComponentStatus is deprecated in v1.19+",
+        effect="answered from Leases",
     ),
 )

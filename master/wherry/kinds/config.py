@@ -148,12 +148,14 @@ ROWS = (
         ConfigMapStrategy(),
         columns("Name", ("Data", _values), "Age"),
         short_names=("cm",),
+        effect="mounted and read into the environment by the agent",
     ),
     Resource(
         kinds.SECRET,
         SecretStrategy(),
         columns("Name", ("Type", "type", ""), ("Data", count("data")), "Age"),
         field_selectors=("type",),
+        effect="mounted and read into the environment by the agent",
     ),
     Resource(
         kinds.SERVICE_ACCOUNT,
@@ -161,5 +163,6 @@ ROWS = (
         short_names=("sa",),
         subresources=(_TOKEN,),
         returns_deleted=True,
+        effect="tokens for pods",
     ),
 )

@@ -340,5 +340,6 @@ ROWS = (
         short_names=("crd", "crds"),
         categories=("api-extensions",),
         subresources=(STATUS,),
+        effect="the API server serves its kind",
     ),
 )

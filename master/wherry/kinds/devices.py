@@ -86,7 +86,11 @@ def _state(obj: Obj, _: float) -> str:
 
 ROWS = (
     Resource(
-        kinds.DEVICE_CLASS, DeviceClassStrategy(), columns("Name", "Age"), returns_deleted=True
+        kinds.DEVICE_CLASS,
+        DeviceClassStrategy(),
+        columns("Name", "Age"),
+        returns_deleted=True,
+        effect="selects and configures the devices of claims",
     ),
     Resource(
         kinds.RESOURCE_CLAIM,
@@ -94,12 +98,14 @@ ROWS = (
         columns("Name", ("State", _state), "Age"),
         subresources=(STATUS,),
         returns_deleted=True,
+        effect="allocated by the scheduler, prepared by the agent",
     ),
     Resource(
         kinds.RESOURCE_CLAIM_TEMPLATE,
         ResourceClaimTemplateStrategy(),
         columns("Name", "Age"),
         returns_deleted=True,
+        effect="gives each pod a ResourceClaim",
     ),
     Resource(
         kinds.RESOURCE_SLICE,
@@ -113,5 +119,6 @@ ROWS = (
         ),
         field_selectors=("spec.nodeName", "spec.driver"),
         returns_deleted=True,
+        effect="the devices that the scheduler allocates",
     ),
 )

@@ -63,5 +63,6 @@ ROWS = (
         ),
         short_names=("pdb",),
         subresources=(STATUS,),
+        effect="disruption controller; evictions keep to it",
     ),
 )

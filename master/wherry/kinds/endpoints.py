@@ -189,6 +189,7 @@ ROWS = (
         storage_prefix="/registry/services/endpoints/",
         short_names=("ep",),
         deprecated="v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",
+        effect="written for Services with a selector; others are copied to EndpointSlices",
     ),
     Resource(
         kinds.ENDPOINT_SLICE,
@@ -200,5 +201,6 @@ ROWS = (
             ("Endpoints", _of_endpoints),
             "Age",
         ),
+        effect="written for Services; read by proxy and DNS",
     ),
 )

@@ -215,6 +215,7 @@ ROWS = (
         titled(_COLUMNS, _cells),
         short_names=("ev",),
         field_selectors=_FIELDS,
+        effect="deleted after an hour",
     ),
     Resource(
         kinds.EVENT_V1,

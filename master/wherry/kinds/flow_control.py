@@ -211,6 +211,7 @@ ROWS = (
             ("MissingPL", _missing),
         ),
         subresources=(STATUS,),
+        effect="assigns requests to a priority level",
     ),
     Resource(
         kinds.PRIORITY_LEVEL_CONFIGURATION,
@@ -225,5 +226,6 @@ ROWS = (
             "Age",
         ),
         subresources=(STATUS,),
+        effect="limits and queues the requests of a level",
     ),
 )

@@ -66,5 +66,6 @@ ROWS = (
         field_selectors=("status.phase",),
         # An empty $NAME in `DELETE /api/v1/namespaces/$NAME` must not delete them all.
         verbs=tuple(verb for verb in ALL_VERBS if verb != "deletecollection"),
+        effect="namespace controller deletes the content first: pods, then the rest",
     ),
 )

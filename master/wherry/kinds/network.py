@@ -275,6 +275,7 @@ ROWS = (
         storage_prefix="/registry/ingress/",
         short_names=("ing",),
         subresources=(STATUS,),
+        effect="the ingress controller, with `--ingress`",
     ),
     Resource(
         kinds.INGRESS_CLASS,
@@ -282,6 +283,7 @@ ROWS = (
         columns(
             "Name", ("Controller", "spec.controller", ""), ("Parameters", _class_parameters), "Age"
         ),
+        effect="names the controller; the default class is written into new Ingresses",
     ),
     Resource(
         kinds.NETWORK_POLICY,
@@ -295,5 +297,6 @@ ROWS = (
             "Age",
         ),
         short_names=("netpol",),
+        effect="enforced by the proxy of each node",
     ),
 )

@@ -148,5 +148,6 @@ ROWS = (
         short_names=("no",),
         subresources=(STATUS, Subresource("proxy", PROXY, ("", "v1", "NodeProxyOptions"))),
         field_selectors=("spec.unschedulable",),
+        effect="node lifecycle controller: taints, eviction",
     ),
 )

@@ -1,6 +1,7 @@
 """SubnetLease and NetworkConfig: flannel's `LeaseAttrs` and net-conf.json.
 
-An option of flannel's that the overlay does not implement is refused here, with the reason.
+Their fields stand at the top level and keep flannel's capital letters, so that a flanneld can read
+the store. An option of flannel's that the overlay does not implement is refused, with the reason.
 """
 
 import re
@@ -16,6 +17,8 @@ from wherry.kinds.resource import Resource
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_port, parse_ip
 from wherry.kinds.rules.table import NOT_NEGATIVE, REQUIRED, Check, Rules, at_most, one_of
+from wherry.kinds.schema.definitions import TIME
+from wherry.kinds.schema.own import boolean, integer, own_schema, record, reference, string
 from wherry.kinds.strategy import Object, Strategy
 
 _OPTIONS = {
@@ -188,6 +191,69 @@ class NetworkConfigStrategy(Strategy):
         return () if name == "config" else ["must be 'config': a cluster has one network"]
 
 
+_BACKEND_DATA, _BACKEND = "io.wherry.v1.BackendData", "io.wherry.v1.NetworkBackend"
+_LEASE_SCHEMA = own_schema(
+    kinds.SUBNET_LEASE,
+    "A pod subnet leased to a node; the name is the subnet with '-' for '/'.",
+    {
+        "PublicIP": string("The node's address on the underlay."),
+        "PublicIPv6": string("The same for IPv6."),
+        "BackendType": string("vxlan, host-gw or wireguard."),
+        "BackendData": reference(_BACKEND_DATA, "What peers need to reach the node."),
+        "BackendV6Data": reference(_BACKEND_DATA, "The same for IPv6."),
+        "Expiration": reference(TIME, "When the lease ends unless it is renewed."),
+        "node": string("The name of the node."),
+    },
+) | {
+    _BACKEND_DATA: record(
+        "Data of the vxlan or the wireguard backend.",
+        {
+            "VNI": integer("VXLAN network identifier."),
+            "VtepMAC": string("MAC address of the node's VXLAN device."),
+            "PublicKey": string("The node's WireGuard key."),
+            "Port": integer("The node's WireGuard port."),
+        },
+    )
+}
+_CONFIG_SCHEMA = own_schema(
+    kinds.NETWORK_CONFIG,
+    "The overlay network's configuration; there is one object, named config.",
+    {
+        "Network": string("CIDR of the whole pod network."),
+        "SubnetLen": integer("Prefix length of a node's subnet."),
+        "SubnetMin": string("The first subnet that may be leased."),
+        "SubnetMax": string("The last subnet that may be leased."),
+        "EnableIPv4": boolean("Must not be false."),
+        "EnableIPv6": boolean("Dual stack; cannot be changed."),
+        "IPv6Network": string("CIDR of the pods' IPv6 addresses."),
+        "IPv6SubnetLen": integer("Prefix length of a node's IPv6 subnet."),
+        "IPv6SubnetMin": string("The first IPv6 subnet that may be leased."),
+        "IPv6SubnetMax": string("The last IPv6 subnet that may be leased."),
+        "EnableNFTables": boolean("Must not be true."),
+        "Backend": reference(_BACKEND, "How packets travel between nodes."),
+    },
+) | {
+    _BACKEND: record(
+        "Backend and its options.",
+        {
+            "Type": string("vxlan, host-gw or wireguard."),
+            "VNI": integer("VXLAN network identifier."),
+            "Port": integer("UDP port of VXLAN packets."),
+            "MTU": integer("MTU of the underlay; 0 takes the interface's."),
+            "DirectRouting": boolean("Route directly where nodes share a link."),
+            "GBP": boolean("Group based policy."),
+            "Learning": boolean("Learn MAC addresses from traffic."),
+            "MacPrefix": string("For Windows; refused."),
+            "Name": string("For Windows; refused."),
+            "PSK": string("WireGuard's preshared key."),
+            "ListenPort": integer("WireGuard's UDP port; 51820 by default."),
+            "ListenPortV6": integer("The same for IPv6; 51821 by default."),
+            "Mode": string("separate: a WireGuard device for each family."),
+            "PersistentKeepaliveInterval": integer("Seconds; 0 sends no keepalives."),
+        },
+    )
+}
+
 ROWS = (
     Resource(
         kinds.SUBNET_LEASE,
@@ -202,11 +268,15 @@ ROWS = (
             ("Vtep-MAC+", "BackendData.VtepMAC", NONE),
         ),
         storage_prefix="/coreos.com/network/subnets/",
+        schema=_LEASE_SCHEMA,
+        effect="overlay",
     ),
     Resource(
         kinds.NETWORK_CONFIG,
         NetworkConfigStrategy(),
         columns("Name", ("Network", "Network", ""), ("Backend", "Backend.Type", ""), "Age"),
         storage_prefix="/coreos.com/network/",
+        schema=_CONFIG_SCHEMA,
+        effect="overlay",
     ),
 )

@@ -305,7 +305,12 @@ def _used(*, limits: bool) -> Cell:
 
 
 ROWS = (
-    Resource(kinds.LIMIT_RANGE, LimitRangeStrategy(), short_names=("limits",)),
+    Resource(
+        kinds.LIMIT_RANGE,
+        LimitRangeStrategy(),
+        short_names=("limits",),
+        effect="defaults and bounds for new pods and claims",
+    ),
     Resource(
         kinds.RESOURCE_QUOTA,
         ResourceQuotaStrategy(),
@@ -313,5 +318,6 @@ ROWS = (
         short_names=("quota",),
         subresources=(STATUS,),
         returns_deleted=True,
+        effect="limits what is created in a namespace",
     ),
 )

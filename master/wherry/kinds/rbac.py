@@ -154,8 +154,10 @@ _BINDING_COLUMNS = columns(
     ("ServiceAccounts+", _subjects("ServiceAccount")),
 )
 ROWS = (
-    Resource(kinds.CLUSTER_ROLE, ClusterRoleStrategy()),
-    Resource(kinds.CLUSTER_ROLE_BINDING, ClusterRoleBindingStrategy(), _BINDING_COLUMNS),
-    Resource(kinds.ROLE, RoleStrategy()),
-    Resource(kinds.ROLE_BINDING, RoleBindingStrategy(), _BINDING_COLUMNS),
+    Resource(kinds.CLUSTER_ROLE, ClusterRoleStrategy(), effect="RBAC; aggregation controller"),
+    Resource(
+        kinds.CLUSTER_ROLE_BINDING, ClusterRoleBindingStrategy(), _BINDING_COLUMNS, effect="RBAC"
+    ),
+    Resource(kinds.ROLE, RoleStrategy(), effect="RBAC"),
+    Resource(kinds.ROLE_BINDING, RoleBindingStrategy(), _BINDING_COLUMNS, effect="RBAC"),
 )

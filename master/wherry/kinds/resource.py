@@ -54,8 +54,8 @@ class Conversion:
     fields: Mapping[str, str] = field(default_factory=dict)
     """Beginnings of field selectors and their names in the stored object."""
     refused: Callable[[Object, Object | None], list[Cause]] | None = None
-    """What is wrong with an object, both as stored, where its own version asks for more; None
-    before it is there."""
+    """The further rules of this version: returns the errors in a new object, given the old one
+    (None for a creation). Both are in the stored version."""
 
     def stored_object(self, obj: Object) -> Object:
         """Return the object as it is stored."""
@@ -87,7 +87,7 @@ def _address(kind: Kind) -> Object:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Resource:
-    """One row; it is the only one of its kind, so that to look something up by it costs nothing."""
+    """One row. A kind has only one, so rows are compared and hashed by identity, which is fast."""
 
     kind: Kind
     strategy: Strategy = _PLAIN
@@ -95,14 +95,14 @@ class Resource:
     columns: Columns = GENERIC
     """What `kubectl get` shows."""
     storage_prefix: str = ""
-    """Where its objects lie in the store; by default below its plural."""
+    """The prefix of the keys in the store; by default `/registry/PLURAL/`."""
     short_names: tuple[str, ...] = ()
     categories: tuple[str, ...] = ()
     subresources: tuple[Subresource, ...] = ()
     field_selectors: tuple[str, ...] = ()
     """Dotted paths served besides metadata.name and metadata.namespace."""
     unknown_field_words: str = "field label not supported: {path}"
-    """What is said of another path, where the kind serves any of its own."""
+    """The message for an unsupported field selector, if the kind has selectors of its own."""
     verbs: tuple[str, ...] = ALL_VERBS
     returns_deleted: bool = False
     """DELETE answers with the object, and not with a Status. Clients with typed models
@@ -118,6 +118,10 @@ class Resource:
     """The component that answers: the registry, or `reviews` and `metrics`, which store nothing."""
     custom: CustomVersion | None = None
     """The version of a CustomResourceDefinition that this row serves."""
+    schema: Mapping[str, Object] = field(default_factory=dict)
+    """The types of a kind that Kubernetes does not have, by name; see `schema.own.own_schema`."""
+    effect: str = ""
+    """The components that act on the objects, for docs/kinds.md; "" if they are only stored."""
 
     def __post_init__(self) -> None:
         """Find the place in the store of a kind with objects of its own."""

@@ -443,5 +443,6 @@ ROWS = (
         subresources=(STATUS, Subresource("proxy", PROXY, ("", "v1", "ServiceProxyOptions"))),
         field_selectors=("spec.clusterIP", "spec.type"),
         returns_deleted=True,
+        effect="proxy and DNS",
     ),
 )

@@ -100,5 +100,6 @@ ROWS = (
             "Name", ("CIDRs", lambda obj, _: ",".join(obj.get("spec", {}).get("cidrs", ()))), "Age"
         ),
         subresources=(STATUS,),
+        effect="`kubernetes` shows the ranges of cluster IPs; others add none",
     ),
 )

@@ -190,6 +190,7 @@ ROWS = (
         kinds.CONTROLLER_REVISION,
         ControllerRevisionStrategy(),
         columns("Name", ("Controller", _controller), ("Revision:integer", "revision", 0), "Age"),
+        effect="pod templates that DaemonSets and StatefulSets have had",
     ),
     Resource(
         kinds.STATEFUL_SET,
@@ -198,5 +199,6 @@ ROWS = (
         short_names=("sts",),
         categories=ALL,
         subresources=(STATUS, SCALE),
+        effect="StatefulSet controller",
     ),
 )

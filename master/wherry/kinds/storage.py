@@ -292,12 +292,14 @@ ROWS = (
             "Age",
         ),
         returns_deleted=True,
+        effect="how the agent and the controllers use a CSI driver",
     ),
     Resource(
         kinds.CSI_NODE,
         CSINodeStrategy(),
         columns("Name", ("Drivers:integer", count("spec.drivers")), "Age"),
         returns_deleted=True,
+        effect="written by the agent; read by scheduler and attacher",
     ),
     Resource(
         kinds.CSI_STORAGE_CAPACITY,
@@ -305,6 +307,7 @@ ROWS = (
         columns(
             "Name", ("StorageClassName", "storageClassName", ""), ("Capacity", "capacity", UNSET)
         ),
+        effect="the scheduler chooses nodes with room for new volumes",
     ),
     Resource(
         kinds.VOLUME_ATTACHMENT,
@@ -319,6 +322,7 @@ ROWS = (
         ),
         subresources=(STATUS,),
         returns_deleted=True,
+        effect="written by the attach-detach controller; the agent waits for it",
     ),
     Resource(
         kinds.VOLUME_ATTRIBUTES_CLASS,
@@ -326,5 +330,6 @@ ROWS = (
         columns("Name", ("DriverName", "driverName", ""), "Age"),
         short_names=("vac",),
         returns_deleted=True,
+        effect="compared in binding; kept while it is in use",
     ),
 )

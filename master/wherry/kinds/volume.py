@@ -390,6 +390,7 @@ ROWS = (
         short_names=("pv",),
         subresources=(STATUS,),
         returns_deleted=True,
+        effect="bound to a claim, mounted, reclaimed",
     ),
     Resource(
         kinds.PERSISTENT_VOLUME_CLAIM,
@@ -408,6 +409,7 @@ ROWS = (
         short_names=("pvc",),
         subresources=(STATUS,),
         returns_deleted=True,
+        effect="bound to a volume, or provisioned",
     ),
     Resource(
         kinds.STORAGE_CLASS,
@@ -422,5 +424,6 @@ ROWS = (
         ),
         short_names=("sc",),
         returns_deleted=True,
+        effect="binding mode and provisioner of claims; `local-path` is the default",
     ),
 )

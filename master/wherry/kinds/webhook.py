@@ -251,12 +251,14 @@ ROWS = (
         MutatingWebhookConfigurationStrategy(),
         _COLUMNS,
         categories=_EXTENSIONS,
+        effect="admission",
     ),
     Resource(
         kinds.VALIDATING_WEBHOOK_CONFIGURATION,
         WebhookConfigurationStrategy(),
         _COLUMNS,
         categories=_EXTENSIONS,
+        effect="admission",
     ),
     Resource(
         kinds.API_SERVICE,
@@ -265,5 +267,6 @@ ROWS = (
         storage_prefix="/registry/apiregistration.k8s.io/apiservices/",
         categories=_EXTENSIONS,
         subresources=(STATUS,),
+        effect="the API server forwards the requests of its group",
     ),
 )

@@ -385,6 +385,7 @@ ROWS = (
         categories=ALL,
         subresources=(STATUS, SCALE),
         field_selectors=("status.replicas",),
+        effect="ReplicationController controller",
     ),
     Resource(
         kinds.POD_TEMPLATE,
@@ -415,6 +416,7 @@ ROWS = (
         short_names=("ds",),
         categories=ALL,
         subresources=(STATUS,),
+        effect="DaemonSet controller",
     ),
     Resource(
         kinds.DEPLOYMENT,
@@ -431,6 +433,7 @@ ROWS = (
         short_names=("deploy",),
         categories=ALL,
         subresources=(STATUS, SCALE),
+        effect="Deployment controller",
     ),
     Resource(
         kinds.REPLICA_SET,
@@ -440,5 +443,6 @@ ROWS = (
         categories=ALL,
         subresources=(STATUS, SCALE),
         field_selectors=("status.replicas",),
+        effect="ReplicaSet controller",
     ),
 )

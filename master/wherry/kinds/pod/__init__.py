@@ -130,6 +130,7 @@ ROWS = (
             "status.nominatedNodeName",
         ),
         returns_deleted=True,
+        effect="scheduler and agent",
     ),
-    Resource(kinds.BINDING, verbs=("create",), stored_as=kinds.POD),
+    Resource(kinds.BINDING, verbs=("create",), stored_as=kinds.POD, effect="binds a pod to a node"),
 )

@@ -1,7 +1,7 @@
 """The schemas of all types: which field of which kind holds what. Pure.
 
-    definitions   the generated table (`scripts/schema`) and Wherry's own kinds, by name and address
-    own           the kinds of the group wherry.io
+    definitions   the generated table (`scripts/schema`) and the rows' own schemas, by name and address
+    own           writes the schema of a kind that Kubernetes does not have
     scalar        values with a format: quantities, times, base64, int-or-string
     check         a definition compiled into a function that checks and normalises a value
     prose         descriptions for `kubectl explain`, where the optional extra is installed

@@ -13,22 +13,22 @@ from typing import Any
 import orjson
 
 from wherry.api.kinds import Kind
-from wherry.kinds.schema import own
 
 GVK = tuple[str, str, str]
-"""(group, version, kind): how a body that belongs to no row of `resources` is addressed."""
+"""(group, version, kind): how a body that belongs to no row of the catalogue is addressed."""
 
 QUANTITY = "io.k8s.apimachinery.pkg.api.resource.Quantity"
 INT_OR_STRING = "io.k8s.apimachinery.pkg.util.intstr.IntOrString"
 TIME = "io.k8s.apimachinery.pkg.apis.meta.v1.Time"
 MICRO_TIME = "io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime"
 OBJECT_META = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"
+LIST_META = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta"
 DELETE_OPTIONS = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions"
 EXTENSIONS = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1."
 ANY_JSON = f"{EXTENSIONS}JSON"
 JSON_SCHEMA = f"{EXTENSIONS}JSONSchemaProps"
 
-_GVK_KEY = "x-kubernetes-group-version-kind"
+GVK_KEY = "x-kubernetes-group-version-kind"
 
 
 def gvk_of(kind: Kind | GVK) -> GVK:
@@ -46,14 +46,18 @@ class Definitions:
 
     @classmethod
     def load(cls) -> "Definitions":
-        """Read the generated data of this package and add our own kinds."""
+        """Read the generated data of this package, and add the schemas in the catalogue's rows."""
+        from wherry.kinds.catalogue import BUILT_IN  # not above: the rows import this package
+
         raw = files("wherry.kinds.schema").joinpath("data/definitions.json").read_bytes()
         data = orjson.loads(raw)
-        types: dict[str, dict[str, Any]] = data["definitions"] | own.DEFINITIONS
+        types: dict[str, dict[str, Any]] = data["definitions"]
+        for row in BUILT_IN.values():
+            types |= row.schema
         names = {
             (gvk["group"], gvk["version"], gvk["kind"]): name
             for name, definition in types.items()
-            for gvk in definition.get(_GVK_KEY, ())
+            for gvk in definition.get(GVK_KEY, ())
         }
         return cls(data["version"], types, names)
 
