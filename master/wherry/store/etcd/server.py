@@ -2,33 +2,31 @@
 
 API servers do not use it, because grpc.aio costs several times the CPU of the framed protocol.
 Reads and writes go through a `StoreClient`, so they are retried and applied once; watches are
-served from the local replica. One module for each of etcd's services:
-
-    etcd_kv  etcd_watch  etcd_lease  etcd_cluster  etcd_maintenance  etcd_auth
-    etcd_lock  etcd_election         over what they share: etcd_door, etcd_wire
+served from the local replica. Each of etcd's services has a module in this package; `service.py`
+and `messages.py` hold what the services share.
 """
 
 import ipaddress
 from collections.abc import AsyncIterator
-from typing import Final
+from typing import Any, Final
 
 import grpc
 
 from wherry.api.errors import ConfigError
-from wherry.store.etcd.auth import add_auth
 from wherry.store.etcd.cluster import Cluster
 from wherry.store.etcd.election import Election
 from wherry.store.etcd.kv import KV
 from wherry.store.etcd.lease import Lease
 from wherry.store.etcd.lock import Lock
 from wherry.store.etcd.maintenance import Maintenance
-from wherry.store.etcd.service import Context, Door, EtcdOptions
+from wherry.store.etcd.service import Backend, Context, EtcdOptions
 from wherry.store.etcd.watch import WatchSession
 from wherry.store.replica import Replica
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import host_port
 from wherry.store.rpc.renewal import server_credentials
 from wherry.wire.etcd import (
+    auth_pb2,
     election_pb2_grpc,
     lock_pb2_grpc,
     rpc_pb2,
@@ -37,6 +35,13 @@ from wherry.wire.etcd import (
 
 MAX_MESSAGE_BYTES: Final = 64 << 20
 _DRAIN_S: Final = 1.0
+_NO_AUTH: Final = (
+    "etcdserver: authentication is not enabled: the client's certificate decides who may use "
+    "this store"
+)
+_AUTH_METHODS: Final = tuple(
+    method.name for method in auth_pb2.DESCRIPTOR.services_by_name["Auth"].methods
+)
 
 
 class EtcdServer:
@@ -48,7 +53,7 @@ class EtcdServer:
                 f"{options.listen} is not a loopback address: etcd's API needs certificates there"
             )
         self._options = options
-        self._door = Door(replica, store, options)
+        self._backend = Backend(replica, store, options)
 
     async def run(self) -> None:
         """Serve until cancelled."""
@@ -59,15 +64,15 @@ class EtcdServer:
                 ("grpc.so_reuseport", 0),
             ]
         )
-        door = self._door
-        rpc_pb2_grpc.add_KVServicer_to_server(KV(door), server)
-        rpc_pb2_grpc.add_WatchServicer_to_server(Watch(door), server)
-        rpc_pb2_grpc.add_LeaseServicer_to_server(Lease(door), server)
-        rpc_pb2_grpc.add_ClusterServicer_to_server(Cluster(door), server)
-        rpc_pb2_grpc.add_MaintenanceServicer_to_server(Maintenance(door), server)
-        add_auth(door, server)
-        lock_pb2_grpc.add_LockServicer_to_server(Lock(door), server)
-        election_pb2_grpc.add_ElectionServicer_to_server(Election(door), server)
+        backend = self._backend
+        rpc_pb2_grpc.add_KVServicer_to_server(KV(backend), server)
+        rpc_pb2_grpc.add_WatchServicer_to_server(Watch(backend), server)
+        rpc_pb2_grpc.add_LeaseServicer_to_server(Lease(backend), server)
+        rpc_pb2_grpc.add_ClusterServicer_to_server(Cluster(backend), server)
+        rpc_pb2_grpc.add_MaintenanceServicer_to_server(Maintenance(backend), server)
+        add_auth(backend, server)
+        lock_pb2_grpc.add_LockServicer_to_server(Lock(backend), server)
+        election_pb2_grpc.add_ElectionServicer_to_server(Election(backend), server)
         self._bind(server)
         await server.start()
         try:
@@ -89,15 +94,15 @@ class EtcdServer:
 class Watch(rpc_pb2_grpc.WatchServicer):
     """etcd's Watch service; what a stream does is `WatchSession`'s."""
 
-    def __init__(self, door: Door) -> None:
-        self.door = door
+    def __init__(self, backend: Backend) -> None:
+        self.backend = backend
 
     async def Watch(
         self, request_iterator: AsyncIterator[rpc_pb2.WatchRequest], context: Context
     ) -> AsyncIterator[rpc_pb2.WatchResponse]:
         """Serve one stream."""
-        await self.door.authorize(context)
-        session = WatchSession(self.door.replica.hub, self.door.header)
+        await self.backend.authorize(context)
+        session = WatchSession(self.backend.replica.hub, self.backend.header)
         async for response in session.serve(request_iterator):
             yield response
 
@@ -108,3 +113,26 @@ def _is_loopback(listen: str) -> bool:
         return host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False
+
+
+def add_auth(backend: Backend, server: grpc.aio.Server) -> None:
+    """Serve etcd's Auth service, whose methods all refuse with UNIMPLEMENTED and the reason.
+
+    Only the client's certificate decides who may use the store: there are no passwords, tokens or
+    roles. An etcd that does not know a method gives the same status, so tools understand it.
+    """
+
+    async def refuse(_request: auth_pb2.AuthAnyRequest, context: Context) -> Any:
+        await backend.authorize(context)
+        await context.abort(grpc.StatusCode.UNIMPLEMENTED, _NO_AUTH)
+
+    handler = grpc.unary_unary_rpc_method_handler(
+        refuse, auth_pb2.AuthAnyRequest.FromString, auth_pb2.AuthNoResponse.SerializeToString
+    )
+    server.add_generic_rpc_handlers(
+        [
+            grpc.method_handlers_generic_handler(
+                "etcdserverpb.Auth", dict.fromkeys(_AUTH_METHODS, handler)
+            )
+        ]
+    )
