@@ -12,8 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from wherry.agent.pod.configure import log_directory
-from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.config import PodRef, log_directory
 from wherry.agent.runtime.interface import ContainerState, Runtime, RuntimePod
 from wherry.agent.runtime.logs import rotated
 from wherry.api.clock import Clock
@@ -162,7 +161,7 @@ class LogRotator:
 
 
 def rotate(path: Path, stamp: str, most_files: int = MOST_LOG_FILES) -> Path:
-    """Rename a log away, delete the oldest beyond what is kept, return its new name."""
+    """Rename a log away, delete the oldest beyond `most_files`, return the new name."""
     moved = path.with_name(f"{path.name}.{stamp}")
     # Names from a time when the clock was ahead would sort last, and outlive all newer files.
     if (earlier := rotated(path)) and earlier[-1] > moved:

@@ -6,8 +6,8 @@ from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction.thresholds import Amount
 from wherry.agent.node.resources import ResourceSettings
 from wherry.agent.resources.allocatable import quantities
-from wherry.agent.resources.cgroups.values import format_bytes
 from wherry.agent.server.access import ALLOWED_S, AUTHENTICATED_S, REFUSED_S
+from wherry.api.quantity import format_bytes
 
 Json = dict[str, Any]
 
@@ -44,7 +44,7 @@ def _resources(agent: Agent, settings: ResourceSettings) -> Json:
     soft = [t for t in eviction.thresholds if t.grace_s is not None]
 
     def shown(signal: str, value: Amount) -> str:
-        """Of a default's percentage and cap, show the one that holds on the node's disk."""
+        """Return the threshold's percentage or its cap, whichever applies to the node's disk."""
         size = (disk.inodes if signal.endswith("inodesFree") else disk.bytes).capacity
         capped = value.percent is None or value.of(size) == value.quantity
         return format_bytes(value.quantity or 0) if capped else f"{value.percent:g}%"

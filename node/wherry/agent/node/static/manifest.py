@@ -7,8 +7,7 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from wherry.agent.spec.pod_json import decode_pod
-from wherry.agent.spec.views import CONFIG_SOURCE, Pod
+from wherry.agent.spec.views import CONFIG_SOURCE, Pod, decode_pod
 from wherry.api.errors import ConfigError, StatusError
 from wherry.api.kinds import POD
 from wherry.api.objects.view import null_free
@@ -34,7 +33,7 @@ def static_pod(
 ) -> Pod:
     """Return the pod `NAME-NODE`. Its uid is a hash of the manifest, so a change makes another pod.
 
-    `warn` is told of each repeated key.
+    `warn` is called for each repeated key.
 
     Raises:
         ConfigError: the manifest is no valid static pod.

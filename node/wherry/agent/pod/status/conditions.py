@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from wherry.agent.pod.lifecycle.plan import Snapshot
-from wherry.agent.pod.lifecycle.resize_plan import resize_conditions
+from wherry.agent.pod.lifecycle.resize import resize_conditions
 from wherry.agent.pod.lifecycle.restart import can_restart_all, superseded
 from wherry.agent.pod.lifecycle.state import (
     initialized,
@@ -12,7 +12,7 @@ from wherry.agent.pod.lifecycle.state import (
 )
 from wherry.agent.pod.lifecycle.termination import alive
 from wherry.agent.spec.views import Pod
-from wherry.api.times import format_time
+from wherry.api.conditions import transition_time
 
 Json = dict[str, Any]
 
@@ -53,13 +53,11 @@ def render_conditions(
     result: list[Json] = []
     for kind, holds, reason, message in wanted:
         value = "True" if holds else "False"
-        old = before.get(kind)
-        since = old.last_transition_time if old is not None and old.status == value else None
         condition: Json = {
             "type": kind,
             "status": value,
             "lastProbeTime": None,
-            "lastTransitionTime": since or format_time(snapshot.now),
+            "lastTransitionTime": transition_time(before.get(kind), value, snapshot.now),
         }
         if pod.metadata.generation:
             condition["observedGeneration"] = pod.metadata.generation
@@ -138,5 +136,5 @@ def _ready(pod: Pod, phase: str, apps: list[Json]) -> Verdict:
 
 
 def _go(names: Iterable[str]) -> str:
-    """Print a list as Go's %v does, which is what users know."""
+    """Format a list as Go's %v does, as in the kubelet's messages."""
     return f"[{' '.join(names)}]"
