@@ -1,4 +1,4 @@
-"""The pods of a Job: how one is made, and what one says about its work. Pure.
+"""Builds the pods of a Job, and reads their indexes, failures and finalizers. Pure.
 
 A pod keeps the finalizer `batch.kubernetes.io/job-tracking` until it is counted, so it cannot
 go unseen, whoever deletes it. The pod of an Indexed Job has its index in an annotation, a
@@ -15,7 +15,7 @@ from wherry.api.objects import Pod
 from wherry.api.times import parse_time
 from wherry.control.framework import Json, Patch, controller_reference
 from wherry.controllers.job.views import Job
-from wherry.controllers.replication import generate_name
+from wherry.controllers.workload.template import generate_name
 
 TRACKING: Final = "batch.kubernetes.io/job-tracking"
 INDEX: Final = "batch.kubernetes.io/job-completion-index"

@@ -1,6 +1,6 @@
 """The only module that imports pysyncobj: checks its version and overrides its unsafe methods.
 
-`StockMember` is its `SyncObj` with our log below it, messages instead of sockets, the loop's
+`SyncObjMember` is its `SyncObj` with our log below it, messages instead of sockets, the loop's
 time, and injected chance. It still replicates and elects as PySyncObj does; `core.py` replaces
 what is unsafe in that. Private names of PySyncObj (Python's name mangling calls them `_SyncObj__x`)
 stand here only, behind plain ones; the version and the presence of each are checked on import.
@@ -14,7 +14,7 @@ from abc import ABC, abstractmethod
 from random import Random
 from typing import Any, Final, Protocol
 
-from pysyncobj import syncobj as stock
+from pysyncobj import syncobj as library
 from pysyncobj.config import SyncObjConf
 from pysyncobj.journal import Journal
 from pysyncobj.node import Node
@@ -66,7 +66,7 @@ def _check_audited() -> None:
     fields = SyncObj.__init__.__code__.co_names
     missing += [n for n in _PRIVATE_FIELDS if f"_SyncObj__{n}" not in fields]
     missing += [
-        n for n in ("createJournal", "createPoller", "monotonicTime") if not hasattr(stock, n)
+        n for n in ("createJournal", "createPoller", "monotonicTime") if not hasattr(library, n)
     ]
     if VERSION != "0.3.17" or missing:
         raise ImportError(
@@ -98,10 +98,10 @@ def loop_time() -> float:
 
 
 _check_audited()
-stock.monotonicTime = loop_time
-stock.random = _NoChance()
-stock.createPoller = lambda _kind: _NullPoller()
-stock.createJournal = lambda journal: journal  # `conf.journalFile` is the journal itself
+library.monotonicTime = loop_time
+library.random = _NoChance()
+library.createPoller = lambda _kind: _NullPoller()
+library.createJournal = lambda journal: journal  # `conf.journalFile` is the journal itself
 
 
 class Member(Node):  # type: ignore[misc]  # untyped library
@@ -166,9 +166,9 @@ class _Journal(Journal):  # type: ignore[misc]  # untyped library
 
 
 class _Transport(Transport):  # type: ignore[misc]  # untyped library
-    """Hands what PySyncObj sends to the core, which decides what really leaves."""
+    """Passes PySyncObj's outgoing messages to the core, which decides which are sent."""
 
-    def __init__(self, core: "StockMember", self_node: Member, others: list[Member]) -> None:
+    def __init__(self, core: "SyncObjMember", self_node: Member, others: list[Member]) -> None:
         super().__init__(core, self_node, others)
         self._core = core
 
@@ -184,14 +184,14 @@ class _Transport(Transport):  # type: ignore[misc]  # untyped library
 
 
 class Owner(Protocol[R_co]):
-    """What the core needs of the `RaftNode` that drives it."""
+    """The calls that the core makes to the `RaftNode` that drives it."""
 
     def apply(self, command: bytes) -> R_co:
         """Apply a committed command."""
         ...
 
     def send_message(self, member: str, message: msg.Message) -> bool:
-        """Send, or drop if that is not possible now: False."""
+        """Send a message; return False if it had to be dropped."""
         ...
 
     def receive_snapshot(self, member: str, chunk: msg.SnapshotChunk) -> None:
@@ -199,7 +199,7 @@ class Owner(Protocol[R_co]):
         ...
 
     def doubt_snapshot(self, index: int, term: int) -> None:
-        """A member found that snapshot damaged when it had received it."""
+        """A member received the snapshot at (`index`, `term`) damaged."""
         ...
 
     def wake(self) -> None:
@@ -207,11 +207,11 @@ class Owner(Protocol[R_co]):
         ...
 
     def wake_after_sending(self) -> None:
-        """Call `tick` when what was sent has left."""
+        """Call `tick` after the queued messages have been sent."""
         ...
 
     def members_changed(self, configuration: Configuration) -> None:
-        """These are the members from now on, as far as this log goes."""
+        """The log's newest configuration has changed."""
         ...
 
     def removed(self) -> None:
@@ -219,8 +219,8 @@ class Owner(Protocol[R_co]):
         ...
 
 
-class StockMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
-    """PySyncObj on our log. Nothing it wants to send leaves unseen: see `outgoing`."""
+class SyncObjMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
+    """PySyncObj's `SyncObj` on Wherry's log. Each message that it sends passes `outgoing`."""
 
     # PySyncObj's own fields, as far as they are used here.
     _SyncObj__raftState: int
@@ -266,7 +266,7 @@ class StockMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def leader(self) -> str | None:
-        """Return who leads, as far as this member knows."""
+        """Return the leader's name, as far as this member knows."""
         node = self._SyncObj__raftLeader
         return node.id if node is not None else None
 
@@ -311,13 +311,13 @@ class StockMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
     @property
     @abstractmethod
     def known(self) -> tuple[int, ...]:
-        """Return the ids of the voters in force here, and of those who were removed."""
+        """Return the ids of the current voters, and the ids of removed members."""
 
     @abstractmethod
     def outgoing(self, node: Member, message: dict[str, Any]) -> None:
-        """PySyncObj wants to send this."""
+        """Handle a message that PySyncObj wants to send."""
 
-    def _stock(self, node: Member, message: dict[str, Any]) -> None:
+    def _to_syncobj(self, node: Member, message: dict[str, Any]) -> None:
         """Let PySyncObj handle a message that was found harmless."""
         self._SyncObj__onMessageReceived(node, message)
 
@@ -338,7 +338,7 @@ class StockMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def _other_voters(self) -> set[Member]:
-        """The members besides this one by whom majorities are counted."""
+        """The voters other than this member."""
         return self._SyncObj__otherNodes
 
     @_other_voters.setter
@@ -347,7 +347,7 @@ class StockMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def _connected(self) -> set[Member]:
-        """Members to whom messages have a chance to arrive."""
+        """The members that this member is connected to."""
         return self._SyncObj__connectedNodes
 
     @property
@@ -376,7 +376,7 @@ class StockMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def _heartbeat_at(self) -> float:
-        """When the leader sends again though it has nothing new, in loop time."""
+        """The loop time of the leader's next heartbeat."""
         return self._SyncObj__newAppendEntriesTime
 
     @_heartbeat_at.setter
@@ -385,7 +385,7 @@ class StockMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @property
     def _noop_index(self) -> int:
-        """The leader: index of its term's first entry."""
+        """The index of the first entry of this leader's term."""
         return self._SyncObj__noopIDx
 
     @property
@@ -406,11 +406,11 @@ class StockMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
 
     @abstractmethod
     def _send_appends(self) -> None:
-        """Send every member what it lacks, or a heartbeat."""
+        """Send each member its missing entries, or a heartbeat."""
 
     @abstractmethod
     def _apply_committed(self) -> None:
-        """Apply what is committed."""
+        """Apply the committed entries."""
 
     def _SyncObj__generateRaftTimeout(self) -> float:  # noqa: N802
         return self._election_timeout()
@@ -428,7 +428,7 @@ class StockMember(SyncObj, ABC):  # type: ignore[misc]  # untyped library
         return False  # nothing is left that must be done at once
 
     def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802
-        """Snapshots are `RaftNode`'s."""
+        """Do nothing: `RaftNode` takes the snapshots."""
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:  # noqa: ARG002, N802, N803, FBT001
         raise AssertionError("snapshots are installed by RaftNode")

@@ -64,7 +64,7 @@ _MakeCommand = Callable[[Origin], Command]
 
 
 class StoreClient:
-    """See the module.
+    """Implements `Store` over Wherry's framed protocol, with failover between endpoints.
 
     Args:
         endpoints: `unix:///path` or `host:port`, the preferred one first.
@@ -93,7 +93,7 @@ class StoreClient:
     # ---- asking
 
     async def _ask(
-        self, question: Callable[[int], messages.Request], *, timeout_s: float | None = None
+        self, make_request: Callable[[int], messages.Request], *, timeout_s: float | None = None
     ) -> tuple[messages.Answer, int]:
         """Return the answer and the number of attempts that it took.
 
@@ -111,7 +111,7 @@ class StoreClient:
             now = loop.time()
             endpoint = self._endpoints.pick(now)
             answer, why = await self._attempt(
-                endpoint, question, deadline, min(deadline, now + _ATTEMPT_S)
+                endpoint, make_request, deadline, min(deadline, now + _ATTEMPT_S)
             )
             if answer is not None:
                 return answer, attempts
@@ -125,17 +125,17 @@ class StoreClient:
     async def _attempt(
         self,
         endpoint: str,
-        question: Callable[[int], messages.Request],
+        make_request: Callable[[int], messages.Request],
         deadline: float,
         patience: float,
     ) -> tuple[messages.Answer | None, str]:
-        """Ask one; to connect may take until `deadline`, the answer until `patience`."""
+        """Ask one endpoint; connecting may take until `deadline`, the answer until `patience`."""
         try:
             channel = self._endpoints.ready_channel(endpoint)
             if channel is None:
                 async with asyncio.timeout_at(deadline):
                     channel = await self._endpoints.channel(endpoint)
-            answer = await channel.ask(question, patience)
+            answer = await channel.ask(make_request, patience)
         except (OSError, TimeoutError, UnavailableError) as error:
             self._endpoints.bar(endpoint)
             return None, f"{endpoint}: {str(error) or 'no answer'}"
@@ -327,7 +327,7 @@ class StoreClient:
         raise _error(answer)
 
     async def change_members(self, change: Change) -> tuple[MemberInfo, ...] | MemberError:
-        """Change the members; return them as they are then, or why it was refused."""
+        """Change the members; return the new list of members, or the refusal."""
         answer, _ = await self._ask(lambda number: messages.ChangeMembers(number, change))
         if isinstance(answer, messages.Members):
             return answer.members
@@ -336,7 +336,7 @@ class StoreClient:
         raise _error(answer)
 
     async def close(self) -> None:
-        """End the session, if that is quickly done, and all connections."""
+        """Close all connections, after a short attempt to end the session."""
         if self._session and not self._closed:
             with contextlib.suppress(UnavailableError):
                 await self._propose(encode_command(Forget(self._session)), timeout_s=_GOODBYE_S)
@@ -345,7 +345,7 @@ class StoreClient:
 
 
 def _error(answer: messages.Answer) -> Exception:
-    """Return the exception for an answer that is not the one hoped for."""
+    """Return the exception for a failure or an answer of an unexpected type."""
     if not isinstance(answer, messages.Failed):
         return TypeError(f"the store answered {answer!r}")
     match answer.code:

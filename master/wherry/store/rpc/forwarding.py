@@ -26,32 +26,32 @@ class _Pending:
     answered: Answered
 
 
-class Questions:
-    """The requests of one member that wait for an answer."""
+class Forwarder:
+    """Forwards a member's requests to the leader, and passes the answers to their callbacks."""
 
     def __init__(self, node: RaftNode[Outcome], clock: Clock, rng: Random) -> None:
         self._node = node
         self._clock = clock
         self._pending: dict[int, _Pending] = {}
-        self._last = rng.getrandbits(48)  # answers to an earlier life fit no question
+        self._last = rng.getrandbits(48)  # answers to an earlier life fit no request
 
     @property
     def waiting(self) -> bool:
-        """Whether there are any."""
+        """Whether any request waits for its answer."""
         return bool(self._pending)
 
-    def ask(self, question: Callable[[int], messages.Between], answered: Answered) -> None:
-        """Send a question with a number of its own; `answered` gets what comes back."""
+    def ask(self, request: Callable[[int], messages.Between], answered: Answered) -> None:
+        """Send a request to the leader under a new number; `answered` gets the answer."""
         leader = self._node.leader
         self._last += 1
         number = self._last
-        if leader is None or not self._node.send(leader, messages.encode(question(number))):
+        if leader is None or not self._node.send(leader, messages.encode(request(number))):
             answered(Lost.NOT_LEADER)
             return
         self._pending[number] = _Pending(leader, self._clock.monotonic() + _ANSWER_S, answered)
 
     def take(self, answer: messages.Between) -> None:
-        """Pass an answer to its request, if that still waits."""
+        """Pass an answer to the callback of its request, if that request still waits."""
         pending = self._pending.pop(answer.id, None)
         if pending is not None:
             pending.answered(answer)
@@ -68,19 +68,19 @@ class Questions:
 
 
 def lost(answer: messages.Between | Lost) -> Lost:
-    """Return why an answer is not the one that was hoped for."""
+    """Return the reason for a missing or unexpected answer."""
     return answer if isinstance(answer, Lost) else Lost.UNKNOWN
 
 
 def result_answer(number: int, got: Outcome | Lost) -> messages.Result | messages.Failed:
-    """Return what is sent about a proposal."""
+    """Return the message that answers a forwarded proposal."""
     if isinstance(got, Lost):
         return messages.Failed(number, messages.RETRY, got.value)
     return messages.Result(number, got)
 
 
 def index_answer(number: int, got: int | Lost) -> messages.Index | messages.Failed:
-    """Return what is sent about a read's index."""
+    """Return the message that answers a forwarded ReadIndex request."""
     if isinstance(got, Lost):
         return messages.Failed(number, messages.RETRY, got.value)
     return messages.Index(number, got)
@@ -89,7 +89,7 @@ def index_answer(number: int, got: int | Lost) -> messages.Index | messages.Fail
 def lease_answer(
     number: int, got: messages.LeaseState | Lost | None
 ) -> messages.LeaseState | messages.Failed:
-    """Return what is sent about a lease."""
+    """Return the message that answers a forwarded request about a lease."""
     if got is None:
         return messages.Failed(number, messages.LEASE_NOT_FOUND)
     if isinstance(got, Lost):

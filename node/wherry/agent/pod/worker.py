@@ -2,7 +2,7 @@
 
 A change of the pod in the API, an event of the runtime, a probe's result or a timer wakes the worker,
 and it reads the whole state again. Its actions can be interrupted when the pod is deleted (a pull may
-take minutes) or its grace period becomes shorter; the next pass finds what was half done.
+take minutes) or its grace period becomes shorter; the next pass finishes a half-done action.
 """
 
 import asyncio
@@ -12,16 +12,14 @@ from collections.abc import Callable
 from typing import Final
 
 from wherry.agent.images.puller import ImageError
-from wherry.agent.plugins.interface import PrepareError
-from wherry.agent.pod.actions import ContainerActions, NodeServices, PodEvents, StartError
-from wherry.agent.pod.backoff_event import CrashLoops, begin_image_backoff
-from wherry.agent.pod.failures import Failures
-from wherry.agent.pod.lifecycle.changes import ends_sooner, only_status, other_images, volatile
+from wherry.agent.plugins.events import PodEvents
+from wherry.agent.plugins.interface import PrepareError, Rejection, StartError
+from wherry.agent.pod.actions import ContainerActions, NodeServices
+from wherry.agent.pod.failures import CrashLoops, Failures, begin_image_backoff
 from wherry.agent.pod.lifecycle.plan import (
     Action,
     KillContainer,
     Plan,
-    Rejection,
     RemoveContainer,
     RemoveSandbox,
     ResizeContainer,
@@ -30,8 +28,13 @@ from wherry.agent.pod.lifecycle.plan import (
     StartContainer,
     StopSandbox,
 )
-from wherry.agent.pod.lifecycle.resize import NodeSize, as_reported, size_of
-from wherry.agent.pod.lifecycle.state import ending
+from wherry.agent.pod.lifecycle.state import (
+    ending,
+    ends_sooner,
+    only_status,
+    other_images,
+    volatile,
+)
 from wherry.agent.pod.lifecycle.sync import sync_pod
 from wherry.agent.pod.lifecycle.termination import alive
 from wherry.agent.pod.resizer import Resizer
@@ -42,9 +45,11 @@ from wherry.agent.runtime.cache import RuntimeCache
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import RuntimePod
 from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.spec.resources import NodeSize, as_reported, size_of
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.projection import MountError
 from wherry.api.errors import WherryError
+from wherry.client.backoff import Backoff
 
 log = logging.getLogger(__name__)
 RETRY_S: Final = 2.0
@@ -54,7 +59,7 @@ _ORDINARY: Final = (WherryError, OSError)
 
 
 class PodWorker:
-    """See the module; `run` ends when the pod is gone from the API and from the node."""
+    """Runs one pod; `run` ends when the pod is gone from the API and from the node."""
 
     def __init__(self, ref: PodRef, node: NodeServices, seen: Callable[[RuntimePod], None]) -> None:
         self.ref = ref
@@ -78,7 +83,7 @@ class PodWorker:
         self.probe_counts = self._prober.counts
         self._reporter = PodReporter(ref, node, self._prober, self.wake)
         self.runtime = RuntimePod(ref)
-        self.released = asyncio.Event()  # nothing of the pod runs, and the plugins have released it
+        self.released = asyncio.Event()  # the pod has stopped, and the plugins have released it
         self._removed = False
         self.cache = RuntimeCache(node.runtime, ref)
 
@@ -137,22 +142,22 @@ class PodWorker:
 
     async def run(self) -> None:
         """Work until the pod is gone."""
-        retry_s, said = RETRY_S, ""
+        backoff, said = Backoff(None, first_s=RETRY_S, most_s=MOST_RETRY_S), ""
         async with self._tasks:
             while True:
                 self._wake.clear()
                 try:
                     wake_at = await self._pass()
-                    retry_s, said = RETRY_S, ""
+                    backoff.reset()
+                    said = ""
                 except _ORDINARY as error:
-                    pod = f"{self.ref.namespace}/{self.ref.name}"
+                    pod, retry_s = f"{self.ref.namespace}/{self.ref.name}", backoff.next_s()
                     line = f"pod {pod}: {error}; again in {retry_s:.0f} s"
                     if said != (said := line):  # a lasting failure is not logged at each attempt
                         log.warning("%s", line)
                     if self._pod is not None:
                         self._events.pod("Warning", "FailedSync", str(error))
                     wake_at = self._node.clock.now() + retry_s
-                    retry_s = min(retry_s * 2, MOST_RETRY_S)
                 except Exception:  # a bug that one pod meets must not stop the others
                     log.exception("pod %s/%s", self.ref.namespace, self.ref.name)
                     wake_at = self._node.clock.now() + MOST_RETRY_S
@@ -199,7 +204,7 @@ class PodWorker:
             self._seen(self.runtime)
 
     def _observe(self) -> Snapshot:
-        """Start and stop probes and hooks to fit what runs; return the snapshot after that."""
+        """Start and stop probes and hooks for the running containers; return a new snapshot."""
         snapshot, pod = self._snapshot(), self._last_seen
         why = ending(snapshot)
         if self._ending_since is not None:  # the clock may have been set back
@@ -278,7 +283,7 @@ class PodWorker:
         while not self._interrupt.is_set():
             await self._wake.wait()
             self._wake.clear()
-            with contextlib.suppress(*_ORDINARY):  # the next pass meets it again
+            with contextlib.suppress(*_ORDINARY):  # the next pass meets the error again
                 # A container that is being started must not be seen before its postStart hook ends.
                 if all(isinstance(action, KillContainer) for action in plan.actions):
                     await self._look()

@@ -5,8 +5,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.agent.probe.http import http_get
 from wherry.agent.probe.results import port_number
+from wherry.agent.probe.runner import http_get
 from wherry.agent.runtime.interface import Runtime, RuntimeRefusedError
 from wherry.agent.spec.lifecycle_views import HttpGetAction, LifecycleHandler
 from wherry.agent.spec.views import Container
@@ -40,7 +40,7 @@ async def run_hook(
 
 
 async def _tell(action: HttpGetAction, host: str, port: int) -> None:
-    """Any status will do. As the kubelet, repeat HTTPS as HTTP if the server answered in HTTP."""
+    """Send a hook's request; any status is a success. As the kubelet, fall back from HTTPS to HTTP."""
     try:
         await http_get(action, host, port, TIMEOUT_S, "lifecycle")
     except UnavailableError as error:

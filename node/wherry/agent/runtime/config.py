@@ -5,8 +5,10 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
+from wherry.agent.spec.views import Pod
+
 BACKOFF_ANNOTATION: Final = "wherry.io/restart-backoff-seconds"
-"""On a container: how many seconds the next attempt waits after its end (see `crash_loop`)."""
+"""On a container: how many seconds the next attempt waits after its end (see `pod/lifecycle/restart.py`)."""
 GRACE_ANNOTATION: Final = "io.kubernetes.pod.terminationGracePeriod"
 """On a container: its pod's grace period, used when the agent knows nothing else of the pod."""
 IMAGE_ANNOTATION: Final = "wherry.io/image"
@@ -14,11 +16,14 @@ IMAGE_ANNOTATION: Final = "wherry.io/image"
 INIT_ANNOTATION: Final = "wherry.io/init-container"
 """On init containers, which the hollow runtime ends at once."""
 ROUND_ANNOTATION: Final = "wherry.io/restart-round"
-"""On a container: how often all containers of its pod had been restarted (see `restart`)."""
+"""On a container: how often all containers of its pod had been restarted (see the same file)."""
 ROOT_ID_ANNOTATION: Final = "wherry.io/root-id"
 """On a sandbox: `Namespaces.root_id`."""
 IDS_PER_POD: Final = 65536
 """How many user and group ids the user namespace of a pod has."""
+POD_NAME: Final = "io.kubernetes.pod.name"
+POD_NAMESPACE: Final = "io.kubernetes.pod.namespace"
+POD_UID: Final = "io.kubernetes.pod.uid"
 
 
 class CgroupDriver(StrEnum):
@@ -35,6 +40,16 @@ class PodRef:
     namespace: str
     name: str
     uid: str
+
+
+def pod_ref(pod: Pod) -> PodRef:
+    """Return the pod's identity."""
+    return PodRef(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid)
+
+
+def log_directory(pod: PodRef, log_root: str) -> str:
+    """Return `<root>/<namespace>_<name>_<uid>`, the kubelet's layout."""
+    return f"{log_root}/{pod.namespace}_{pod.name}_{pod.uid}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +111,7 @@ class SeLinuxLabel:
 
 @dataclass(frozen=True, slots=True)
 class SandboxConfig:
-    """What `run_sandbox` needs."""
+    """The configuration for `run_sandbox`."""
 
     pod: PodRef
     attempt: int
@@ -113,7 +128,7 @@ class SandboxConfig:
     selinux: SeLinuxLabel | None = None
     runtime_handler: str = ""
     resources: Resources | None = None
-    """Those of all containers together, by which a runtime of virtual machines sizes the sandbox."""
+    """The sum over all containers, by which a runtime of virtual machines sizes the sandbox."""
     overhead: Resources | None = None
 
 
@@ -165,7 +180,7 @@ class Security:
 
 @dataclass(frozen=True, slots=True)
 class ContainerConfig:
-    """What `create_container` needs; `log_path` is below the sandbox's log directory."""
+    """The configuration for `create_container`; `log_path` is below the sandbox's log directory."""
 
     name: str
     attempt: int
