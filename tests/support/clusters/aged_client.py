@@ -153,9 +153,11 @@ async def restarted(api: GrpcApi, scale: int, since: str) -> None:
     pods = Informer(api, kinds.POD, Pod, namespace=NAMESPACE, rng=Random())
     async with asyncio.timeout(300 * scale), asyncio.TaskGroup() as tasks:
         following = tasks.create_task(pods.run())
-        while sum(each.runs_since(since) for each in pods.values()) < PODS * scale:
+        await pods.synced.wait()
+        while not all(each.runs_since(since) for each in pods.values()):
             await asyncio.sleep(0.2 * scale)
         following.cancel()
+    assert len(pods.items) == PODS * scale
 
 
 async def check(api: GrpcApi, rest: http.client.HTTPSConnection, scale: int) -> None:
