@@ -1,4 +1,4 @@
-"""What the flags of the controller manager say. Pure."""
+"""The settings of the controller manager, from its flags. Pure."""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -14,7 +14,7 @@ SIGNING_S: Final = 365 * 86_400.0
 
 @dataclass(frozen=True, slots=True)
 class ControllerManagerConfig:
-    """See the module.
+    """The settings of the controller manager.
 
     Attributes:
         identity: Unique for this incarnation of the process.

@@ -28,7 +28,7 @@ from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.probe.runner import LinuxProbeRunner
 from wherry.agent.resources.cgroups.cgroupfs import Cgroups, LinuxCgroups
 from wherry.agent.resources.cgroups.hierarchy import NodeCgroups
-from wherry.agent.resources.cgroups.values import STORAGE, pod_cgroup
+from wherry.agent.resources.cgroups.values import pod_cgroup
 from wherry.agent.resources.dra.claims import ResourceClaims
 from wherry.agent.resources.dra.drivers import Drivers
 from wherry.agent.resources.machine import LinuxMachine, Machine
@@ -37,8 +37,8 @@ from wherry.agent.runtime.interface import Runtime
 from wherry.agent.runtime.log_files import LogFiles
 from wherry.agent.server.routes import listen
 from wherry.agent.spec.environment import NodeFacts
-from wherry.agent.spec.pod_json import decode_pod
-from wherry.agent.spec.views import Pod
+from wherry.agent.spec.resources import STORAGE
+from wherry.agent.spec.views import Pod, decode_pod
 from wherry.agent.stats.kernel import KernelCounters
 from wherry.agent.storage.disk_check import DiskCheck
 from wherry.agent.storage.mounts import LinuxMounter, Mounter
@@ -92,7 +92,7 @@ class NodeConfig:
 
 @dataclass(frozen=True, slots=True)
 class NodeAdapters:
-    """What touches the machine; tests may give others."""
+    """The adapters to the machine, its mounts and its cgroups; tests may pass fakes."""
 
     machine: Machine
     mounter: Mounter = field(default_factory=LinuxMounter)
@@ -100,14 +100,14 @@ class NodeAdapters:
 
 
 class NodeAgent:
-    """Everything of `wherry agent --runtime cri`.
+    """The node of `wherry agent --runtime cri`.
 
     Args:
         config: The node's settings.
         api: The API server.
         runtime: containerd; opened and closed by the caller.
         clock: Time.
-        rng: Chance.
+        rng: The random source.
         adapters: The machine; default: this one.
     """
 

@@ -1,4 +1,4 @@
-"""Says on a claim that has grown that its provisioner or CSI driver has to expand it. Pure."""
+"""Records an Event on a grown claim that its provisioner or CSI driver has to expand. Pure."""
 
 from collections.abc import Iterable
 
@@ -16,7 +16,7 @@ def _grown(_caches: Caches, old: Claim | None, new: Claim | None) -> Iterable[st
 
 
 class ExpansionController:
-    """See the module."""
+    """Records an Event on a claim that waits for an external resizer."""
 
     name = "persistentvolume-expander-controller"
     indices = ()

@@ -4,21 +4,21 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from wherry.agent.node.eviction.thresholds import SIGNALS, Threshold
-from wherry.agent.pod.lifecycle.plan import Rejection
-from wherry.agent.pod.lifecycle.resize import as_reported
-from wherry.agent.resources.cgroups.values import (
+from wherry.agent.plugins.interface import Rejection
+from wherry.agent.resources.machine import Supply
+from wherry.agent.spec.resources import (
     STORAGE,
     amount,
-    format_bytes,
+    as_reported,
     pod_limits,
     pod_requests,
     qos_class,
     requested,
 )
-from wherry.agent.resources.machine import Supply
 from wherry.agent.spec.views import Pod
 from wherry.agent.stats.model import PodStats
 from wherry.api.objects import Taint
+from wherry.api.quantity import format_bytes
 
 EVICTED: Final = "Evicted"
 _MEMORY_TAINT: Final = Taint(key="node.kubernetes.io/memory-pressure", effect="NoSchedule")
@@ -40,8 +40,8 @@ def rank(pods: Iterable[PodStats], signal: str, *, one_disk: bool = True) -> lis
     """Return the pods in the order of their eviction; critical pods are never evicted.
 
     Pods that use more than they request go first, then those of lower priority, then those that are
-    furthest above their request. Inodes and pids cannot be requested. Unless images are on the
-    node's `one_disk`, only the files on the disk that is full count.
+    furthest above their request. Inodes and pids cannot be requested. With `one_disk`, images share
+    the node's disk; otherwise only the files on the disk that is full count.
     """
     resource = SIGNALS[signal].resource
 

@@ -12,47 +12,43 @@ runtime's change and the status update sets them once more.
 Source: the kubelet's `allocation` and `kuberuntime` packages.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 import msgspec
-from msgspec.structs import replace
 
-from wherry.agent.resources.cgroups.values import memory_bytes, millicores, pod_requests
-from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod
+from wherry.agent.pod.lifecycle.plan import (
+    Action,
+    Applied,
+    KillContainer,
+    Plan,
+    ResizeContainer,
+    Snapshot,
+)
+from wherry.agent.pod.lifecycle.state import ending
+from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, newest
+from wherry.agent.spec.resources import (
+    COMPUTE,
+    NodeSize,
+    compute_amounts,
+    same,
+    size_of,
+    with_compute,
+    with_resources,
+)
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.objects import ResourceRequirements
 
 RESOURCES_ANNOTATION: Final = "wherry.io/resources"
 """On a container: the requests and limits that it was created with, as JSON."""
-_COMPUTE: Final = ("cpu", "memory")
 _decode = msgspec.json.Decoder(ResourceRequirements).decode
-
-Applied = Mapping[str, ResourceRequirements]
-"""By container id."""
-
-
-@dataclass(frozen=True, slots=True)
-class NodeSize:
-    """A node's allocatable cpu and memory (0: unknown), or the part that pods have reserved."""
-
-    cpu_millicores: int = 0
-    memory_bytes: int = 0
-
-    def __add__(self, other: "NodeSize") -> "NodeSize":
-        return NodeSize(
-            self.cpu_millicores + other.cpu_millicores, self.memory_bytes + other.memory_bytes
-        )
-
-    def of(self, name: str) -> int:
-        """Return the amount of `cpu` or `memory`."""
-        return self.cpu_millicores if name == "cpu" else self.memory_bytes
+DEFERRED_S: Final = 10.0
+"""How often a Deferred resize is tried again."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """A running container that should have other resources than it has."""
+    """A running container whose resources differ from those of the spec."""
 
     record: ContainerRecord
     container: Container
@@ -90,36 +86,8 @@ def wanted(pod: Pod, runtime: RuntimePod, applied: Applied) -> list[Wanted]:
 
 
 def resize_key(container_id: str) -> str:
-    """Return where `Snapshot.failures` has the failure of a container's resize."""
+    """Return the key of a container's resize in `Snapshot.failures`."""
     return f"resize/{container_id}"
-
-
-def with_compute(
-    resources: ResourceRequirements, of: ResourceRequirements | None
-) -> ResourceRequirements:
-    """Return `resources` with the cpu and memory `of` others; itself where that changes nothing."""
-    if of is None or same(resources, of):
-        return resources
-    requests, limits = (
-        {k: v for k, v in part.items() if k not in _COMPUTE}
-        for part in (resources.requests, resources.limits)
-    )
-    return replace(resources, requests=requests | of.requests, limits=limits | of.limits)
-
-
-def with_resources(pod: Pod, by_name: Mapping[str, ResourceRequirements | None]) -> Pod:
-    """Return the pod with other cpu and memory for containers; itself where that changes nothing."""
-    spec = pod.spec
-    every = (*spec.containers, *spec.init_containers)
-    if all(with_compute(c.resources, by_name.get(c.name)) is c.resources for c in every):
-        return pod
-    apps, inits = (
-        [replace(c, resources=with_compute(c.resources, by_name.get(c.name))) for c in containers]
-        for containers in (spec.containers, spec.init_containers)
-    )
-    if (apps, inits) == (spec.containers, spec.init_containers):
-        return pod
-    return replace(pod, spec=replace(spec, containers=apps, init_containers=inits))
 
 
 def as_running(pod: Pod, runtime: RuntimePod, applied: Applied) -> Pod:
@@ -127,12 +95,6 @@ def as_running(pod: Pod, runtime: RuntimePod, applied: Applied) -> Pod:
     return with_resources(
         pod, {r.name: actual(pod, r, applied) for r in reversed(runtime.containers)}
     )
-
-
-def as_reported(pod: Pod) -> Pod:
-    """Return the pod with the resources that its status shows."""
-    statuses = (*pod.status.container_statuses, *pod.status.init_container_statuses)
-    return with_resources(pod, {s.name: s.resources for s in statuses})
 
 
 def promised(pod: Pod, runtime: RuntimePod, applied: Applied) -> NodeSize:
@@ -144,10 +106,10 @@ def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[
     """Return reason and message why the node refuses a resize; ("", "") if it does not.
 
     Args:
-        pod: Which asks.
-        has: What it has reserved (`promised`): a smaller request is always granted.
-        size: What the node has.
-        others: What its other pods have reserved.
+        pod: The pod with the new requests.
+        has: The pod's reserved resources (`promised`); a smaller request is always granted.
+        size: The node's allocatable resources.
+        others: The resources that the node's other pods have reserved.
     """
     asked = size_of(pod)
     deferred = ""
@@ -165,30 +127,15 @@ def pending(pod: Pod, has: NodeSize, size: NodeSize, others: NodeSize) -> tuple[
     return ("Deferred", deferred) if deferred else ("", "")
 
 
-def size_of(pod: Pod) -> NodeSize:
-    """Return the cpu and memory that the pod requests."""
-    requests = pod_requests(pod)
-    return NodeSize(requests["cpu"], requests["memory"])
-
-
-def same(left: ResourceRequirements, right: ResourceRequirements) -> bool:
-    """Tell whether both name the same amounts of cpu and memory, however they are written."""
-    return left == right or _amounts(left) == _amounts(right)
-
-
-def _amounts(resources: ResourceRequirements) -> tuple[int, ...]:
-    requests = {**resources.limits, **resources.requests}
-    return (
-        millicores(requests),
-        memory_bytes(requests),
-        millicores(resources.limits),
-        memory_bytes(resources.limits),
-    )
+def resize_pending(snapshot: Snapshot, pod: Pod) -> tuple[str, str]:
+    """Return reason and message of a resize that has to wait; ("", "") if there is none."""
+    has = promised(pod, snapshot.runtime, snapshot.applied)
+    return pending(pod, has, snapshot.size, snapshot.others)
 
 
 def _restarts(container: Container, now: ResourceRequirements) -> bool:
     """Tell whether a resource changed whose resizePolicy is RestartContainer."""
-    before, after = _amounts(now), _amounts(container.resources)
+    before, after = compute_amounts(now), compute_amounts(container.resources)
     changed = {"cpu": before[::2] != after[::2], "memory": before[1::2] != after[1::2]}
     return any(
         changed.get(policy.resource_name, False) and policy.restart_policy == "RestartContainer"
@@ -198,6 +145,56 @@ def _restarts(container: Container, now: ResourceRequirements) -> bool:
 
 def _compute(resources: ResourceRequirements) -> ResourceRequirements:
     return ResourceRequirements(
-        requests={k: v for k, v in resources.requests.items() if k in _COMPUTE},
-        limits={k: v for k, v in resources.limits.items() if k in _COMPUTE},
+        requests={k: v for k, v in resources.requests.items() if k in COMPUTE},
+        limits={k: v for k, v in resources.limits.items() if k in COMPUTE},
     )
+
+
+def resize_step(snapshot: Snapshot, pod: Pod) -> Plan:
+    """Resize or restart the containers whose resources are not those of the spec."""
+    changes = wanted(pod, snapshot.runtime, snapshot.applied)
+    reason, _ = resize_pending(snapshot, pod) if changes else ("", "")
+    if reason:
+        return Plan((), snapshot.now + DEFERRED_S if reason == "Deferred" else None)
+    actions: list[Action] = []
+    retries = []
+    for resize in changes:
+        record = resize.record
+        failure = snapshot.failures.get(resize_key(record.id))
+        if record.id in snapshot.unhealthy:
+            continue
+        if failure and snapshot.now < failure.retry_at:
+            retries.append(failure.retry_at)
+        elif resize.restart:
+            message = f"Container {record.name} resize requires restart"
+            grace_s = pod.spec.termination_grace_period_seconds
+            actions.append(KillContainer(record.id, record.name, grace_s, message))
+        else:
+            actions.append(ResizeContainer(record.id, record.name))
+    return Plan(tuple(actions), min(retries, default=None))
+
+
+def resource_fields(pod: Pod, container: Container, snapshot: Snapshot) -> dict[str, Any]:
+    """Return a container's `resources` (actual) and `allocatedResources` (reserved)."""
+    record, asked = newest(snapshot.runtime, container.name), container.resources
+    if record is None:
+        return {}
+    has = with_compute(asked, actual(pod, record, snapshot.applied))
+    granted = has if has is asked or resize_pending(snapshot, pod)[0] else asked
+    shown = {"requests": has.requests, "limits": has.limits}
+    status: dict[str, Any] = {"resources": {k: dict(v) for k, v in shown.items() if v}}
+    return status | ({"allocatedResources": dict(granted.requests)} if granted.requests else {})
+
+
+def resize_conditions(pod: Pod, snapshot: Snapshot) -> list[tuple[str, bool, str, str]]:
+    """Return the condition of a resize that is pending or in progress, if there is one."""
+    changing = wanted(pod, snapshot.runtime, snapshot.applied)
+    if not changing or ending(snapshot) is not None:
+        return []
+    reason, why = resize_pending(snapshot, pod)
+    if reason:
+        return [("PodResizePending", True, reason, why)]
+    failures = [snapshot.failures.get(resize_key(r.record.id)) for r in changing]
+    failed = next((f for f in failures if f is not None), None)
+    reason, message = ("Error", failed.message) if failed is not None else ("", "")
+    return [("PodResizeInProgress", True, reason, message)]
