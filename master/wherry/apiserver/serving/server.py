@@ -123,7 +123,7 @@ class ApiServer:
         gate: Authentication and authorization.
         clock: The time.
         bootstrap: Creates the first objects (namespaces, the kubernetes Service); it is
-            run beside the listeners and retries by itself.
+            run beside the listeners and retries by itself. Its event is set once the server is ready.
         dialer: Connects to agents; by TLS unless a test or a simulated world brings its own.
         metrics: Counters.
         rng: Spreads the ends of watches out, chooses among endpoints of a proxied Service, and
@@ -140,7 +140,7 @@ class ApiServer:
         gate: Gate,
         *,
         clock: Clock,
-        bootstrap: Callable[[], Coroutine[Any, Any, None]] | None = None,
+        bootstrap: Callable[[asyncio.Event], Coroutine[Any, Any, None]] | None = None,
         dialer: Dialer | None = None,
         metrics: Metrics | None = None,
         rng: Random | None = None,
@@ -152,6 +152,7 @@ class ApiServer:
         self._registry = registry
         self._gate = gate
         self._bootstrap = bootstrap
+        self._was_ready = asyncio.Event()
         self._store_failure = "not asked yet"
         self._metrics = metrics = metrics or Metrics()
         tokens = registry.config.tokens
@@ -249,7 +250,7 @@ class ApiServer:
             if self._flows is not None:
                 tasks.append(background.create_task(self._flows.run()))
             if self._bootstrap is not None:
-                tasks.append(background.create_task(self._bootstrap()))
+                tasks.append(background.create_task(self._bootstrap(self._was_ready)))
             try:
                 async with asyncio.TaskGroup() as listeners:
                     listeners.create_task(self.http.run())
@@ -282,6 +283,8 @@ class ApiServer:
             except WherryError as error:
                 self._store_failure = str(error)
             ready = self.ready
+            if ready:
+                self._was_ready.set()
             if ready != serving:
                 serving = ready
                 await self.grpc.set_serving(serving=ready)
