@@ -7,7 +7,7 @@ two gets a name that both want.
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final
 
@@ -137,7 +137,7 @@ def _changed() -> ConflictError:
     return ConflictError("the CustomResourceDefinition has changed")
 
 
-def _taken(group: str, others: Iterable[Object]) -> list[Object]:
-    """Return the names of a group's built-in kinds and of its other definitions."""
-    built_in = [{"plural": k.plural, "kind": k.kind} for k in BUILT_IN if k.group == group]
-    return built_in + [o["status"]["acceptedNames"] for o in others if o["spec"]["group"] == group]
+def _taken(group: str, others: Iterable[Object]) -> Iterator[Object]:
+    """Yield the names of a group's built-in kinds and of its other definitions."""
+    yield from ({"plural": k.plural, "kind": k.kind} for k in BUILT_IN if k.group == group)
+    yield from (o["status"]["acceptedNames"] for o in others if o["spec"]["group"] == group)
