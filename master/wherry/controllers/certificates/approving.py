@@ -1,4 +1,4 @@
-"""Approves or denies requests for nodes' certificates (`csrapproving`); see `csr` for who gets what.
+"""Approves or denies requests for nodes' certificates (`csrapproving`), by `policy.py`.
 
 Pure. Source: kubernetes `pkg/controller/certificates/approver`.
 """
@@ -89,7 +89,7 @@ def add_condition(csr: SigningRequest, new: Condition, subresource: str) -> Patc
 
 
 class CSRApprovingController:
-    """See the module."""
+    """Approves or denies the nodes' requests for certificates."""
 
     name = "certificatesigningrequest-approving-controller"
     indices: tuple[Index, ...] = ()

@@ -1,7 +1,7 @@
-"""Lets go of pods that wait to be counted by a Job that will not: it is gone, or has ended. Pure.
+"""Removes the tracking finalizer from pods whose Job is gone or has ended. Pure.
 
 Such a pod still has its Job's finalizer, and could never be deleted. A Job that exists counts
-and releases its own pods (`job_tracking`).
+and releases its own pods (`tracking.py`).
 Source: kubernetes `syncOrphanPod` in `pkg/controller/job/job_controller.go`.
 """
 
@@ -29,7 +29,7 @@ def _job_of(caches: Caches, pod: Pod) -> Job | None:
 
 
 def is_abandoned(pod: Pod, job: Job | None) -> bool:
-    """Tell whether nobody will count the pod.
+    """Tell whether no Job is left that would count the pod.
 
     Args:
         pod: A pod.

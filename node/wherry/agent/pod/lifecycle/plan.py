@@ -3,9 +3,16 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from wherry.agent.pod.lifecycle.resize import Applied, NodeSize, pending, promised
+from wherry.agent.plugins.interface import Rejection
 from wherry.agent.runtime.interface import RuntimePod
+from wherry.agent.spec.resources import (
+    NodeSize,
+)
 from wherry.agent.spec.views import Pod
+from wherry.api.objects import ResourceRequirements
+
+Applied = Mapping[str, ResourceRequirements]
+"""The resources that the agent has set by a resize, by container id."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,19 +25,6 @@ class Failure:
 
 
 @dataclass(frozen=True, slots=True)
-class Rejection:
-    """Why this node refuses or ends the pod, which becomes Failed with this message.
-
-    `grace_s` shortens the pod's grace period; `disruption` adds the condition DisruptionTarget.
-    """
-
-    reason: str
-    message: str
-    grace_s: float | None = None
-    disruption: bool = False
-
-
-@dataclass(frozen=True, slots=True)
 class Snapshot:
     """The input of one decision.
 
@@ -39,7 +33,7 @@ class Snapshot:
     `stopped` are the ids of sandboxes that the worker has stopped: one that is not ready, but was not
     stopped either (a reboot, a killed pause container), still holds its address and host ports.
     `last_seen` is a pod that is gone; `ending_since` is when the worker saw that the pod must end.
-    `applied`, `size` and `others` are what resizes are decided on: see `resize`.
+    `applied`, `size` and `others` are the input of a resize decision: see `resize.py`.
     """
 
     pod: Pod | None
@@ -55,11 +49,6 @@ class Snapshot:
     applied: Applied = field(default_factory=dict)
     size: NodeSize = field(default_factory=NodeSize)
     others: NodeSize = field(default_factory=NodeSize)
-
-    def resize_pending(self, pod: Pod) -> tuple[str, str]:
-        """Return reason and message of a resize that has to wait; ("", "") if there is none."""
-        has = promised(pod, self.runtime, self.applied)
-        return pending(pod, has, self.size, self.others)
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +74,7 @@ class RemoveSandbox:
 
 @dataclass(frozen=True, slots=True)
 class StartContainer:
-    """Pull if needed, create and start; `backoff_s` is what the attempt after this will wait."""
+    """Pull if needed, create and start; `backoff_s` is the delay before the next attempt."""
 
     name: str
     attempt: int
@@ -137,7 +126,7 @@ Action = (
 class Plan:
     """The actions to perform, in order; `wake_at` is when to decide again at the latest.
 
-    `settled`: nothing of the pod runs any more and nothing will.
+    `settled`: the pod's containers and sandboxes have stopped, and none will start.
     """
 
     actions: tuple[Action, ...] = ()
