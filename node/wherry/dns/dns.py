@@ -20,6 +20,7 @@ import msgspec
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.objects import EndpointSlice, Service
+from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.dns.answer import Domain, name_of
@@ -29,7 +30,7 @@ from wherry.dns.listener import Listener
 from wherry.dns.resolver import Resolver
 from wherry.dns.settings import parse_settings
 from wherry.dns.upstream import Upstream
-from wherry.dns.zone import SERVICE_NAME_LABEL, ServiceRecord, service_record
+from wherry.dns.zone import ServiceRecord, service_record
 from wherry.host.file import File
 from wherry.host.thread import HostError
 from wherry.process.trouble import Trouble
