@@ -13,8 +13,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from pyroute2 import netns as namespaces
-
 from lablib import (
     components,
     containerd,
@@ -48,11 +46,12 @@ CONTAINERD_S: Final = 90.0
 
 @dataclass(frozen=True, slots=True)
 class NodeOptions:
-    """The size of each node's own file system (0: it uses the machine's); more flags for agents."""
+    """The size of each node's own file system (0: it uses the machine's); more flags."""
 
     disk_bytes: int = 0
     agent_args: tuple[str, ...] = ()
     proxy_mode: str = "iptables"
+    controller_manager_args: tuple[str, ...] = ()
 
 
 def up(
@@ -131,6 +130,9 @@ def _hosts(
 def _prepare_nodes(layout: Layout, options: NodeOptions) -> None:
     layout.data.mkdir(parents=True, exist_ok=True, mode=0o700)
     components.agent_args(layout).write_text("\n".join(options.agent_args))
+    components.controller_manager_args(layout).write_text(
+        "\n".join(options.controller_manager_args)
+    )
     components.proxy_config(layout).write_text(f"proxy-mode: {options.proxy_mode}\n")
     if layout.runtime is Runtime.CRI:
         for host in layout.of(Role.NODE):
@@ -280,6 +282,8 @@ def answers(url: str, context: ssl.SSLContext | None = None) -> bool:
 
 def ready(layout: Layout, host: Host, process: str) -> bool:
     """Whether a process of Wherry's own says that it is ready (on its host's loopback)."""
+    from pyroute2 import netns as namespaces  # a third of every command's start-up time
+
     port = components.planned(layout, host)[process].health_port
     namespaces.pushns(layout.netns(host))
     try:

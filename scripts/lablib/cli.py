@@ -84,6 +84,12 @@ cli.add_command(ingress_image)
     show_default=True,
 )
 @click.option("--agent-arg", multiple=True, metavar="--FLAG=VALUE", help="A flag for every agent.")
+@click.option(
+    "--controller-manager-arg",
+    multiple=True,
+    metavar="--FLAG=VALUE",
+    help="A flag for every controller-manager.",
+)
 @click.option("--cluster-cidr", default=CLUSTER_CIDR, show_default=True, help=CLUSTER_HELP)
 @click.option("--service-cidr", default=SERVICE_CIDR, show_default=True, help=SERVICE_HELP)
 @click.option("--ingress", is_flag=True, help="Run the controller for Ingress and Gateway API.")
@@ -99,12 +105,15 @@ def up(
     service_cidr: str,
     node_disk: int | None,
     agent_arg: tuple[str, ...],
+    controller_manager_arg: tuple[str, ...],
     proxy_mode: str,
 ) -> None:
     """Start a lab; clears away a half-dead one of that name first."""
     out, _ = consoles()
     steps = Steps(out)
-    options = bringup.NodeOptions((node_disk or 0) << 20, agent_arg, proxy_mode)
+    options = bringup.NodeOptions(
+        (node_disk or 0) << 20, agent_arg, proxy_mode, controller_manager_arg
+    )
     try:
         cidrs = Ranges.parse(cluster_cidr, service_cidr)
     except ConfigError as error:

@@ -82,6 +82,11 @@ def agent_args(layout: Layout) -> Path:
     return layout.data / "agent-args"
 
 
+def controller_manager_args(layout: Layout) -> Path:
+    """The file with the user's flags for the controller-managers, one on each line."""
+    return layout.data / "controller-manager-args"
+
+
 def proxy_config(layout: Layout) -> Path:
     """The proxies' `--config`; a lab of an older version has none."""
     return layout.data / "proxy.yaml"
@@ -90,6 +95,8 @@ def proxy_config(layout: Layout) -> Path:
 def _extra(layout: Layout, host: Host, process: str) -> list[str]:
     if process == "agent":
         return _agent_flags(layout, host)
+    if process == "controller-manager":
+        return _given(controller_manager_args(layout))
     if process == "proxy" and os.access(proxy_config(layout), os.R_OK):
         return ["--config", str(proxy_config(layout))]
     if process == "overlay":
@@ -100,9 +107,12 @@ def _extra(layout: Layout, host: Host, process: str) -> list[str]:
     return []
 
 
+def _given(file: Path) -> list[str]:
+    return file.read_text().splitlines() if os.access(file, os.R_OK) else []
+
+
 def _agent_flags(layout: Layout, host: Host) -> list[str]:
-    file = agent_args(layout)
-    given = file.read_text().splitlines() if os.access(file, os.R_OK) else []
+    given = _given(agent_args(layout))
     if layout.runtime is Runtime.HOLLOW:
         return given
     flags = ["--cgroup-root", layout.cgroup(host)]
