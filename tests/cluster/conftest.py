@@ -7,6 +7,9 @@ import pytest
 
 from support.clusters.lab import Lab, running_lab
 
+GRACE = "--controller-manager-arg=--node-monitor-grace-period=30s"
+"""Three heartbeats: `cut_node` waits that long, under load."""
+
 
 @dataclass(frozen=True)
 class Cluster:
@@ -18,7 +21,7 @@ class Cluster:
 
 @pytest.fixture(scope="session")
 def cluster() -> Iterator[Cluster]:
-    with running_lab("--masters", "3", "--nodes", "2") as (lab, printed):
+    with running_lab("--masters", "3", "--nodes", "2", GRACE) as (lab, printed):
         yield Cluster(lab, printed)
 
 

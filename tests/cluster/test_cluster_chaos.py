@@ -4,40 +4,34 @@ import re
 
 import pytest
 
-from support.clusters.lab import ROOT, Lab, call
+from support.clusters.lab import CONTRACT_PAUSE_S, ROOT, Lab, call
+from support.pauses import attempts
 
 pytestmark = pytest.mark.cluster
 
 EXPERIMENTS = {
-    "kill_leader": ("--kills", "3"),
+    "kill_leader": ("--kills", "7"),  # the contract is about the median of random election timeouts
     "kill_agent": ("--seconds", "5"),
     "kill_containerd": ("--seconds", "5"),
     "kill_all_masters": ("--seconds", "15"),
     "cut_node": (),
 }
-TRIES = 3
-"""A machine that pauses for seconds breaks what the contract says about seconds and requests."""
 
 
-@pytest.mark.parametrize("experiment", EXPERIMENTS)
+@pytest.mark.parametrize(
+    "experiment",
+    [
+        "kill_leader",
+        "kill_agent",
+        pytest.param("kill_containerd", marks=pytest.mark.release),  # the random kills include it
+        "kill_all_masters",
+        "cut_node",
+    ],
+)
 def test_the_failure_contract_holds(lab: Lab, experiment: str) -> None:
-    if not any(holds(lab, experiment) for _ in range(TRIES)):
-        pytest.fail("each time the contract was broken")
+    for attempt in attempts(pause_s=CONTRACT_PAUSE_S):
+        lab.holds_the_contract(attempt, experiment, *EXPERIMENTS[experiment])
     assert {line.split()[-1] for line in lab("status").splitlines()[1:]} == {"running"}
-
-
-def holds(lab: Lab, experiment: str) -> bool:
-    """Do it once; no pause makes an acknowledged write go, or a pod another."""
-    done = lab.chaos(experiment, *EXPERIMENTS[experiment])
-    said = done.stdout + done.stderr
-    print(said)  # shown with a failure
-    assert "acknowledged and gone: 0, acknowledged and reverted: 0" in done.stdout, said
-    if done.returncode:
-        assert "the failure contract is broken" in said, said  # and not the experiment
-        assert not re.search("are not the same|were refused|nothing was tested", said), said
-        return False
-    assert "the failure contract holds" in done.stdout
-    return True
 
 
 def test_random_kills_on_the_nodes_leave_nothing_behind(lab: Lab) -> None:

@@ -1,6 +1,7 @@
 """`down` leaves nothing; a half-dead lab is cleared away; labs stand side by side."""
 
 import os
+import re
 import signal
 from pathlib import Path
 
@@ -15,55 +16,53 @@ pytestmark = pytest.mark.cluster
 SMALL = ("--masters", "1", "--nodes", "1")
 
 
-def traces() -> dict[str, set[str]]:
-    """What of a lab could stay on this machine, by kind."""
-    processes = call(["ps", "-e", "-o", "pid=,args="]).stdout.splitlines()
-    return {
-        "namespaces": set(call(["ip", "netns", "list"]).stdout.split()),
-        "devices": {p.name for p in Path("/sys/class/net").iterdir()},
-        "routes": set(call(["ip", "route"]).stdout.splitlines()),
-        # Without comments and counters: they say when, and how often.
-        "rules": {r for r in call(["iptables-save"]).stdout.splitlines() if r.startswith("-A")},
-        "mounts": {
-            line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()
-        },
-        "processes": {line for line in processes if "/wherry/" in line},
-        "cgroups": {str(p) for p in Path("/sys/fs/cgroup").glob("**/wherry/*")},
-        "cni": {str(p) for p in Path("/var/lib/cni/results").glob("*")},
-        "shims": {str(p) for p in Path("/run/containerd/s").glob("*")},
+def traces(lab: str) -> dict[str, set[str]]:
+    """Everything on this machine that has the lab's name, by kind. Other tests run meanwhile."""
+    kinds = {
+        "namespaces": call(["ip", "netns", "list"]).stdout.split(),
+        "devices": [path.name for path in Path("/sys/class/net").iterdir()],
+        "routes": call(["ip", "route"]).stdout.splitlines(),
+        "mounts": Path("/proc/self/mountinfo").read_text().splitlines(),
+        "processes": call(["ps", "-e", "-ww", "-o", "pid=,args="]).stdout.splitlines(),
+        "cgroups": call(["find", "/sys/fs/cgroup", "-type", "d", "-name", lab]).stdout.split(),
     }
-
-
-def belonging(kinds: dict[str, set[str]], lab: str) -> dict[str, set[str]]:
     return {kind: {entry for entry in entries if lab in entry} for kind, entries in kinds.items()}
 
 
-def test_down_leaves_nothing_and_labs_stand_side_by_side(lab: Lab) -> None:
-    before = traces()
-    with running_lab(*SMALL) as (other, _):
-        during = belonging(traces(), other.name)
-        for kind in ("namespaces", "devices", "routes", "mounts", "processes"):
-            assert during[kind], kind
-        assert "running" in lab("status")
-    after = traces()
-    assert not any(belonging(after, other.name).values())
-    assert teardown.leftovers(other.name) == []
-    # These carry no lab's name: the shared lab's own may have changed, so only growth counts.
-    assert after["rules"] <= before["rules"]
-    assert len(after["shims"] - before["shims"]) == 0
-    assert len(after["cni"] - before["cni"]) == 0
-    assert (CACHE / "registry").is_dir()  # what was built once stays built
+def shared_files(lab: Lab) -> set[Path]:
+    """The files of the lab's pods in directories that every containerd of the machine uses."""
+    results = call(["grep", "-rlF", f"/{lab.name}/", "/var/lib/cni/results"]).stdout.split()
+    sockets = lab("exec", "node-1", "--", "cat", "/proc/net/unix")
+    shims = re.findall(r"/run/containerd/s/\w+", sockets)
+    assert results
+    assert shims
+    return {Path(file) for file in (*results, *shims)}
 
 
-def test_a_half_dead_lab_is_cleared_away_by_the_next_up() -> None:
+def rules() -> set[str]:
+    """Without comments and counters: they say when, and how often."""
+    return {rule for rule in call(["iptables-save"]).stdout.splitlines() if rule.startswith("-A")}
+
+
+def test_a_half_dead_lab_is_cleared_away_by_up_and_down_leaves_nothing(lab: Lab) -> None:
+    """Beside the shared lab, which notices neither."""
+    before = rules()
     with running_lab(*SMALL, "--no-demo") as (small, _):
         rows = [line.split() for line in small("status").splitlines()]
         (pid,) = [row[2] for row in rows if row[1] == "containerd"]
         os.kill(int(pid), signal.SIGKILL)  # not by `lab kill`: nobody asked for it
         until(lambda: "dead" in small("status"), "a dead process")
-        printed = small("up", *SMALL, "--no-demo", timeout_s=UP_S)
-        assert "clear away what is left" in printed
+        assert "clear away what is left" in small("up", *SMALL, timeout_s=UP_S)
         assert "dead" not in small("status")
+        during = traces(small.name)
+        assert all(during.values()), during
+        files = shared_files(small)
+    assert not any(traces(small.name).values())
+    assert teardown.leftovers(small.name) == []
+    assert not [file for file in files if file.exists()]
+    assert rules() <= before
+    assert (CACHE / "registry").is_dir()  # what was built once stays built
+    assert {line.split()[-1] for line in lab("status").splitlines()[1:]} == {"running"}
 
 
 def test_a_hollow_lab_needs_no_containers() -> None:

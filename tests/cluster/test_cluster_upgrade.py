@@ -5,7 +5,6 @@ The lab is started by the old version's own scripts, with an environment of its 
 asks the Service: what it demands stands in `lablib.chaos.upgrade`.
 """
 
-import re
 import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,12 +13,10 @@ from pathlib import Path
 import pytest
 
 from support import released
-from support.clusters.lab import ROOT, UP_S, Lab, call
+from support.clusters.lab import CONTRACT_PAUSE_S, ROOT, UP_S, Lab, call
+from support.pauses import attempts
 
-pytestmark = pytest.mark.cluster
-
-TRIES = 2
-"""A machine that pauses for seconds breaks what the contract says about seconds and requests."""
+pytestmark = [pytest.mark.cluster, pytest.mark.release]
 
 
 @pytest.fixture(scope="module")
@@ -46,24 +43,14 @@ def old_lab(old: Path) -> Iterator[Lab]:
 
 
 def test_each_process_is_replaced_under_load(old: Path) -> None:
-    if not any(replaced(old) for _ in range(TRIES)):
-        pytest.fail("each time the contract was broken")
-
-
-def replaced(old: Path) -> bool:
-    """Do it once; no pause of the machine makes an acknowledged write go, or a pod another."""
-    with old_lab(old) as lab:
-        assert programs(lab) == {old}
-        done = lab.chaos("upgrade")
-        said = done.stdout + done.stderr
-        print(said)  # shown with a failure
-        assert "acknowledged and gone: 0, acknowledged and reverted: 0" in said, said
-        assert not re.search("are not the same|were refused|nothing was tested", said), said
-        assert programs(lab) == {ROOT}
-        # The lab's containerd has the driver cgroupfs: no pod moves to a slice of systemd's.
-        groups = Path("/sys/fs/cgroup").rglob(f"wherry/{lab.name}/node-1/kubepods*/**/*pod*")
-        assert {"slice" in str(group) for group in groups} == {False}
-        return done.returncode == 0
+    for attempt in attempts(pause_s=CONTRACT_PAUSE_S):
+        with old_lab(old) as lab:
+            assert programs(lab) == {old}
+            lab.holds_the_contract(attempt, "upgrade")
+            assert programs(lab) == {ROOT}
+            # The lab's containerd has the driver cgroupfs: no pod moves to a slice of systemd's.
+            groups = Path("/sys/fs/cgroup").rglob(f"wherry/{lab.name}/node-1/kubepods*/**/*pod*")
+            assert {"slice" in str(group) for group in groups} == {False}
 
 
 def programs(lab: Lab) -> set[Path]:

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import pty
+import re
 import secrets
 import select
 import subprocess
@@ -12,13 +13,18 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Any, TypeVar
+
+from support.pauses import Attempt
 
 ROOT = Path(__file__).parents[3]
 LAB = ROOT / "scripts" / "lab"
 UP_S = 900
 CALL_S = 300
+CONTRACT_PAUSE_S = 0.1
+"""A pause that may break the contract's second: a failover passes a dozen processes in turn."""
 
 T = TypeVar("T")
 
@@ -80,7 +86,18 @@ class Lab:
         script = ROOT / "scripts" / "chaos" / experiment
         return call([script, "--name", self.name, *arguments], timeout_s=1800)
 
-    @property
+    def holds_the_contract(self, attempt: Attempt, experiment: str, *arguments: str) -> None:
+        """Run an experiment. A pause of the machine may excuse a deadline or a failed request."""
+        done = self.chaos(experiment, *arguments)
+        said = done.stdout + done.stderr
+        print(said)  # shown with a failure
+        assert "acknowledged and gone: 0, acknowledged and reverted: 0" in said, said
+        assert not re.search("are not the same|were refused|nothing was tested", said), said
+        _, broken, promises = said.partition("the failure contract is broken")
+        assert broken if done.returncode else "the failure contract holds" in said, said
+        attempt.expect(not broken, " ".join(promises.split()))
+
+    @cached_property
     def kubeconfig(self) -> str:
         """The path of the kubeconfig."""
         return self("kubeconfig").strip()
