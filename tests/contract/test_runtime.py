@@ -258,28 +258,30 @@ def test_an_exit_arrives_as_an_event(play: Play) -> None:
             follower = tasks.create_task(_collect(bench.runtime, seen))
             await virtual_loop.until(lambda: bool(seen))
             assert seen[0].kind is RuntimeEventKind.RESYNC
-            for _ in range(5):  # the subscription is on its way to containerd: it may miss one
-                made = await bench.running(
-                    "sleep 0.2; exit 3", {RUN_SECONDS: "0.2", EXIT_CODE: "3"}
-                )
-                assert (await made.ended()).exit_code == 3
-                if await _heard_of(made, seen):
-                    break
-            else:
-                raise AssertionError(f"no start, or no exit, among {seen}")
+            async with asyncio.timeout(180):
+                while len(seen) == 1:  # the subscription is on its way to containerd
+                    await bench.running()
+                while await _start_and_exit(bench, seen) is RuntimeEventKind.RESYNC:
+                    pass
             follower.cancel()
 
     play(scenario)
 
 
-async def _heard_of(made: Made, seen: list[RuntimeEvent]) -> bool:
-    kinds = (RuntimeEventKind.STARTED, RuntimeEventKind.EXITED)
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(10):
-            while not {RuntimeEvent(kind, made.container) for kind in kinds} <= set(seen):
-                await asyncio.sleep(0.01)
-        return True
-    return False
+async def _start_and_exit(bench: Bench, seen: list[RuntimeEvent]) -> RuntimeEventKind:
+    """Run a container; no event may be lost. An exit that the CRI shows late arrives as RESYNC."""
+    made = await bench.running("sleep 0.2; exit 3", {RUN_SECONDS: "0.2", EXIT_CODE: "3"})
+    assert (await made.ended()).exit_code == 3
+    started = RuntimeEvent(RuntimeEventKind.STARTED, made.container)
+    ends = (
+        RuntimeEvent(RuntimeEventKind.EXITED, made.container),
+        RuntimeEvent(RuntimeEventKind.RESYNC),
+    )
+    while started not in seen or not (
+        told := [e for e in seen[seen.index(started) :] if e in ends]
+    ):
+        await asyncio.sleep(0.01)
+    return told[0].kind
 
 
 async def _collect(runtime: Runtime, seen: list[RuntimeEvent]) -> None:

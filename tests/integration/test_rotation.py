@@ -14,6 +14,7 @@ import uvloop
 
 from support.apiserver.world import running_apiserver
 from support.clusters.hollow import HollowCluster, first_port, hollow_cluster, until
+from support.pauses import attempts
 from support.pki.certificates import TestPki
 from support.ports import claim
 from wherry.api.errors import UnavailableError
@@ -53,16 +54,14 @@ def test_a_client_goes_on_with_the_new_certificate(tmp_path: Path) -> None:
     async def main() -> None:
         (port,) = claim(1)  # for the server that comes back
         async with running_apiserver(pki, grpc_port=port):
-            for life_s in (2, 6, 18, 54):  # the longer, the busier the machine is
-                give(life_s / 86_400)
+            for attempt in attempts(pause_s=1):
+                give(4 / 86_400)
                 api = GrpcApi(
                     [f"127.0.0.1:{port}"], ca=pki.ca, cert=cert, key=key, rng=Random(1), timeout_s=2
                 )
-                if await listed(api):
-                    break
-                await api.close()
-            else:
-                raise AssertionError("no certificate lasted for one request")
+                attempt.expect(await listed(api), "a certificate of 4 s served no request")
+                if attempt.unmet:
+                    await api.close()
             end_s = validity(cert.read_bytes())[1]
             give(1)
         while CLOCK.now() <= end_s:
