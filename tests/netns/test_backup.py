@@ -72,6 +72,7 @@ def test_one_master(tmp_path: Path) -> None:
         come_back(made, "Restore one master", ["m1"], tmp_path / "now.snap")
 
 
+@pytest.mark.release
 def test_three_masters(tmp_path: Path) -> None:
     with machines(tmp_path, 3) as made:
         first(made)

@@ -30,6 +30,15 @@ def names(text: str) -> set[str]:
     return {line.partition("/")[2] for line in text.split()}
 
 
+def refused(four: Machines, name: str, token: str, through: str, *flags: str) -> str:
+    words = four.join_words(name, token, through, "--role", "master", *flags)
+    done = four.run(name, *words)
+    assert done.returncode == 2, done.stdout
+    assert done.stderr.count("\n") == 1, done.stderr
+    assert not (four.data(name) / "machine.yaml").exists()
+    return done.stderr
+
+
 def test_one_master_becomes_three_and_the_first_is_lost(four: Machines) -> None:
     node = four.token("m1")
     four.done("m4", *four.join_words("m4", node, "m1"))
@@ -77,20 +86,6 @@ def test_one_master_becomes_three_and_the_first_is_lost(four: Machines) -> None:
     assert four.members("m2") == {"m1": False, "m2": False}
 
 
-def test_the_first_master_starts_again_with_its_old_command_line(four: Machines) -> None:
-    four.become_master("m2", "m1")
-    assert four.kubectl("m2", *DEPLOYMENT)
-    four.kill("m1")
-    first(four)
-    assert four.members("m1") == {"m1": False, "m2": False}
-    assert names(four.kubectl("m1", "get", "deployments", "-o", "name")) == {"web"}
-    four.kill("m1")
-    shutil.rmtree(four.data("m1") / "store")
-    first(four)  # cluster.yaml says that there are others: it asks them, and begins no cluster
-    until(lambda: four.members("m2") == {"m1": False, "m2": False}, "two voters again")
-    assert names(four.kubectl("m1", "get", "deployments", "-o", "name")) == {"web"}
-
-
 def test_a_join_that_was_killed_is_repeated(four: Machines) -> None:
     token = four.token("m1", "--role", "master")
     words = four.join_words("m2", token, "m1", "--role", "master")
@@ -112,12 +107,16 @@ def test_a_join_that_was_killed_is_repeated(four: Machines) -> None:
     assert "nothing to do" in four.done("m2", *words)
     four.up("m2")
     until(lambda: four.members("m1") == {"m1": False, "m2": False}, "two voters")
+    other = four.token("m1", "--role", "master")
     four.kill("m2")
+    assert "majority of the masters is up" in refused(four, "m3", other, "m1")
     four.up("m2")
     assert four.kubectl("m2", "get", "nodes", "-o", "name")
 
 
-def test_the_first_master_dies_while_the_second_joins(four: Machines) -> None:
+def test_the_first_master_dies_during_a_join_and_starts_with_its_old_command_line(
+    four: Machines,
+) -> None:
     token = four.token("m1", "--role", "master")
     words = four.join_words("m2", token, "m1", "--role", "master")
     four.kill("m1")
@@ -131,32 +130,31 @@ def test_the_first_master_dies_while_the_second_joins(four: Machines) -> None:
     until(lambda: four.members("m1") == {"m1": False, "m2": False}, "two voters")
     until(lambda: four.kubectl("m2", "get", "namespaces", "-o", "name"), "the second API server")
 
+    assert four.kubectl("m2", *DEPLOYMENT)
+    four.kill("m1")
+    first(four)
+    assert four.members("m1") == {"m1": False, "m2": False}
+    assert names(four.kubectl("m1", "get", "deployments", "-o", "name")) == {"web"}
+    four.kill("m1")
+    shutil.rmtree(four.data("m1") / "store")
+    first(four)  # cluster.yaml says that there are others: it asks them, and begins no cluster
+    until(lambda: four.members("m2") == {"m1": False, "m2": False}, "two voters again")
+    assert names(four.kubectl("m1", "get", "deployments", "-o", "name")) == {"web"}
+
 
 def test_what_is_refused(four: Machines) -> None:
-    def refused(name: str, token: str, through: str, *flags: str) -> str:
-        words = four.join_words(name, token, through, "--role", "master", *flags)
-        done = four.run(name, *words)
-        assert done.returncode == 2, done.stdout
-        assert done.stderr.count("\n") == 1, done.stderr
-        assert not (four.data(name) / "machine.yaml").exists()
-        return done.stderr
-
     node = (four.data("m1") / "join.token").read_text().strip()
-    assert "this token makes a machine a node only" in refused("m2", node, "m1")
+    assert "this token makes a machine a node only" in refused(four, "m2", node, "m1")
     other = four.token("m1", "--role", "master")
     wrong = f"{node}.{other.rpartition('.')[2]}"
-    assert "has no keys for the token" in refused("m2", wrong, "m1")
+    assert "has no keys for the token" in refused(four, "m2", wrong, "m1")
     wrong = f"{other.rpartition('.')[0]}.{'0' * 64}"
-    assert "does not open the masters' keys" in refused("m2", wrong, "m1")
+    assert "does not open the masters' keys" in refused(four, "m2", wrong, "m1")
     short = four.token("m1", "--role", "master", "--ttl", "1s")
     said = until(lambda: _expired(four, short), "the end of a token")
     assert "it has expired" in said
-    assert "m1 is a master already" in refused("m2", other, "m1", "--name", "m1")
-    assert "does not have the address" in refused("m2", other, "m1", "--address", "192.0.2.1")
-
-    four.become_master("m2", "m1")
-    four.kill("m2")
-    assert "majority of the masters is up" in refused("m3", other, "m1")
+    assert "m1 is a master already" in refused(four, "m2", other, "m1", "--name", "m1")
+    assert "does not have the address" in refused(four, "m2", other, "m1", "--address", "192.0.2.1")
 
 
 def _expired(four: Machines, token: str) -> str:

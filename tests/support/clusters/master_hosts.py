@@ -4,6 +4,7 @@ Each is a network namespace (`store_hosts.Hosts`) with a data directory. All pro
 of one `wherry up` a machine; `kill` ends them with SIGKILL, as a power cut would.
 """
 
+import asyncio
 import contextlib
 import json
 import os
@@ -14,10 +15,13 @@ import sys
 import threading
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from random import Random
 
 from support.clusters.hollow import until
 from support.store.real.hosts import Hosts
+from wherry.api.errors import UnavailableError
+from wherry.store.rpc.client import StoreClient
+from wherry.store.rpc.net import Sockets
 
 HERE = Path(__file__)
 UP_S = 180.0
@@ -96,15 +100,23 @@ class Machines:
         until(lambda: self.members(through).get(name) is False, f"{name} votes: {self.log(name)}")
 
     def members(self, through: str) -> dict[str, bool]:
-        """Return whether each member of the store is a learner."""
-        return {one["name"]: one.get("isLearner", False) for one in self._members(through)}
+        """Return whether each member of the store is a learner; nothing while no store answers."""
+
+        async def ask() -> dict[str, bool]:  # tests poll it, and a command costs a second of CPU
+            socket = f"unix://{self.data(through) / 'store.sock'}"
+            client = StoreClient([socket], Sockets(), Random(), timeout_s=10)
+            try:
+                return {member.name: member.learner for member in await client.members()}
+            except UnavailableError:
+                return {}
+            finally:
+                await client.close()
+
+        return asyncio.run(ask())
 
     def member_id(self, name: str, through: str) -> str:
-        return next(f"{m['ID']:x}" for m in self._members(through) if m["name"] == name)
-
-    def _members(self, through: str) -> list[dict[str, Any]]:
-        done = self.run(through, "store", "member", "list", "-w", "json", *self.socket(through))
-        return json.loads(done.stdout)["members"] if done.returncode == 0 else []
+        listed = self.done(through, "store", "member", "list", "-w", "json", *self.socket(through))
+        return next(f"{m['ID']:x}" for m in json.loads(listed)["members"] if m["name"] == name)
 
     def socket(self, name: str) -> list[str]:
         return ["--socket", str(self.data(name) / "store.sock")]

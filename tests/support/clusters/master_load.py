@@ -31,7 +31,7 @@ async def main(servers: str, pki: Path) -> None:
         except (UnavailableError, StatusError):
             continue  # it may be there: nobody was told
         print(f"load-{number}", flush=True)
-        await asyncio.sleep(0.01)
+        await asyncio.sleep(0.05)
 
 
 if __name__ == "__main__":

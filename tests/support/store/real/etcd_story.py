@@ -4,8 +4,8 @@
                     -- eth0 of m4: this process, with the API server and its clients
 
 Run as a program, as root: `python etcd_story.py frozen|killed|cut`. It moves to the namespace of m4
-before it has threads. Twice, at rest and under load, the member fails that the API server asks,
-then the one that leads; each comes back. Exits with 0, and prints how long clients waited.
+before it has threads. The member that the API server asks fails at rest, the leader under load (for a
+release also the other way round); each comes back. Exits with 0, and prints how long clients waited.
 
 Writers create ConfigMaps, each once; one client counts in a ConfigMap that nobody else writes, so a
 conflict is false, and a number beyond what was tried was written twice. One lists, one watches.
@@ -30,6 +30,7 @@ import uvloop
 
 from support.apiserver.world import running_apiserver
 from support.pki.certificates import TestPki
+from support.search import sized
 from support.store.real.etcd_process import EtcdProcesses
 from support.store.real.hosts import Hosts, hosts
 from wherry.api.errors import (
@@ -50,6 +51,11 @@ ADMIN: Final = User("admin", ("system:masters",))
 AWAY: Final = (TimeoutStatusError, ServiceUnavailableError, UnavailableError)
 SPACE: Final = "n"
 PATIENCE_S: Final = 90.0  # 15 s are promised; machines that run tests pause
+ROUNDS: Final = (
+    ("at rest", "asked"),
+    ("under load", "leads"),
+    *sized((), release=(("at rest", "leads"), ("under load", "asked"))),
+)
 _CLONE_NEWNET: Final = 0x40000000
 
 
@@ -252,24 +258,23 @@ async def story(fault: str, etcd: EtcdProcesses, where: Hosts) -> None:
     faults = Faults(etcd, where)
     names = {etcd.etcd(name): name for name in etcd.names}
     async with asking(list(names), etcd.tls("admin")) as (clients, asked):
-        for load in ("at rest", "under load"):
-            for role in ("asked", "leads"):
-                victim = names[asked()] if role == "asked" else leader(etcd)
-                if load == "at rest":
-                    await clients.pause()
-                    await asyncio.sleep(1.5)  # so that the last answer is old
-                faults.begin(fault, victim)
-                clients.running.set()
-                first = await clients.progress()
-                more = await clients.progress(times=50)
-                faults.end(fault, victim)
-                await etcd.member_ready(victim)
-                back = await clients.progress()
-                print(
-                    f"{fault} {load}, the member that {role}: served after {first:.1f} s, "
-                    f"50 times within {more:.1f} s; after its return within {back:.1f} s",
-                    flush=True,
-                )
+        for load, role in ROUNDS:
+            victim = names[asked()] if role == "asked" else leader(etcd)
+            if load == "at rest":
+                await clients.pause()
+                await asyncio.sleep(1.5)  # so that the last answer is old
+            faults.begin(fault, victim)
+            clients.running.set()
+            first = await clients.progress()
+            more = await clients.progress(times=50)
+            faults.end(fault, victim)
+            await etcd.member_ready(victim)
+            back = await clients.progress()
+            print(
+                f"{fault} {load}, the member that {role}: served after {first:.1f} s, "
+                f"50 times within {more:.1f} s; after its return within {back:.1f} s",
+                flush=True,
+            )
     unknown = len(clients.tried) - len(clients.acknowledged)
     print(f"{len(clients.acknowledged)} writes acknowledged, {unknown} of unknown outcome or none")
 

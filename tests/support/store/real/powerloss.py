@@ -70,6 +70,8 @@ class Image:
             return
         with contextlib.suppress(AssertionError):  # it was never mounted
             sh("umount", str(self.mount))
+        # A lab's node that started meanwhile has a copy of the mount; this takes the copy away too.
+        self.mount.rmdir()
         sh("losetup", "-d", self._device)
         self._device = ""
 

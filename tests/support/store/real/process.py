@@ -163,6 +163,7 @@ class Processes:
                 ],
                 stderr=log,
                 stdout=log,
+                start_new_session=True,  # a share of the CPU for each member, as under `wherry up`
             )
 
     def start_all(self) -> None:

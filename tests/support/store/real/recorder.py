@@ -40,8 +40,8 @@ REGISTERS: Final = 5
 _PAUSE_S: Final = 0.02  # the most between two requests of a client: tests share two cores
 _WRITES: Final = (b"/w/", b"/w0")
 _SETTLE_S: Final = 90.0
-ELECTION_PAUSE_S: Final = 0.25
-"""A pause of the machine that may cause an election: half of the store's election timeout."""
+ELECTION_PAUSE_S: Final = 0.2
+"""A pause of the machine that may cause an election if it hits the leader and then a follower."""
 
 
 @dataclass(frozen=True, order=True, slots=True)
