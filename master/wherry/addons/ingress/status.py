@@ -1,4 +1,4 @@
-"""What the controller tells users: statuses, Events, and the ports of its Service. Pure."""
+"""The statuses, Events and Service ports that follow from a plan. Pure."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -20,10 +20,12 @@ from wherry.addons.ingress.views import (
     Json,
     Object,
 )
+from wherry.api.conditions import transition_time
 from wherry.api.kinds import INGRESS, SERVICE, Kind
-from wherry.api.objects import ObjectMeta
 from wherry.api.objects.service import ServicePort
 from wherry.api.objects.view import null_free
+from wherry.control.framework import Emit, Patch
+from wherry.control.guarded import patch, patch_status, warning
 
 _PORT_PREFIX: Final = "gateway-"
 _HTTP_ROUTE: Final = {"group": GROUP, "kind": HTTP_ROUTE.kind}
@@ -33,30 +35,20 @@ _NO_PARAMETERS: Final = Problem("InvalidParameters", "parametersRef is not suppo
 
 
 @dataclass(frozen=True, slots=True)
-class Patch:
-    """A merge patch of `status` or `spec`, for the version of the object that was seen."""
-
-    kind: Kind
-    meta: ObjectMeta
-    part: str
-    value: Json
-
-
-@dataclass(frozen=True, slots=True)
 class Outcome:
     """A plan that HAProxy serves since `now`, but for the entries that it `refused`."""
 
     plan: Plan
     refused: Mapping[Entry, str]
-    now: str
+    now: float
 
-    def warnings(self) -> Iterator[tuple[ObjectMeta, str, str]]:
-        """Yield Ingress, reason and message of Events; an Ingress has no conditions."""
+    def warnings(self) -> Iterator[Emit]:
+        """Yield Events about Ingresses, which have no conditions."""
         for each in self.plan.ingresses:
             entries: list[Entry] = [*each.certificates, *each.rules]
             refusals = [("Rejected", self.refused[e]) for e in entries if e in self.refused]
             for reason, message in (*each.warnings, *refusals):
-                yield each.ingress.metadata, reason, message
+                yield warning(INGRESS, each.ingress.metadata, reason, message)
 
     def patches(self) -> Iterator[Patch]:
         """Yield a patch for each object that is not up to date."""
@@ -85,7 +77,7 @@ class Outcome:
         desired = kept + [ServicePort(name=f"{_PORT_PREFIX}{n}", port=n) for n in missing]
         if service.metadata.name and desired != service.spec.ports:
             value = {"ports": null_free(msgspec.to_builtins(desired))}
-            yield Patch(SERVICE, service.metadata, "spec", value)
+            yield patch(SERVICE, service.metadata, {"spec": value})
 
     def _ingresses(self) -> Iterator[Patch]:
         addresses = [
@@ -95,12 +87,10 @@ class Outcome:
         desired = {"loadBalancer": {"ingress": addresses or None}}
         for ingress in (each.ingress for each in self.plan.ingresses):
             if ingress.status.get("loadBalancer", {}).get("ingress", []) != addresses:
-                yield Patch(INGRESS, ingress.metadata, "status", desired)
+                yield patch_status(INGRESS, ingress.metadata, desired)
         for ingress in self.plan.classless:
             if ingress.status == desired:
-                yield Patch(
-                    INGRESS, ingress.metadata, "status", {"loadBalancer": {"ingress": None}}
-                )
+                yield patch_status(INGRESS, ingress.metadata, {"loadBalancer": {"ingress": None}})
 
     def _gateway(self, state: GatewayState) -> Json:
         gateway = state.gateway
@@ -193,18 +183,17 @@ class Outcome:
                 found.pop(kind, None)
                 continue
             status = str(problem is None or kind in (*_TRUE_IF_WRONG, true_anyway))
-            same = kind in found and found[kind]["status"] == status
             found[kind] = {
                 "type": kind,
                 "status": status,
                 "reason": problem.reason if problem else kind,
                 "message": problem.message if problem else "",
                 "observedGeneration": of.metadata.generation,
-                "lastTransitionTime": found[kind]["lastTransitionTime"] if same else self.now,
+                "lastTransitionTime": transition_time(found.get(kind), status, self.now),
             }
         return list(found.values())
 
 
 def _if_changed(kind: Kind, of: Object, lists: Json) -> Iterator[Patch]:
     if any(of.status.get(name, []) != value for name, value in lists.items()):
-        yield Patch(kind, of.metadata, "status", lists)
+        yield patch_status(kind, of.metadata, lists)

@@ -1,4 +1,4 @@
-"""How far and how fast an autoscaler may follow what its metrics ask for. Pure.
+"""The rules that limit how far and how fast an autoscaler follows its metrics. Pure.
 
     asked for -> stabilisation window -> rate, minimum and maximum -> replicas
 
@@ -25,7 +25,7 @@ _AT_LEAST: Final = 4
 
 
 class Recommendation(NamedTuple):
-    """What the metrics asked for at a time, before any rule."""
+    """The replicas that the metrics asked for at one time, before the scaling rules."""
 
     replicas: int
     at: float

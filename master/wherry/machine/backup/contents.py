@@ -1,4 +1,4 @@
-"""What a backup records about a master and about the start of its `wherry up`. Pure."""
+"""The records in a backup about a master and the start of its `wherry up`. Pure."""
 
 from typing import Final
 
@@ -29,7 +29,7 @@ class LastStart(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Contents(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """What a backup says about itself.
+    """The table of contents of a backup.
 
     Attributes:
         release: Of the Wherry that wrote it.

@@ -8,12 +8,13 @@ from pathlib import Path
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction.evictor import EvictionPolicy, Evictor
 from wherry.agent.node.eviction.garbage import GarbageCollector, ImagePolicy
-from wherry.agent.pod.actions import Event
+from wherry.agent.plugins.events import Event
 from wherry.agent.resources.allocatable import Offer, machine_offer
-from wherry.agent.resources.cgroups.values import STORAGE, NodeLimits
+from wherry.agent.resources.cgroups.values import NodeLimits
 from wherry.agent.resources.devices.allocator import DeviceAllocator
 from wherry.agent.resources.machine import Machine, MachineInfo
 from wherry.agent.runtime.log_files import MOST_LOG_BYTES, MOST_LOG_FILES, LogFiles, LogRotator
+from wherry.agent.spec.resources import STORAGE
 from wherry.agent.stats.inspector import LinuxInspector
 from wherry.agent.storage.node_storage import NodeStorage
 from wherry.api.clock import Clock
@@ -23,7 +24,7 @@ from wherry.process.side_task import keep_running
 
 @dataclass(frozen=True, slots=True)
 class ResourceSettings:
-    """See `ResourceFlags`."""
+    """The parsed values of `ResourceFlags`."""
 
     system_reserved: Counter[str] = field(default_factory=Counter)
     kube_reserved: Counter[str] = field(default_factory=Counter)
@@ -35,7 +36,7 @@ class ResourceSettings:
     log_files: int = MOST_LOG_FILES
 
     def offer(self, info: MachineInfo) -> Offer:
-        """Return what the reservations and the hard thresholds leave of a machine."""
+        """Return the capacity, and as allocatable that minus reservations and hard thresholds."""
         withheld = self.system_reserved + self.kube_reserved
         withheld["memory"] += self.eviction.hard("memory.available", info.memory_bytes)
         withheld[STORAGE] += self.eviction.hard("nodefs.available", info.disk_bytes)
@@ -92,7 +93,7 @@ class NodeResources:
         agent.plugins += [self._evictor, self._devices]
 
     def offer(self) -> Offer:
-        """Return what the Node's status says now."""
+        """Return capacity, allocatable and pressures for the Node's status, devices included."""
         own, plugins = self.settings.offer(self._machine.info()), self._devices.registry.plugins
         return Offer(
             {**own.capacity, **{name: len(p.listed) for name, p in plugins.items()}},

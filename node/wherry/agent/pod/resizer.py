@@ -7,26 +7,28 @@ limits: from 200m and 1Gi to 400m and 512Mi it passes through 400m and 1Gi.
 
 from dataclasses import replace
 
-from wherry.agent.pod.actions import NodeServices, PodEvents
+from wherry.agent.plugins.events import PodEvents
+from wherry.agent.pod.actions import NodeServices
 from wherry.agent.pod.failures import Failures
 from wherry.agent.pod.lifecycle.plan import ResizeContainer, Snapshot
-from wherry.agent.pod.lifecycle.resize import NodeSize, as_running, resize_key, wanted
-from wherry.agent.pod.lifecycle.state import ended, ending
-from wherry.agent.resources.cgroups.values import container_resources, memory_bytes
-from wherry.agent.runtime.interface import RuntimePod, RuntimeRefusedError
+from wherry.agent.pod.lifecycle.resize import as_running, resize_key, resize_pending, wanted
+from wherry.agent.pod.lifecycle.state import ending
+from wherry.agent.resources.cgroups.values import container_resources
+from wherry.agent.runtime.interface import RuntimePod, RuntimeRefusedError, ended
+from wherry.agent.spec.resources import NodeSize, memory_bytes
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.objects import ResourceRequirements
 
 
 class Resizer:
-    """See the module; `applied` is what the runtime was told, by container id."""
+    """Resizes one pod; `applied` has the resources that the runtime was given, by container id."""
 
     def __init__(self, node: NodeServices, events: PodEvents, failures: Failures) -> None:
         self._node = node
         self._events = events
         self._failures = failures
         self.granted: Pod | None = None
-        """The pod of the last plan without a pending resize: a restart does not get around that."""
+        """The pod with its granted resources, which a restarted container gets, too."""
         self._replaced: set[str] = set()
         self.applied: dict[str, ResourceRequirements] = {}
 
@@ -44,7 +46,7 @@ class Resizer:
         self.applied = {i: r for i, r in self.applied.items() if i in known}
         running = as_running(pod, snapshot.runtime, self.applied)
         granted = running
-        if running is not pod and not snapshot.resize_pending(pod)[0]:
+        if running is not pod and not resize_pending(snapshot, pod)[0]:
             granted = pod
             changes = wanted(pod, snapshot.runtime, self.applied)
             self._replaced = (self._replaced & known) | {c.record.id for c in changes if c.restart}

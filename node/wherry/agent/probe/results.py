@@ -1,5 +1,6 @@
 """Turns probe results into states, by thresholds. Pure."""
 
+from collections import Counter, defaultdict
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -8,7 +9,7 @@ from wherry.agent.spec.views import Container, Pod
 
 
 class ProbeKind(StrEnum):
-    """Which question a probe answers."""
+    """The type of a probe."""
 
     LIVENESS = "Liveness"
     READINESS = "Readiness"
@@ -17,9 +18,9 @@ class ProbeKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ProbeResult:
-    """One answer; `success` None means that the probe could not be run, which changes no state.
+    """One probe's result; `success` is None if the probe could not be run, which changes no state.
 
-    The message is for an event; that of a success is a warning.
+    `message` goes into an Event. A probe that succeeds with a message gets a Warning.
     """
 
     success: bool | None
@@ -39,7 +40,7 @@ class ProbeResult:
 
 @dataclass(frozen=True, slots=True)
 class ProbeCounter:
-    """How often in a row the same answer came; thresholds decide when it counts."""
+    """Counts consecutive equal results; a verdict needs as many as the threshold."""
 
     success_threshold: int
     failure_threshold: int
@@ -47,11 +48,24 @@ class ProbeCounter:
     run: int = 0
 
     def step(self, success: bool) -> "tuple[ProbeCounter, bool | None]":  # noqa: FBT001
-        """Count an answer; return the new counter and the verdict, None while undecided."""
+        """Count a result; return the new counter and the verdict, None while undecided."""
         run = self.run + 1 if success == self.last else 1
         counter = ProbeCounter(self.success_threshold, self.failure_threshold, success, run)
         needed = self.success_threshold if success else self.failure_threshold
         return counter, success if run >= needed else None
+
+
+class ProbeCounts:
+    """One pod's counts for `/metrics/probes`, by container and probe type; `results` also by result."""
+
+    def __init__(self) -> None:
+        self.results = Counter[tuple[str, str, str]]()
+        self.seconds = defaultdict[tuple[str, str], float](float)
+
+    def count(self, container: str, kind: str, result: str, took_s: float) -> None:
+        """Count one probe; `result` is successful, failed or unknown."""
+        self.results[container, kind, result] += 1
+        self.seconds[container, kind] += took_s
 
 
 def counter_of(probe: Probe) -> ProbeCounter:

@@ -7,7 +7,7 @@ two gets a name that both want.
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final
 
@@ -21,7 +21,7 @@ from wherry.apiserver.registry.custom.definitions import RETRY_S, Definition, De
 from wherry.apiserver.registry.custom.storage import DEFINITIONS
 from wherry.apiserver.registry.parts import Parts
 from wherry.apiserver.registry.remove import plan_deletion
-from wherry.apiserver.verbs import Action, Context, DeleteOptions, User
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.custom import status
 from wherry.kinds.resource import Resource
@@ -34,7 +34,7 @@ _FAILED_S: Final = 5.0
 
 
 class DefinitionController:
-    """See the module."""
+    """The control loop of CustomResourceDefinitions, inside the API server."""
 
     def __init__(self, definitions: Definitions, parts: Parts) -> None:
         self._definitions = definitions
@@ -107,31 +107,37 @@ class DefinitionController:
         `unchanged` holds while the definition does: removing its finalizer keeps the objects.
         """
         meta = entry.index.metadata
-        action, options = (
-            Action("delete", stored, meta.namespace, meta.name),
+        request, options = (
+            ApiRequest("delete", stored, meta.namespace, meta.name),
             DeleteOptions(uid=meta.uid),
         )
 
         async def transform(current: Current) -> Plan:
             old = current.decode()
-            plan = plan_deletion(self._parts, action, old, old, current, options)
+            plan = plan_deletion(self._parts, request, old, old, current, options)
             return replace(plan, guards=[*plan.guards, unchanged])
 
         with suppress(NotFoundError):
-            await self._parts.writer.change(action, transform, dry_run=False)
+            await self._parts.writer.change(request, transform)
 
     async def _update(self, crd: Object, subresource: str = "") -> None:
-        action = Action("update", DEFINITIONS, "", crd["metadata"]["name"], subresource)
-        await change.update(
-            self._parts, Context(_SELF, field_manager="kube-apiserver"), action, crd
+        request = ApiRequest(
+            "update",
+            DEFINITIONS,
+            "",
+            crd["metadata"]["name"],
+            subresource,
+            _SELF,
+            field_manager="kube-apiserver",
         )
+        await change.update(self._parts, request, crd)
 
 
 def _changed() -> ConflictError:
     return ConflictError("the CustomResourceDefinition has changed")
 
 
-def _taken(group: str, others: Iterable[Object]) -> list[Object]:
-    """Return the names of a group's built-in kinds and of its other definitions."""
-    built_in = [{"plural": k.plural, "kind": k.kind} for k in BUILT_IN if k.group == group]
-    return built_in + [o["status"]["acceptedNames"] for o in others if o["spec"]["group"] == group]
+def _taken(group: str, others: Iterable[Object]) -> Iterator[Object]:
+    """Yield the names of a group's built-in kinds and of its other definitions."""
+    yield from ({"plural": k.plural, "kind": k.kind} for k in BUILT_IN if k.group == group)
+    yield from (o["status"]["acceptedNames"] for o in others if o["spec"]["group"] == group)

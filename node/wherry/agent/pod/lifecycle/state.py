@@ -1,14 +1,23 @@
-"""The state of a pod's containers: which have ended, restart or are initialized. Pure.
+"""The state of a pod: whether it ends, is initialized, or has changed in the API. Pure.
 
-`sync` and `status` both decide by these functions.
+`sync_pod`, `render_status` and the pod's worker all decide by these functions.
 """
 
+from collections.abc import Mapping
 from typing import Final
 
-from wherry.agent.pod.lifecycle.plan import Rejection, Snapshot
+from wherry.agent.plugins.interface import Rejection
+from wherry.agent.pod.lifecycle.plan import Snapshot
 from wherry.agent.pod.lifecycle.restart import superseded, will_restart
 from wherry.agent.runtime.config import IMAGE_ANNOTATION
-from wherry.agent.runtime.interface import ContainerRecord, ContainerState, RuntimePod, Sandbox
+from wherry.agent.runtime.interface import (
+    ContainerRecord,
+    ContainerState,
+    RuntimePod,
+    Sandbox,
+    ended,
+    newest,
+)
 from wherry.agent.spec.views import Container, Pod
 from wherry.api.times import parse_time
 
@@ -25,7 +34,7 @@ def deadline(pod: Pod) -> float | None:
 def ending(snapshot: Snapshot) -> Rejection | None:
     """Return why the pod is to be stopped, None while it shall run.
 
-    A pod that is deleted, or has come to its end, has no reason of its own: both are "".
+    For a pod that is deleted or has finished, reason and message are "".
     """
     pod = snapshot.pod
     if snapshot.rejection is not None:
@@ -63,7 +72,7 @@ def ended_for_good(pod: Pod, snapshot: Snapshot, container: Container) -> bool:
         return False
     policy = container.restart_policy or pod.spec.restart_policy
     if record.id in snapshot.unhealthy and policy != "Never":
-        return False  # it has failed a probe, even if it answered SIGTERM with exit code 0
+        return False  # the container failed a probe, even if it answered SIGTERM with exit code 0
     replaced = changed(container, record) and container in pod.spec.containers
     if replaced and not record.replaced:
         replaced = not _reported_ended(pod, record)
@@ -71,7 +80,7 @@ def ended_for_good(pod: Pod, snapshot: Snapshot, container: Container) -> bool:
 
 
 def _reported_ended(pod: Pod, record: ContainerRecord) -> bool:
-    """Tell whether it ended before its image changed: one stopped for that is shown as waiting."""
+    """Tell whether the container ended before its image changed; one stopped for that is waiting."""
     said = pod.container_status(record.name)
     return said is not None and "terminated" in said.state and said.container_id.endswith(record.id)
 
@@ -103,11 +112,6 @@ def _lost_only_sandbox(pod: Pod, runtime: RuntimePod) -> bool:
     )
 
 
-def newest(runtime: RuntimePod, name: str) -> ContainerRecord | None:
-    """Return the newest container of that name, alive or dead."""
-    return next((c for c in runtime.containers if c.name == name), None)
-
-
 def initialized(pod: Pod, runtime: RuntimePod, started: frozenset[str]) -> bool:
     """Tell whether app containers may start: every init container is through, sidecars are up."""
     sandbox = runtime.sandbox
@@ -126,7 +130,7 @@ def initialized(pod: Pod, runtime: RuntimePod, started: frozenset[str]) -> bool:
 def init_done(
     pod: Pod, container: Container, runtime: RuntimePod, sandbox: Sandbox, started: frozenset[str]
 ) -> bool:
-    """Tell whether an init container has done its part in this sandbox; a sidecar, whether it is up."""
+    """Tell whether an init container has succeeded in this sandbox, or a sidecar has started."""
     record = newest(runtime, container.name)
     if record is None or record.sandbox_id != sandbox.id or superseded(pod, runtime, record):
         return False
@@ -135,6 +139,30 @@ def init_done(
     return ended(record) and record.exit_code == 0
 
 
-def ended(record: ContainerRecord) -> bool:
-    """Tell whether a container runs no more."""
-    return record.state is ContainerState.EXITED
+def ends_sooner(old: Pod, new: Pod | None) -> bool:
+    """Tell whether the pod was deleted or its grace period shortened, which interrupts an action."""
+    if new is None:
+        return True
+    if new.metadata.deleting and not old.metadata.deleting:
+        return True
+    before, now = (p.metadata.deletion_grace_period_seconds for p in (old, new))
+    return before is not None and now is not None and now < before
+
+
+def only_status(old: Pod | None, new: Pod | None) -> bool:
+    """Tell whether an update leaves spec and deletion alone, as the echo of a status write does."""
+    return (
+        old is not None and new is not None and old.spec == new.spec and not new.metadata.deleting
+    )
+
+
+def other_images(old: Pod, new: Pod) -> list[str]:
+    """Return the names of the containers whose image has changed."""
+    before = {c.name: c.image for c in (*old.spec.containers, *old.spec.init_containers)}
+    now = (*new.spec.containers, *new.spec.init_containers)
+    return [c.name for c in now if before.get(c.name, c.image) != c.image]
+
+
+def volatile(pod: Pod) -> tuple[Mapping[str, str], Mapping[str, str]]:
+    """Return labels and annotations: the fields of the downward API that users may change."""
+    return pod.metadata.labels, pod.metadata.annotations
