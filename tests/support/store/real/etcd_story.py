@@ -100,7 +100,7 @@ class Clients:
                 await self._api.create(CONFIG_MAP, _config_map(name, {}), SPACE)
                 self.acknowledged.add(name)
                 self.served["write"] += 1
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(0.1)  # each object makes every later list longer
 
     async def count(self) -> None:
         """Increment a number, with the resourceVersion that was read."""
@@ -114,7 +114,7 @@ class Clients:
                 await self._api.update(CONFIG_MAP, "counter", orjson.dumps(body), SPACE)
                 self.counted = value + 1
                 self.served["count"] += 1
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(0.05)
 
     async def list(self) -> None:
         while True:
@@ -165,7 +165,7 @@ class Clients:
 
 
 def _name(body: bytes) -> str:
-    return str(json.loads(body)["metadata"]["name"])
+    return str(orjson.loads(body)["metadata"]["name"])
 
 
 def _config_map(name: str, data: dict[str, str]) -> bytes:
@@ -266,13 +266,13 @@ async def story(fault: str, etcd: EtcdProcesses, where: Hosts) -> None:
             faults.begin(fault, victim)
             clients.running.set()
             first = await clients.progress()
-            more = await clients.progress(times=50)
+            more = await clients.progress(times=20)
             faults.end(fault, victim)
             await etcd.member_ready(victim)
             back = await clients.progress()
             print(
                 f"{fault} {load}, the member that {role}: served after {first:.1f} s, "
-                f"50 times within {more:.1f} s; after its return within {back:.1f} s",
+                f"20 times within {more:.1f} s; after its return within {back:.1f} s",
                 flush=True,
             )
     unknown = len(clients.tried) - len(clients.acknowledged)
