@@ -12,6 +12,7 @@ from typing import Final
 from lablib import containerd, mounts
 from lablib.layout import REGISTRY_PORT, Layout
 from lablib.names import Host, Role, Runtime
+from wherry.machine import addons
 from wherry.machine.layout import Host as ClusterHost
 from wherry.machine.plan import PORTS, Machine, Planned, plan
 
@@ -25,7 +26,7 @@ def command(layout: Layout, host: Host, process: str) -> list[str]:
     if process == "containerd":
         return containerd.command(layout, host)
     wanted = planned(layout, host)[process]
-    return [PYTHON, "-m", "wherry.cli", *wanted.arguments, *_extra(layout, host, process)]
+    return [PYTHON, "-m", wanted.module, *wanted.arguments, *_extra(layout, host, process)]
 
 
 def planned(layout: Layout, host: Host) -> dict[str, Planned]:
@@ -47,6 +48,7 @@ def machine(layout: Layout, host: Host) -> Machine:
         service_cidr=layout.cidrs.services,
         ipv6_address=layout.ipv6_address(host),
         front_proxy=os.access(layout.pki / "front-proxy-client.crt", os.R_OK),
+        addons=addons.find(layout.addons),
     )
 
 
@@ -82,6 +84,11 @@ def agent_args(layout: Layout) -> Path:
     return layout.data / "agent-args"
 
 
+def controller_manager_args(layout: Layout) -> Path:
+    """The file with the user's flags for the controller-managers, one on each line."""
+    return layout.data / "controller-manager-args"
+
+
 def proxy_config(layout: Layout) -> Path:
     """The proxies' `--config`; a lab of an older version has none."""
     return layout.data / "proxy.yaml"
@@ -90,6 +97,8 @@ def proxy_config(layout: Layout) -> Path:
 def _extra(layout: Layout, host: Host, process: str) -> list[str]:
     if process == "agent":
         return _agent_flags(layout, host)
+    if process == "controller-manager":
+        return _given(controller_manager_args(layout))
     if process == "proxy" and os.access(proxy_config(layout), os.R_OK):
         return ["--config", str(proxy_config(layout))]
     if process == "overlay":
@@ -100,9 +109,12 @@ def _extra(layout: Layout, host: Host, process: str) -> list[str]:
     return []
 
 
+def _given(file: Path) -> list[str]:
+    return file.read_text().splitlines() if os.access(file, os.R_OK) else []
+
+
 def _agent_flags(layout: Layout, host: Host) -> list[str]:
-    file = agent_args(layout)
-    given = file.read_text().splitlines() if os.access(file, os.R_OK) else []
+    given = _given(agent_args(layout))
     if layout.runtime is Runtime.HOLLOW:
         return given
     flags = ["--cgroup-root", layout.cgroup(host)]

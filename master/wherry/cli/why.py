@@ -8,7 +8,7 @@ import click
 from wherry.client.kubeconfig import load
 from wherry.explain.answer import format_json, format_text
 from wherry.explain.ask import ask, find_kind, parse_object
-from wherry.explain.reader import Sight
+from wherry.explain.reader import CachedReader
 from wherry.explain.rest_reader import RestReader
 from wherry.process.clock import SystemClock
 
@@ -47,10 +47,10 @@ def command(
     """
     word, name = parse_object(object_)
     config = load(kubeconfig, context)
-    with closing(RestReader(config, SystemClock())) as reader:
-        kind = find_kind(word, reader.served())
-        sight = Sight(reader, thorough=verbose or output == "json")
-        answer = ask(kind, name, namespace or config.namespace, sight)
+    with closing(RestReader(config, SystemClock())) as server:
+        kind = find_kind(word, server.served())
+        reader = CachedReader(server, thorough=verbose or output == "json")
+        answer = ask(kind, name, namespace or config.namespace, reader)
     if output == "json":
         click.echo(format_json(answer), nl=False)
     else:

@@ -1,4 +1,4 @@
-"""What the scheduler reads of objects beyond the shared views (`wherry.api.objects`). Pure.
+"""The scheduler's views of objects, beyond the shared ones in `wherry.api.objects`. Pure.
 
 `matchLabelKeys` and `mismatchLabelKeys` are missing on purpose: the API server adds what they
 mean to the selectors when it creates a pod.
@@ -11,7 +11,7 @@ from wherry.api.objects import LabelSelector, ObjectMeta, View, pod
 
 
 class PodAffinityTerm(View, frozen=True, kw_only=True):
-    """Pods, and the label of nodes that says what "together" means."""
+    """A selector of pods, and the node label that defines their topology domain."""
 
     topology_key: str = ""
     label_selector: LabelSelector | None = None

@@ -24,8 +24,7 @@ from wherry.store.members.join import join
 from wherry.store.members.membership import cluster_id
 from wherry.store.metrics import register
 from wherry.store.mvcc.compaction import Compaction
-from wherry.store.quota.memory_limit import memory_limit_bytes
-from wherry.store.quota.upkeep import Upkeep
+from wherry.store.quota.upkeep import Upkeep, memory_limit_bytes
 from wherry.store.raft.disk import CorruptError, Directory
 from wherry.store.raft.machine import Joined, RaftConfig
 from wherry.store.raft.record import identity
@@ -36,7 +35,7 @@ from wherry.store.rpc.peer import NetworkLink
 from wherry.store.rpc.peer_trust import PeerTrust
 from wherry.store.rpc.renewal import keep_renewed
 from wherry.store.rpc.server import StoreServer
-from wherry.store.rpc.shared_revision import RevisionPage, page_beside
+from wherry.store.rpc.shared_revision import SharedRevision, revision_file
 from wherry.store.tools.command import StoreCommand
 
 _TIDY_S: Final = 2.0
@@ -45,7 +44,7 @@ _TIDY_AT_MOST: Final = 5  # of these it waits for the end of a sweep
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What the command line says, under etcd's names."""
+    """The flags of `wherry store`, under etcd's names."""
 
     name: Annotated[str, "This member; one of --initial-cluster."] = "master-1"
     data_dir: Annotated[Path, DIRECTORY, "Log and snapshots."] = Path("/var/lib/wherry/store")
@@ -122,7 +121,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             name, config.cluster, others, peer_network, flags.listen_peer, runtime.rng, address
         )
         flags.socket.parent.mkdir(parents=True, exist_ok=True)
-        page = RevisionPage(page_beside(flags.socket))
+        page = SharedRevision(revision_file(flags.socket))
         replica = Replica(
             config,
             disk,
@@ -208,7 +207,7 @@ async def _settle(replica: Replica) -> None:
 
 
 async def _tidy(replica: Replica) -> None:
-    """Give back what compaction freed, and what left the log: it lies between what stays.
+    """Return to the system the memory that compaction and the log have freed.
 
     Only once it is swept, for nothing may follow: memory would stay until the next compaction.
     """
@@ -234,7 +233,7 @@ def _tls_files(ca: Path | None, cert: Path | None, key: Path | None) -> TlsFiles
 
 
 def _networks(tls: TlsFiles | None, clock: Clock) -> tuple[Sockets, Sockets]:
-    """Return how clients are served, and how members reach each other.
+    """Return the network for clients, and the network between members.
 
     A member's certificate must name the member, whatever address it is reached at: the link
     checks that, so the host name is not checked below it.

@@ -38,7 +38,7 @@ from wherry.process.side_task import keep_running
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
-    """What the command line says."""
+    """The flags of `wherry agent`."""
 
     client: ClientFlags
     storage: StorageFlags
@@ -172,14 +172,14 @@ def command(process: ProcessOptions, flags: Flags) -> None:
                 sweep = partial(ForgottenShims(flags.runtime_endpoint).run, cri)
                 shims = tasks.create_task(keep_running(sweep))
                 netns = tasks.create_task(
-                    keep_running(ForgottenNamespaces(cri, LinuxMounter()).run)
+                    keep_running(ForgottenNamespaces(cri, LinuxMounter().unmount).run)
                 )
                 await _reloading(agent.run, context, files)
                 shims.cancel()
                 netns.cancel()
 
     gc.collect()
-    gc.freeze()  # collections skip what was imported
+    gc.freeze()  # garbage collections skip the imported modules
     run(real if flags.runtime == "cri" else hollow, process)
 
 
@@ -199,7 +199,7 @@ async def _reloading(
 
 
 def _names(node_name: str, prefix: str, count: int) -> list[str]:
-    """Return the names of hollow nodes: a prefix counts, a name alone is one node's."""
+    """Return the names of hollow nodes: numbered after a prefix, or the name of a single node."""
     if prefix:
         return [f"{prefix}{number}" for number in range(count)]
     if count == 1 and node_name:

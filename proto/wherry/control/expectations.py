@@ -1,7 +1,7 @@
 """Remembers a controller's writes until its caches show them. Pure.
 
-Between a write and its event the cache is behind: who counts in it then creates pods
-twice. So each write is remembered until the cache is at least as new as its answer:
+Between a write and its event the cache is behind: a controller that counts pods in the
+cache would create them twice. So each write is remembered until the cache is at least as new as its answer:
 
     created, patched   the cache has this uid at this revision, or has read beyond it
     deleted            the cache has no object of this uid, or shows it as being deleted
@@ -14,7 +14,7 @@ is seen twice, merged or lost to a relist changes nothing. A write that does not
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from wherry.api.kinds import Kind
 from wherry.api.objects import ObjectMeta
@@ -36,7 +36,7 @@ class Expected:
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """What a cache knows about one object, and how far it has read."""
+    """An object's metadata in a cache, and the revision of that cache."""
 
     meta: ObjectMeta | None
     revision: int
@@ -99,5 +99,5 @@ class Expectations:
         return not unmet
 
     def _unmet(self, expected: Expected, now_s: float) -> bool:
-        seen: Any = self._look(expected.kind, expected.key)
-        return now_s < expected.until_s and not is_met(expected, seen)
+        seen = self._look(expected.kind, expected.key)  # None: its definition was deleted since
+        return seen is not None and now_s < expected.until_s and not is_met(expected, seen)

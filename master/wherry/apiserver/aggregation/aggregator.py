@@ -33,7 +33,7 @@ from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.tunnel.outbound import API_SERVER, Backend
 from wherry.apiserver.tunnel.proxy.rewrite import forwarded_headers
 from wherry.apiserver.tunnel.proxy.target import decode_slice, unreachable
-from wherry.apiserver.verbs import Action, Context, User
+from wherry.apiserver.verbs import ApiRequest, User
 from wherry.http.client import Answer, exchange
 from wherry.http.message import JSON, Request
 from wherry.kinds import metrics
@@ -54,7 +54,7 @@ _ATTEMPTS: Final = 3
 
 @dataclass(slots=True)
 class Api:
-    """An APIService's name and spec, and what the last check found."""
+    """An APIService's name and spec, and the result of the last check."""
 
     name: str
     spec: Object
@@ -62,7 +62,7 @@ class Api:
 
 
 class Aggregator:
-    """See the module. Raises `ConfigError` if the flags cannot work."""
+    """Serves the APIs of APIServices. Raises `ConfigError` if the flags cannot work."""
 
     def __init__(self, registry: Registry, flags: FrontProxyFlags, clock: Clock) -> None:
         self._registry = registry
@@ -72,7 +72,7 @@ class Aggregator:
         self._remote: Sequence[Api] = ()
 
     def discovered(self) -> tuple[Discovered, ...]:
-        """Return what discovery adds to the built-in and custom APIs, the preferred ones first."""
+        """Return the APIs that discovery adds to the built-in and custom APIs, the preferred ones first."""
         return tuple(api.found for api in self._remote if not self._is_local(api.found))
 
     def find(self, group: str, version: str) -> Api | None:
@@ -201,7 +201,7 @@ class Aggregator:
         return availability.service_problem(reference, service, own)
 
     async def _discover(self, api: Api) -> Availability:
-        """Ask the server what it offers; each attempt may reach another of its endpoints."""
+        """Fetch the server's discovery document; each attempt may reach another of its endpoints."""
         path, why = quote(api.found.path), ""
         for _ in range(_ATTEMPTS):
             try:
@@ -225,11 +225,11 @@ class Aggregator:
         return status == 200 and orjson.dumps(api.found.path) in body
 
     async def _report(self, api: Api, state: Availability) -> None:
-        ctx, action = Context(API_SERVER), Action("update", _API_SERVICE, "", api.name, "status")
-        old = orjson.loads(await self._registry.get(ctx, action, "0"))
+        request = ApiRequest("update", _API_SERVICE, "", api.name, "status", API_SERVER)
+        old = orjson.loads(await self._registry.get(request, "0"))
         new = availability.with_condition(old, state, self._clock.now())
         if new is not old and old.get("spec", {}) == api.spec:
-            await self._registry.update(ctx, action, new)
+            await self._registry.update(request, new)
 
 
 def _api(obj: Object) -> Api:

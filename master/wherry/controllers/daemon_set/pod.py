@@ -21,9 +21,9 @@ from wherry.api.objects import (
     Toleration,
 )
 from wherry.control.framework import Json
-from wherry.controllers.replication import new_pod
 from wherry.controllers.views import DaemonSet
 from wherry.controllers.workload.history import POD_REVISION
+from wherry.controllers.workload.template import new_pod
 
 NAME_FIELD: Final = "metadata.name"
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -90,7 +90,7 @@ class Fit:
 
 
 def fitting(template: Mapping[str, Any]) -> Callable[[Node], Fit]:
-    """Read a pod template, and return what tells of a node whether its daemon belongs there.
+    """Compile a pod template into a function that tells whether its daemon fits a node.
 
     A taint that the pods do not tolerate keeps new ones away; only one of effect NoExecute
     takes those away that run already.

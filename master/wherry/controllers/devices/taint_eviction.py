@@ -25,7 +25,7 @@ from wherry.control.framework import (
 )
 from wherry.control.guarded import normal
 from wherry.controllers.live import BEHIND, same_spec
-from wherry.controllers.node.taint_eviction import NO_EXECUTE, TaintId, taint_id, tolerated_until
+from wherry.controllers.workload.nodes import NO_EXECUTE, TaintId, taint_id, tolerated_until
 from wherry.controllers.workload.pod_disruption import mark
 
 _WHY: Final = (
@@ -44,7 +44,7 @@ def _claims_in_pool(caches: Caches, old: Any, new: Any) -> Iterable[str]:
 
 
 class DeviceTaintEvictionController:
-    """See the module."""
+    """Evicts pods whose devices have a NoExecute taint that their claim does not tolerate."""
 
     name = "device-taint-eviction-controller"
     indices = (
@@ -61,7 +61,7 @@ class DeviceTaintEvictionController:
         self._first_seen: dict[str, dict[TaintId, float]] = {}
 
     async def reconcile(self, key: str, env: Environment) -> Result:
-        """Evict the pods of the claim `key` when their time is over."""
+        """Evict the pods of the claim `key` when its tolerations have run out."""
         claim: ResourceClaim = env.caches[CLAIM].get(key) or ResourceClaim()
         tainted = [
             (each, taints) for each in claim.results if (taints := _taints(each, env.caches))

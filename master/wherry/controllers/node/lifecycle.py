@@ -45,16 +45,9 @@ from wherry.control.framework import (
     own_key,
     reference,
 )
-from wherry.controllers.node.zones import (
-    EvictionRates,
-    Zone,
-    node_ready,
-    rate_of,
-    survey,
-    wait_s,
-    zone_of,
-)
+from wherry.controllers.node.zones import EvictionRates, Zone, rate_of, survey, wait_s, zone_of
 from wherry.controllers.views import to_dict
+from wherry.controllers.workload.nodes import NODE_INDEX, node_name_index, node_ready
 
 LEASE_NAMESPACE: Final = "kube-node-lease"
 GRACE_S: Final = 50.0
@@ -62,12 +55,11 @@ GRACE_S: Final = 50.0
 STARTUP_GRACE_S: Final = 60.0
 """`--node-startup-grace-period`."""
 PROBE_S: Final = 5.0
-"""How long without news until the API server is asked whether it is there."""
+"""How long without a heartbeat until the controller probes the API server."""
 BLIND_S: Final = 15.0
 """After the API server was unreachable for this long, grace periods begin anew."""
 SURVEY_S: Final = 1.0
 """How long a count of the zones' ready nodes is used."""
-NODE_INDEX: Final = "nodeName"
 
 NOT_READY: Final = "node.kubernetes.io/not-ready"
 UNREACHABLE: Final = "node.kubernetes.io/unreachable"
@@ -166,7 +158,7 @@ def reconcile(
 
 
 def _unknown(node: Node, now: float) -> list[Condition]:
-    """Set what only the node itself can know to Unknown."""
+    """Set the conditions that only the node's agent reports to Unknown."""
     date = format_time(now)
     conditions = list(node.status.conditions)
     for type_ in _HEARTBEAT_CONDITIONS:
@@ -194,7 +186,7 @@ def _unknown(node: Node, now: float) -> list[Condition]:
 
 
 def _mark(node: Node, conditions: list[Condition]) -> list[Action]:
-    """Write the conditions, unless the node has spoken since: its own word wins."""
+    """Write the conditions, unless the node's agent has updated its status meanwhile."""
     meta = node.metadata
     body = {"status": {"conditions": [to_json(c) for c in conditions]}}
     patch = Patch(
@@ -219,7 +211,7 @@ def _evicting(node: Node) -> bool:
 
 
 def awaits_eviction(node: Node, *, silent: bool) -> bool:
-    """Tell whether a node should get a taint that evicts; it then needs a turn."""
+    """Tell whether a node should get a NoExecute taint, which its zone's rate limit may delay."""
     ready = find(node.status.conditions, "Ready")
     lost = silent or (ready is not None and ready.status != "True")
     return lost and not _evicting(node)
@@ -290,11 +282,6 @@ def _unready(pod: Pod, now: float) -> Patch:
 def node_reference(node: Node) -> Json:
     """Return the `involvedObject` of a node; its uid there is its name, as kubelets write it."""
     return {**reference(NODE, node.metadata), "uid": node.metadata.name}
-
-
-def node_name_index(pod: Pod) -> Sequence[str]:
-    """Index pods by the node that they are bound to."""
-    return (pod.spec.node_name,) if pod.spec.node_name else ()
 
 
 def _node_keys(caches: Caches, old: Node | None, new: Node | None) -> Sequence[str]:
@@ -401,7 +388,7 @@ class NodeLifecycleController:
     async def _heartbeat(
         self, node: Node, lease: Lease | None, env: Environment, grace_s: float
     ) -> Heartbeat:
-        """Return the last sign of life; before it is believed to be too old, ask the server."""
+        """Return a node's last heartbeat; one that seems too old is checked with the API server."""
         name, now_s = node.metadata.name, self._monotonic()
         heartbeat = observe(self._heartbeats.get(name), node, lease, now_s)
         if lease is not None and now_s - heartbeat.seen_s >= grace_s:

@@ -16,9 +16,8 @@ from wherry.control.framework import (
     controller_uid_index,
     orphan_index,
 )
-from wherry.controllers.replication import still_there
 from wherry.controllers.views import ControllerRevision, DaemonSet, StatefulSet
-from wherry.controllers.workload.ownership import claim
+from wherry.controllers.workload.ownership import claim, still_there
 
 INDICES: Final = tuple(
     Index(kind, name, keys_of)
@@ -35,7 +34,7 @@ async def dependents_of(
     *,
     adoptable: Callable[[Pod], bool] = lambda _pod: True,
 ) -> Dependents | Result:
-    """Return what the owner controls, or the result of a pass that must adopt or release first.
+    """Return the owner's pods and revisions, or a result that first adopts or releases some.
 
     Args:
         kind: Kind of the owner.

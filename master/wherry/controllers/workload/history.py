@@ -19,11 +19,11 @@ from wherry.api.kinds import CONTROLLER_REVISION, Kind
 from wherry.api.objects import ObjectMeta
 from wherry.control.framework import Action, Create, Json, Patch, controller_reference
 from wherry.control.guarded import delete
-from wherry.controllers.deployment.revision import normalized, template_hash
 from wherry.controllers.views import ControllerRevision
+from wherry.controllers.workload.template import normalized, template_hash
 
 POD_REVISION: Final = "controller-revision-hash"
-"""The label of a pod that says which revision it was made from."""
+"""The pod label that names the revision from which the pod was made."""
 _LONGEST_PREFIX: Final = 223
 _NOT_COPIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 

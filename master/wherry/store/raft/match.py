@@ -1,13 +1,13 @@
 """Decides which of a leader's entries a follower keeps, appends or cuts. Pure.
 
-PySyncObj deletes everything behind `prev_index` before it appends, even what is identical
-and acknowledged; a re-sent, shorter message would so lose entries that the leader counts on.
-Here the log is cut only where it really conflicts, and never at or below the commit index:
+    index      1  2  3  4  5      The leader sends entries 3 to 5, after (index 2, term 1).
+    leader     1  1  2  3  3      Entry 3 has the same term in both logs and is skipped.
+    follower   1  1  2  2         Entry 4 conflicts: the follower cuts it, and appends 4 and 5.
 
-* what is committed here is identical in every leader's log, so it is skipped unseen;
-* the prefix that matches is skipped, and only the rest is appended;
-* where `prev_index` itself conflicts, the leader is told to go on from the commit index,
-  which always matches, instead of walking back one entry per heartbeat.
+PySyncObj deletes everything behind `prev_index`, so a re-sent, shorter message would lose
+acknowledged entries. Here the log is cut only at a conflict, and never at or below the commit
+index, up to which every leader's log is the same. If `prev_index` itself conflicts, the leader is
+told to go on from the commit index, instead of walking back one entry per heartbeat.
 """
 
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ from typing import Protocol
 
 
 class Log(Protocol):
-    """What the decision needs to know of the follower's log."""
+    """The part of the follower's log that the decision reads."""
 
     def term_at(self, index: int) -> int | None:
         """Return the term of an entry, None where there is none."""
@@ -32,14 +32,14 @@ class Reject:
 
 @dataclass(frozen=True, slots=True)
 class Matched:
-    """Everything sent is there already; the logs agree up to `index`."""
+    """The follower has all entries that were sent; the logs agree up to `index`."""
 
     index: int
 
 
 @dataclass(frozen=True, slots=True)
 class Append:
-    """Append `entries[skip:]` behind `prev_index`, cutting off what is there."""
+    """Append `entries[skip:]` behind `prev_index`, cutting off the follower's later entries."""
 
     prev_index: int
     prev_term: int
@@ -49,7 +49,7 @@ class Append:
 def match(
     log: Log, *, commit: int, last: int, prev_index: int, prev_term: int, terms: Sequence[int]
 ) -> Reject | Matched | Append:
-    """Compare what the leader sent with the log, which ends at `last`.
+    """Compare the leader's entries with the follower's log, which ends at `last`.
 
     `terms` are those of the entries that follow `prev_index`.
     """

@@ -20,7 +20,7 @@ from typing import Any, Final, Protocol, cast
 
 from wherry.api.errors import ConfigError
 from wherry.store.rpc.peer_trust import PeerTrust
-from wherry.store.rpc.shared_revision import RevisionView, page_beside, view_page
+from wherry.store.rpc.shared_revision import RevisionView, map_revision, revision_file
 
 log = logging.getLogger(__name__)
 
@@ -41,7 +41,7 @@ class Identity:
 
 
 class Handler(Protocol):
-    """What a connection calls. A handler that raises `ValueError` ends the connection."""
+    """The callbacks of a connection. A handler that raises `ValueError` ends the connection."""
 
     def frames(self, frames: Sequence[bytes]) -> None:
         """Frames arrived."""
@@ -57,7 +57,7 @@ class Connection(Protocol):
 
     @property
     def identity(self) -> Identity | None:
-        """Return whom the peer's certificate names; None on a local socket."""
+        """Return the identity in the peer's certificate; None on a local socket."""
         ...
 
     @property
@@ -74,7 +74,7 @@ class Connection(Protocol):
         ...
 
     async def drained(self) -> None:
-        """Wait until the peer takes what was sent; returns at once when the connection ends."""
+        """Wait until the peer has read the sent data; returns at once when the connection ends."""
         ...
 
     def pause(self) -> None:
@@ -86,7 +86,7 @@ class Connection(Protocol):
         ...
 
     def close(self) -> None:
-        """End it, after what is queued was sent."""
+        """End the connection after the queued frames are sent."""
         ...
 
 
@@ -105,7 +105,7 @@ class Network(Protocol):
     """How endpoints are reached."""
 
     async def dial(self, endpoint: str, handler: Handler) -> Connection:
-        """Connect.
+        """Connect to `endpoint`; `handler` gets the frames that arrive.
 
         Raises:
             OSError: nobody answers, or the certificates do not fit (`ssl.SSLError` is one).
@@ -213,10 +213,10 @@ class _Stream(asyncio.Protocol):
         transport = self._transport
         return self._output_bytes + (transport.get_write_buffer_size() if transport else 0)
 
-    def watch_page(self, path: Path) -> None:
-        """Have `published` look at the page of the store that this leads to."""
+    def watch_revision(self, path: Path) -> None:
+        """Let `published` read the shared revision of the store at the other end."""
         if self._transport is not None:
-            self._page = view_page(path, self._transport.get_extra_info("socket").fileno())
+            self._page = map_revision(path, self._transport.get_extra_info("socket").fileno())
 
     def published(self) -> int:
         return self._page.revision() if self._page is not None else 0
@@ -288,7 +288,7 @@ class Sockets:
         path = unix_path(endpoint)
         if path is not None:
             await loop.create_unix_connection(lambda: stream, path)
-            stream.watch_page(page_beside(path))
+            stream.watch_revision(revision_file(path))
         else:
             host, port = host_port(endpoint)
             await loop.create_connection(
@@ -337,7 +337,7 @@ class Sockets:
 
 
 class _UnixListener:
-    """Takes its socket's name away when it closes, unless another process has it by now."""
+    """A listener that unlinks its socket on closing, unless another process has bound the path."""
 
     def __init__(self, server: asyncio.Server, path: Path) -> None:
         self._server = server

@@ -8,7 +8,7 @@ from wherry.agent.plugins.interface import SandboxError
 from wherry.agent.pod.isolation.security import security, selinux_label
 from wherry.agent.pod.isolation.sysctls import dotted
 from wherry.agent.pod.lifecycle.plan import StartContainer
-from wherry.agent.pod.lifecycle.resize import RESOURCES_ANNOTATION, NodeSize, written
+from wherry.agent.pod.lifecycle.resize import RESOURCES_ANNOTATION, written
 from wherry.agent.resources.cgroups.values import (
     container_resources,
     pod_cgroup_path,
@@ -19,6 +19,9 @@ from wherry.agent.runtime.config import (
     GRACE_ANNOTATION,
     IMAGE_ANNOTATION,
     INIT_ANNOTATION,
+    POD_NAME,
+    POD_NAMESPACE,
+    POD_UID,
     ROUND_ANNOTATION,
     CgroupDriver,
     ContainerConfig,
@@ -28,15 +31,15 @@ from wherry.agent.runtime.config import (
     PodRef,
     PortMapping,
     SandboxConfig,
+    log_directory,
+    pod_ref,
 )
 from wherry.agent.runtime.interface import Image
 from wherry.agent.spec.environment import expand
+from wherry.agent.spec.resources import NodeSize
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.runtime_mounts import mount_annotations
 
-POD_NAME: Final = "io.kubernetes.pod.name"
-POD_NAMESPACE: Final = "io.kubernetes.pod.namespace"
-POD_UID: Final = "io.kubernetes.pod.uid"
 CONTAINER_NAME: Final = "io.kubernetes.container.name"
 RESTART_COUNT: Final = "io.kubernetes.container.restartCount"
 MESSAGE_PATH: Final = "io.kubernetes.container.terminationMessagePath"
@@ -50,7 +53,7 @@ MOST_SEARCHES: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class PodSettings:
-    """What the node adds to every pod.
+    """The node's settings that apply to every pod.
 
     `host_dns` is the node's own resolv.conf; `log_root` is where pod log directories go.
     Hollow nodes have no volumes to refresh.
@@ -69,16 +72,6 @@ class PodSettings:
     apparmor: bool = True
     allowed_unsafe_sysctls: tuple[str, ...] = ()
     refreshes_volumes: bool = True
-
-
-def pod_ref(pod: Pod) -> PodRef:
-    """Return the pod's identity."""
-    return PodRef(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid)
-
-
-def log_directory(pod: PodRef, log_root: str) -> str:
-    """Return `<root>/<namespace>_<name>_<uid>`, the kubelet's layout."""
-    return f"{log_root}/{pod.namespace}_{pod.name}_{pod.uid}"
 
 
 def labels_of(pod: PodRef) -> dict[str, str]:
@@ -105,7 +98,7 @@ def sandbox_config(
     """Return the configuration of the pod's sandbox.
 
     Raises:
-        SandboxError: its host name is too long.
+        SandboxError: the pod's host name is too long.
     """
     spec = pod.spec
     name = hostname(pod)
@@ -157,9 +150,7 @@ def dns_settings(pod: Pod, settings: PodSettings) -> DnsSettings:
     """Return the pod's resolv.conf, by its dnsPolicy."""
     policy = pod.spec.dns_policy
     if policy == "ClusterFirst" and pod.spec.host_network:
-        policy = (
-            "Default"  # a pod on the host's network says ClusterFirstWithHostNet if it means it
-        )
+        policy = "Default"  # cluster DNS on the host's network needs ClusterFirstWithHostNet
     if policy in ("ClusterFirst", "ClusterFirstWithHostNet") and settings.cluster_dns:
         domain = settings.cluster_domain
         searches = (f"{pod.metadata.namespace}.svc.{domain}", f"svc.{domain}", domain)

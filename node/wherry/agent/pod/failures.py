@@ -1,11 +1,22 @@
-"""Failed actions of a pod by container: when they are tried again, and the reason to report."""
+"""A pod's failed actions and crashed containers: their back-off, and the Events about them.
 
+`Failures` holds the retry time and the waiting reason of each failed action. Each container that
+waits before its restart or its next pull gets one BackOff event.
+"""
+
+import logging
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from wherry.agent.pod.lifecycle.plan import Failure
+from wherry.agent.plugins.events import PodEvents
+from wherry.agent.pod.lifecycle.plan import Failure, Snapshot
+from wherry.agent.pod.lifecycle.restart import restart_at, will_restart
+from wherry.agent.pod.status.render import crash_loop_message
+from wherry.agent.runtime.interface import ContainerState, newest
+from wherry.agent.spec.views import Pod
 from wherry.api.clock import Clock
+from wherry.client.backoff import exponential_s
 
 PULL_FAILURE_SHOWN_S: Final = 1.0
 """How long the reason stays ErrImagePull before it becomes ImagePullBackOff."""
@@ -20,6 +31,7 @@ _CURABLE: Final = (
     "ImagePullBackOff",
 )
 """Reasons of failures that a change of a ConfigMap or Secret may repair."""
+log = logging.getLogger(__name__)
 
 
 class Failures:
@@ -33,7 +45,7 @@ class Failures:
 
     @property
     def all(self) -> dict[str, Failure]:
-        """Return a copy: by container, "" for the sandbox, `resize/ID` for a resize."""
+        """Return a copy of the failures by container name; "" is the sandbox, `resize/ID` a resize."""
         now = self._clock.now()
         for name, failure in self._by_name.items():
             if failure.retry_at > now + _LONGEST_WAIT_S:  # the clock has been set back since
@@ -44,7 +56,9 @@ class Failures:
         """Add a failure; without `retry_at` the action is retried after 1, 2, 4 ... 64 seconds."""
         count = self._in_a_row.get(name, 0)
         self._in_a_row[name] = count + 1
-        again = retry_at or self._clock.now() + min(2**count, MOST_BACKOFF_S)
+        again = retry_at or self._clock.now() + exponential_s(
+            count, first_s=1.0, most_s=MOST_BACKOFF_S
+        )
         self._by_name[name] = Failure(reason, message, again)
 
     def add_pull(self, name: str, reason: str, message: str, retry_at: float) -> None:
@@ -62,7 +76,7 @@ class Failures:
         self._by_name = {n: f for n, f in self._by_name.items() if f.reason not in _CURABLE}
 
     def failed_pulls(self) -> Iterator[tuple[str, float]]:
-        """Yield the containers whose reason is ErrImagePull, and until when it stays."""
+        """Yield each container in ErrImagePull, and when ImagePullBackOff replaces that reason."""
         for name, failure in self.all.items():
             if failure.reason == "ErrImagePull":
                 yield name, min(self._pull_failed_at[name], failure.retry_at) + PULL_FAILURE_SHOWN_S
@@ -72,3 +86,48 @@ class Failures:
         pull = self._by_name[name]
         message = f"{message}: {pull.reason}: {pull.message}"
         self._by_name[name] = Failure("ImagePullBackOff", message, pull.retry_at)
+
+
+class CrashLoops:
+    """The crash-looping containers of one pod."""
+
+    def __init__(self, events: PodEvents) -> None:
+        self._events = events
+        self._told: set[str] = set()
+
+    def note(self, snapshot: Snapshot) -> None:
+        """Record an event for each container that has begun to wait."""
+        pod = snapshot.pod
+        if pod is None or snapshot.ending_since is not None:
+            return
+        self._told &= {record.id for record in snapshot.runtime.containers}
+        for container in (*pod.spec.init_containers, *pod.spec.containers):
+            record = newest(snapshot.runtime, container.name)
+            if (
+                record is None
+                or record.state is not ContainerState.EXITED
+                or record.id in self._told
+                or not will_restart(pod, record)
+                or restart_at(record, snapshot.now) <= snapshot.now
+            ):
+                continue
+            self._told.add(record.id)
+            text = f"Back-off restarting failed container {container.name} in pod {pod.full_name}"
+            self._events.container(pod, container, "Warning", "BackOff", text)
+            log.info(crash_loop_message(container.name, pod, record.backoff_s))
+
+
+def begin_image_backoff(
+    pod: Pod, failures: Failures, events: PodEvents, now: float
+) -> float | None:
+    """Change a reported ErrImagePull to ImagePullBackOff; return when that is due."""
+    due = []
+    for name, change_at in failures.failed_pulls():
+        if container := pod.container(name):
+            due.append(change_at)
+            if now >= change_at:
+                message = f'Back-off pulling image "{container.image}"'
+                failures.back_off(name, message)
+                events.container(pod, container, "Normal", "BackOff", message)
+                events.container(pod, container, "Warning", "Failed", "Error: ImagePullBackOff")
+    return min(due, default=None)
