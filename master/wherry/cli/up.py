@@ -21,10 +21,11 @@ from typing import Annotated, Literal
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.cli.kubeconfig_command import add_context, file_to_change, remove_context, user_files
+from wherry.client.kubeconfig import user_files
 from wherry.machine import addons, preflight
 from wherry.machine.directory import default_directory
 from wherry.machine.init import SAN_HELP, parse_host, parse_sans
+from wherry.machine.kubeconfig_file import add_context, file_to_change, remove_context
 from wherry.machine.lock import locked
 from wherry.machine.machine_file import FILE_NAME
 from wherry.machine.plan import (

@@ -5,6 +5,9 @@ when all is well and a sentence when not.
 
 Readiness decides whether the process gets work. A *problem* is what an administrator has to mend,
 whether the process is ready or not: `wherry up` prints it, and `wherry status` lists it.
+
+The few lines of HTTP here replace `wherry.http` on purpose. That server wakes every second and runs
+a full garbage collection after some 500 connections, which probes would cause in every process.
 """
 
 import asyncio
