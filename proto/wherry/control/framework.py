@@ -267,6 +267,11 @@ def own_key(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     return (_any(old, new).metadata.key,)
 
 
+def nobody(_caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
+    """Wake no key: the controller only reads this kind's cache."""
+    return ()
+
+
 def namespace_key(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     """Wake the namespace that the object lies in."""
     return (_any(old, new).metadata.namespace,)

@@ -12,8 +12,8 @@ from wherry.machine.layout import Host
 from wherry.machine.masters.cluster_file import ClusterFile, format_cluster, parse_cluster_file
 from wherry.machine.masters.member import Member
 from wherry.machine.masters.membership import (
-    Known,
     Standing,
+    StartingMasters,
     known_masters,
     masters_of,
     next_step,
@@ -40,20 +40,26 @@ LEARNER = MemberInfo(2, "m2", "10.0.0.2:2380", learner=True)
 @pytest.mark.parametrize(
     ("given", "remembered", "expected"),
     [
-        pytest.param([M1], [], Known((M1,), joins=False), id="first start"),
-        pytest.param([M1], [M1], Known((M1,), joins=False), id="alone"),
-        pytest.param([M1, M2], [M1], Known((M1, M2), joins=False), id="begun alone, then anew"),
-        pytest.param([M1], [M1, M2], Known((M1, M2), joins=True), id="others came"),
-        pytest.param([M1, M2], [M1, M3], Known((M1, M3), joins=True), id="one was replaced"),
+        pytest.param([M1], [], StartingMasters((M1,), joins=False), id="first start"),
+        pytest.param([M1], [M1], StartingMasters((M1,), joins=False), id="alone"),
+        pytest.param(
+            [M1, M2], [M1], StartingMasters((M1, M2), joins=False), id="begun alone, then anew"
+        ),
+        pytest.param([M1], [M1, M2], StartingMasters((M1, M2), joins=True), id="others came"),
+        pytest.param(
+            [M1, M2], [M1, M3], StartingMasters((M1, M3), joins=True), id="one was replaced"
+        ),
         pytest.param(
             [Host("m1", "10.0.0.9")],
             [M1, M2],
-            Known((Host("m1", "10.0.0.9"), M2), joins=True),
+            StartingMasters((Host("m1", "10.0.0.9"), M2), joins=True),
             id="the command line has the newer address",
         ),
     ],
 )
-def test_known_masters(given: list[Host], remembered: list[Host], expected: Known) -> None:
+def test_known_masters(
+    given: list[Host], remembered: list[Host], expected: StartingMasters
+) -> None:
     assert known_masters(given, remembered) == expected
 
 

@@ -24,6 +24,7 @@ from wherry.api.errors import (
     UnavailableError,
 )
 from wherry.api.objects import Service
+from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.apiserver.aggregation import availability
 from wherry.apiserver.aggregation.availability import Availability, Object
 from wherry.apiserver.aggregation.discovery import ApiResourceList, Discovered
@@ -34,6 +35,7 @@ from wherry.apiserver.tunnel.outbound import API_SERVER, Backend
 from wherry.apiserver.tunnel.proxy.rewrite import forwarded_headers
 from wherry.apiserver.tunnel.proxy.target import decode_slice, unreachable
 from wherry.apiserver.verbs import ApiRequest, User
+from wherry.client.backoff import Backoff
 from wherry.http.client import Answer, exchange
 from wherry.http.message import JSON, Request
 from wherry.kinds import metrics
@@ -159,7 +161,7 @@ class Aggregator:
                 await asyncio.sleep(_FOLLOW_S)
 
     async def _keep_checking(self, api: Api) -> None:
-        pause_s = _FOLLOW_S
+        backoff = Backoff(None, first_s=_FOLLOW_S, most_s=_CHECK_S)
         while True:
             try:
                 state = await self._check(api)
@@ -170,11 +172,10 @@ class Aggregator:
                 log.exception("the check of APIService %r failed", api.name)
             else:
                 if state.available:
-                    pause_s = _FOLLOW_S
+                    backoff.reset()
                     await asyncio.sleep(_CHECK_S)
                     continue
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, _CHECK_S)
+            await asyncio.sleep(backoff.next_s())
 
     async def _check(self, api: Api) -> Availability:
         if "service" not in api.spec:
@@ -195,7 +196,7 @@ class Aggregator:
         own = [
             decode_slice(entry.object)
             for entry in slices.scan(namespace)
-            if entry.index.metadata.labels.get("kubernetes.io/service-name") == name
+            if entry.index.metadata.labels.get(SERVICE_NAME_LABEL) == name
         ]
         service = None if found is None else msgspec.json.decode(found.object, type=Service)
         return availability.service_problem(reference, service, own)

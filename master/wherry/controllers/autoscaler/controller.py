@@ -39,6 +39,7 @@ from wherry.control.framework import (
     Source,
     Telling,
     namespace_index,
+    nobody,
     reference,
 )
 from wherry.controllers.autoscaler.adapters import Reading, read
@@ -57,7 +58,6 @@ from wherry.controllers.autoscaler.views import (
     Scale,
     TargetRef,
 )
-from wherry.controllers.certificates.on_demand import nobody
 from wherry.controllers.custom_kinds import referenced_kind
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.metrics import POD_METRICS

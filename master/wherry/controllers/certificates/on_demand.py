@@ -5,26 +5,19 @@ which nobody joins never asks it.
 """
 
 import importlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from types import ModuleType
-from typing import Any
 
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST, ENDPOINTS, SERVICE
 from wherry.control.framework import (
-    Caches,
     Controller,
     Environment,
     Index,
     Result,
     Source,
+    nobody,
     own_key,
 )
-
-
-def nobody(_caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
-    """Wake nothing: the kind is only looked at."""
-    return ()
-
 
 CSR_SOURCES = (
     Source(CERTIFICATE_SIGNING_REQUEST, own_key),

@@ -25,14 +25,14 @@ class Standing(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class StartingMasters:
     """The masters to start with; `joins`: a store with an empty disk must ask them, not begin."""
 
     masters: tuple[Host, ...]
     joins: bool
 
 
-def known_masters(given: Sequence[Host], remembered: Sequence[Host]) -> Known:
+def known_masters(given: Sequence[Host], remembered: Sequence[Host]) -> StartingMasters:
     """Return the masters of the cluster.
 
     Args:
@@ -41,11 +41,11 @@ def known_masters(given: Sequence[Host], remembered: Sequence[Host]) -> Known:
             of them, the cluster began with those, and can begin with them again.
     """
     if {master.name for master in remembered} <= {master.name for master in given}:
-        return Known(tuple(given), joins=False)
+        return StartingMasters(tuple(given), joins=False)
     if len(given) == len(remembered) == 1:  # a lone master, restored under another name
-        return Known(tuple(given), joins=False)
+        return StartingMasters(tuple(given), joins=False)
     named = {master.name: master for master in given}  # addresses may have changed meanwhile
-    return Known(tuple(named.get(m.name, m) for m in remembered), joins=True)
+    return StartingMasters(tuple(named.get(m.name, m) for m in remembered), joins=True)
 
 
 def masters_of(members: Sequence[MemberInfo]) -> tuple[Host, ...]:

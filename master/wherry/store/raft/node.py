@@ -126,7 +126,7 @@ class RaftNode(Generic[R]):
 
     @property
     def log_room_bytes(self) -> int:
-        """Return what is left of the space that the log has reserved."""
+        """Return the unused part of the disk space that the log has reserved."""
         return self._wal.room_bytes if self._wal else 0
 
     @property
@@ -136,7 +136,7 @@ class RaftNode(Generic[R]):
 
     @property
     def fresh(self) -> bool:
-        """Whether this member's disk is new and a leader has not yet given it everything."""
+        """Whether this member's disk is new and has not yet caught up with a leader."""
         return self._wal is not None and self._wal.fresh
 
     def propose(self, command: bytes, reply: Reply[R]) -> None:
@@ -182,12 +182,12 @@ class RaftNode(Generic[R]):
 
     @property
     def members(self) -> Configuration:
-        """Return who belongs to the cluster, as far as that is applied here."""
+        """Return the cluster's members, as far as their changes are applied here."""
         return self._core.agreed if self._core else Configuration(())
 
     @property
     def configuration(self) -> Configuration:
-        """Return the members that are in force here, be it agreed or not."""
+        """Return the configuration in force on this member, committed or not."""
         return self._core.configuration if self._core else Configuration(())
 
     @property
@@ -202,7 +202,7 @@ class RaftNode(Generic[R]):
 
     @property
     def alone(self) -> bool:
-        """Whether nobody else can commit anything, and all that was committed is applied here."""
+        """Whether this member alone is the quorum, and has applied all committed entries."""
         core = self._core
         return (
             core is not None
@@ -212,7 +212,7 @@ class RaftNode(Generic[R]):
         )
 
     def check_change(self, asked: Change, new_id: int) -> Configuration | MemberError | Lost:
-        """Return what a change of members would lead to, or why it cannot be made now."""
+        """Return the configuration after a change of members, or why it cannot be made now."""
         return self._core.check_change(asked, new_id) if self._core else Lost.NOT_LEADER
 
     def change_members(self, asked: Change, new_id: int, reply: MembersReply) -> None:
@@ -248,7 +248,7 @@ class RaftNode(Generic[R]):
                 self._wal.close()
 
     def _recover(self) -> None:
-        """Bring log and snapshots together; see `snapshot.py` for what a crash may leave."""
+        """Load the snapshot and the log; `snapshot.py` lists the states that a crash may leave."""
         config = self.config
         wal = self._wal = Wal(
             self._disk,
@@ -419,7 +419,7 @@ class RaftNode(Generic[R]):
 
 
 class Rounds:
-    """One timer, and one wake-up for all that comes up in one turn of the event loop.
+    """Schedules the core's rounds: one timer, and one wake-up for each turn of the event loop.
 
     Args:
         tick_s: By how much a round may be late; things due at once are put together.
@@ -438,13 +438,13 @@ class Rounds:
         self._timer_at = 0.0  # uvloop's handle has no when() if its delay rounds to 0 ms
 
     def wake(self) -> None:
-        """Have what was queued in this turn of the loop handled in the next."""
+        """Run a round in the next turn of the event loop."""
         if not self._woken:
             self._woken = True
             asyncio.get_running_loop().call_soon(self._on_wake)
 
     def arrange(self) -> None:
-        """Have a round when the next thing is due. A timer that is early is left as it is.
+        """Set the timer for the next due round. A timer that is too early is left as it is.
 
         For a follower's deadline moves with every sign of life of the leader: so it wakes
         once in a while to see that, and not ten times a second.

@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from wherry.api.conditions import transition_time
 from wherry.api.errors import (
     Cause,
     StatusError,
@@ -150,14 +151,13 @@ def _ready(pod: Object) -> bool:
 def _insufficient(status: Object, now: float) -> list[Object]:
     """Return the conditions, of which DisruptionAllowed is False: this was the last one."""
     before, old = status.get("conditions", []), _disruption_allowed(status)
-    stays = old.get("status") == "False" and old.get("lastTransitionTime")
     condition = {
         "type": "DisruptionAllowed",
         "status": "False",
         "reason": "InsufficientPods",
         "message": old.get("message", ""),
         "observedGeneration": status.get("observedGeneration", 0),
-        "lastTransitionTime": stays or format_time(now),
+        "lastTransitionTime": transition_time(old, "False", now),
     }
     return [*(c for c in before if c.get("type") != "DisruptionAllowed"), condition]
 

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from wherry.api.selectors import format_selector
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.prepare import check_address
 from wherry.apiserver.verbs import ApiRequest
@@ -30,7 +31,7 @@ def scale_of(resource: Resource, obj: Object) -> Object:
     replicas = value_at(obj, paths["specReplicasPath"])
     scale_status: Object = {"replicas": value_at(obj, paths["statusReplicasPath"]) or 0}
     if resource.custom is None:
-        selector = format_selector(obj.get("spec", {}).get("selector", {}))
+        selector = _selector_text(obj.get("spec", {}).get("selector", {}))
     else:
         selector = value_at(obj, paths.get("labelSelectorPath", ""))
     if selector:
@@ -78,20 +79,7 @@ def check_uid(request: ApiRequest, scale: Object, old: Object) -> None:
         raise refusal.conflict(request.resource, request.name, why, "scale")
 
 
-def format_selector(selector: Object) -> str:
-    """Write a selector as text, as in a list request; a ReplicationController's is a plain map."""
-    if "matchLabels" not in selector and "matchExpressions" not in selector:
-        return ",".join(f"{k}={v}" for k, v in sorted(selector.items()))
-    parts = [f"{k}={v}" for k, v in sorted(selector.get("matchLabels", {}).items())]
-    for each in selector.get("matchExpressions", ()):
-        key, operator = each.get("key", ""), each.get("operator", "")
-        values = ",".join(sorted(each.get("values", ())))
-        parts.append(
-            {
-                "In": f"{key} in ({values})",
-                "NotIn": f"{key} notin ({values})",
-                "Exists": key,
-                "DoesNotExist": f"!{key}",
-            }.get(operator, key)
-        )
-    return ",".join(parts)
+def _selector_text(selector: Object) -> str:
+    """Format a workload's selector; that of a ReplicationController is a plain map of labels."""
+    plain = "matchLabels" not in selector and "matchExpressions" not in selector
+    return format_selector({"matchLabels": selector} if plain else selector, by_key=False)

@@ -10,8 +10,16 @@ from wherry.api.kinds import CSI_NODE, NODE, SECRET, VOLUME_ATTACHMENT
 from wherry.api.objects.storage import CSISource, PersistentVolume, SecretReference
 from wherry.client.csi import CALL_TIMEOUT_S, capability, credentials
 from wherry.client.plugin import PluginError, connect
-from wherry.control.framework import NOTHING, Caches, Environment, Index, Json, Result, Source
-from wherry.controllers.certificates.on_demand import nobody
+from wherry.control.framework import (
+    NOTHING,
+    Caches,
+    Environment,
+    Index,
+    Json,
+    Result,
+    Source,
+    nobody,
+)
 from wherry.controllers.volume.provisioning import csi_parameters as parameters
 from wherry.controllers.volume.provisioning.backend import (
     BackendError,
