@@ -10,12 +10,12 @@ from hypothesis import strategies as st
 
 from support.objects.agent import REF, exited, has, pod, running, sandbox
 from support.search import sized
+from wherry.agent.plugins.interface import Rejection
 from wherry.agent.pod.lifecycle.plan import (
     Action,
     Failure,
     KillContainer,
     Plan,
-    Rejection,
     RemoveContainer,
     RemoveSandbox,
     ResizeContainer,
