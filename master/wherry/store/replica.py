@@ -351,10 +351,8 @@ class Replica:
                     request.command, lambda got: answer(result_answer(number, got))
                 )
             case messages.ReadIndex():
-                self.node.read_index(
-                    lambda got: answer(index_answer(number, got)),
-                    FollowerTerm(member, request.term),
-                )
+                follower = FollowerTerm(member, request.term)
+                self.node.read_index(lambda got: answer(index_answer(number, got)), follower)
             case messages.KeepAlive() | messages.LeaseGet():
                 self.lease(
                     request.lease,
