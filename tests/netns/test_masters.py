@@ -100,9 +100,9 @@ def test_a_join_that_was_killed_is_repeated(four: Machines) -> None:
             )
             process.kill()
         if not (four.data("m2") / "machine.yaml").exists():
-            refused = four.run("m2", "up", "--data-dir", str(four.data("m2")))
-            assert refused.returncode == 2
-            assert "'wherry join' did not come to its end" in refused.stderr
+            early = four.run("m2", "up", "--data-dir", str(four.data("m2")))
+            assert early.returncode == 2
+            assert "'wherry join' did not come to its end" in early.stderr
     four.done("m2", *words)
     assert "nothing to do" in four.done("m2", *words)
     four.up("m2")

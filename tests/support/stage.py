@@ -5,6 +5,7 @@
 Labs and containerd's shims leave their parents. This process adopts them as a subreaper, so their
 CPU time counts. The command gets a session of its own: Linux shares the CPU between sessions first
 (`man 7 sched`, autogroup), so a stage's busy workers cannot starve the clients of another stage.
+NICE is the weight of that session.
 """
 
 import contextlib
@@ -27,7 +28,6 @@ def main(file: str, name: str, nice: str, *command: str) -> int:
     child = os.posix_spawnp(command[0], command, os.environ, setsid=True, setsigdef=heard)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: os.killpg(child, signal.SIGINT))
-    os.setpriority(os.PRIO_PGRP, child, os.nice(0) + max(int(nice), 0))
     with contextlib.suppress(OSError):  # no autogroups, or a negative value without root
         Path(f"/proc/{child}/autogroup").write_text(nice)
     while (ended := os.wait())[0] != child:
