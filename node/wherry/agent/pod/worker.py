@@ -28,13 +28,7 @@ from wherry.agent.pod.lifecycle.plan import (
     StartContainer,
     StopSandbox,
 )
-from wherry.agent.pod.lifecycle.state import (
-    ending,
-    ends_sooner,
-    only_status,
-    other_images,
-    volatile,
-)
+from wherry.agent.pod.lifecycle.state import ending, ends_sooner, only_status, other_images
 from wherry.agent.pod.lifecycle.sync import sync_pod
 from wherry.agent.pod.lifecycle.termination import alive
 from wherry.agent.pod.resizer import Resizer
@@ -114,7 +108,7 @@ class PodWorker:
         if old is not None and ends_sooner(old, pod):
             self._interrupt.set()
         if pod is not None and old is not None:
-            if volatile(old) != volatile(pod):
+            if old.mutable_metadata != pod.mutable_metadata:
                 self._volumes.outdate()
             for name in other_images(old, pod):
                 self._failures.end(name)  # the pod has another image now: try at once

@@ -256,6 +256,11 @@ class Pod(View, frozen=True, kw_only=True):
         return self.static or self.spec.priority >= CRITICAL_PRIORITY
 
     @property
+    def mutable_metadata(self) -> tuple[dict[str, str], dict[str, str]]:
+        """Return labels and annotations: the fields of the downward API that users may change."""
+        return self.metadata.labels, self.metadata.annotations
+
+    @property
     def full_name(self) -> str:
         """Return `name_namespace(uid)`, as in messages."""
         return f"{self.metadata.name}_{self.metadata.namespace}({self.metadata.uid})"

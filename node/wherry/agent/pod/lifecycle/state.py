@@ -3,7 +3,6 @@
 `sync_pod`, `render_status` and the pod's worker all decide by these functions.
 """
 
-from collections.abc import Mapping
 from typing import Final
 
 from wherry.agent.plugins.interface import Rejection
@@ -161,8 +160,3 @@ def other_images(old: Pod, new: Pod) -> list[str]:
     before = {c.name: c.image for c in (*old.spec.containers, *old.spec.init_containers)}
     now = (*new.spec.containers, *new.spec.init_containers)
     return [c.name for c in now if before.get(c.name, c.image) != c.image]
-
-
-def volatile(pod: Pod) -> tuple[Mapping[str, str], Mapping[str, str]]:
-    """Return labels and annotations: the fields of the downward API that users may change."""
-    return pod.metadata.labels, pod.metadata.annotations
