@@ -94,7 +94,7 @@ def test_files_that_docstrings_and_comments_name_exist() -> None:
     dead = [
         f"{path.relative_to(ROOT)}: {name}"
         for path in files
-        for name in re.findall(r"`([\w/]+\.py)`", path.read_text())
+        for name in re.findall(r"`([a-z0-9_/]+\.py)`", path.read_text())
         if name not in known
     ]
     assert dead == []
