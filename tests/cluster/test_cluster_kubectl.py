@@ -1,4 +1,4 @@
-"""A classic first tutorial with stock kubectl, every build that this machine has."""
+"""A classic first tutorial with stock kubectl, oldest and newest; for a release, every build."""
 
 import json
 import re
@@ -11,13 +11,14 @@ import pytest
 
 from lablib.kubectl import debian_build, others
 from support.clusters.lab import Kubectl, Lab, get, until
+from support.search import sized
 
 pytestmark = pytest.mark.cluster
 
 DEBIAN = "debian"
 OTHERS = {path.name: path for path in others()}
-BUILDS = (DEBIAN, *OTHERS)
-FULL = sorted({DEBIAN, BUILDS[-1], *(name for name in OTHERS if name.endswith(".1.27"))})
+BUILDS = (DEBIAN, *sized(list(OTHERS)[-1:], release=list(OTHERS)))
+FULL = sorted({DEBIAN, BUILDS[-1], *(name for name in BUILDS if name.endswith(".1.27"))})
 
 DEPLOYMENT = """\
 apiVersion: apps/v1
