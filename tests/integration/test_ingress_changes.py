@@ -15,7 +15,7 @@ from wherry.addons.ingress.annotations import PREFIX
 from wherry.api import kinds
 from wherry.client.fake import FakeApi
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.needs("haproxy")]
 WEBSOCKET = {
     "connection": "upgrade",
     "upgrade": "websocket",

@@ -15,7 +15,7 @@ from wherry.addons.ingress.views import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE
 from wherry.api import kinds
 from wherry.machine.addons import write_manifests
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.needs("haproxy")]
 
 
 def as_pod(cluster, account, directory):

@@ -7,7 +7,7 @@ import os
 import secrets
 import subprocess
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -18,9 +18,14 @@ from lablib.errors import LabError
 from lablib.kubectl import builds
 from lablib.layout import CACHE
 from support.clients.kubectl_transcript import Output, Step, Version, parse
-from support.clusters.hollow import HollowCluster
+from support.clusters.hollow import HollowCluster, poll_interval_s
+from support.programs import CONDA_FORGE, missing
 
-VERSIONS: Final = tuple((1, minor) for minor in (20, *range(27, 34)))
+VERSIONS: Final = tuple((1, minor) for minor in (20, *range(27, 35)))
+_FROM_CONDA: Final = "put micromamba on PATH and run scripts/programs"
+_FROM_GOOGLE: Final = (
+    "install the package kubectl of the Google Cloud CLI, which has several builds"
+)
 CALL_S: Final = 240.0
 UNTIL_S: Final = 180.0
 _EDITOR: Final = "sed -i s/nginx:1$/nginx:9/"
@@ -46,32 +51,50 @@ def label(version: Version) -> str:
     return ".".join(map(str, version))
 
 
-_ENDS: Final = (VERSIONS[0], VERSIONS[1], VERSIONS[-1])
+OLDEST, NEWEST = VERSIONS[0], VERSIONS[-1]
+_ALL: Final = os.environ.get("KUBECTL_BUILDS") == "all"
+BETWEEN: Final = VERSIONS[1:-1] if _ALL else ()
+"""The builds that `KUBECTL_BUILDS=all` adds."""
+
+
+def with_builds(*always: Version, release: Sequence[Version] = ()) -> pytest.MarkDecorator:
+    """Run a test once for each build; those of `release` run with `scripts/test --release`.
+
+    Each call of kubectl takes 0.2 s of CPU, so most tests use only the newest build by default.
+    On a machine without that one, Debian's build takes its place.
+    """
+    if not (CONDA_FORGE / "kubectl").exists() and OLDEST in release:
+        always = (*always, OLDEST)
+    return pytest.mark.parametrize(
+        "build",
+        [
+            pytest.param(one, marks=() if _ALL or one in always else pytest.mark.release)
+            for one in sorted({*always, *release})
+        ],
+        ids=label,
+    )
+
+
+newest = with_builds(NEWEST)
+both_ends = with_builds(OLDEST, NEWEST, release=[(1, 27)])
 """The oldest, the last that reads OpenAPI v2, and the newest: the three ways a kubectl asks."""
-newest = pytest.mark.parametrize("build", VERSIONS[-1:], ids=label)
-both_ends = pytest.mark.parametrize("build", _ENDS, ids=label)
-every_build = pytest.mark.parametrize(
-    "build",
-    VERSIONS if os.environ.get("KUBECTL_BUILDS") == "all" else (VERSIONS[0], VERSIONS[-1]),
-    ids=label,
-)
-"""Oldest and newest, unless `KUBECTL_BUILDS=all` asks for every one: that takes half an hour."""
+every_build = with_builds(NEWEST, release=[OLDEST, *BETWEEN])
 
 
 @functools.cache
 def _programs() -> dict[Version, Path]:
     cache = CACHE if os.access(CACHE.parent, os.W_OK) else Path.home() / ".cache" / "wherry"
-    return {build.version: build.path for build in builds(cache)}
+    return {build.version: build.path for build in builds(cache, CONDA_FORGE.glob("kubectl"))}
 
 
 def program(build: Version) -> Path:
-    """Return a build's program; skips the test where this machine does not have it."""
+    """Return a build's program; the test ends if this machine does not have it."""
     try:
         found = _programs().get(build)
     except (LabError, OSError) as error:
-        pytest.skip(f"Debian's kubectl cannot be fetched: {error}")
+        missing("Debian's kubectl", f"run scripts/packages as root ({error})")
     if found is None:
-        pytest.skip(f"there is no kubectl {label(build)} on this machine")
+        missing(f"kubectl {label(build)}", _FROM_CONDA if build == NEWEST else _FROM_GOOGLE)
     return found
 
 
@@ -96,6 +119,8 @@ class Session:
     def environment(self) -> dict[str, str]:
         """Return the environment: a home of its own (caches), an editor that edits, and no zone."""
         return {
+            "GOGC": "off",  # with the next, a fifth less CPU time for a program that ends at once
+            "GOMAXPROCS": "1",
             "HOME": str(self.home),
             "PATH": os.environ["PATH"],
             "KUBE_EDITOR": _EDITOR,
@@ -127,14 +152,20 @@ class Session:
         """Return `get ... -o json`, decoded."""
         return json.loads(self("get", *arguments, "-o", "json"))
 
+    @property
+    def _values(self) -> dict[str, str]:
+        """What every transcript may name; since 1.34 `kubectl delete` prints the namespace."""
+        where = f" from {self.namespace} namespace" if self.build >= (1, 34) else ""
+        return {"namespace": self.namespace, "from": where}
+
     def play(self, transcript: str, files: Mapping[str, str] | None = None, **values: str) -> None:
         """Type the commands of a transcript and compare what is printed."""
-        values = {"namespace": self.namespace, **values}
+        values = self._values | values
         self._perform_all(parse(transcript, values), files or {})
 
     def play_exactly(self, story: str, *, directory: Path, **values: str) -> None:
         """Play a story of the table in a directory: nothing else may be printed."""
-        values = {"namespace": self.namespace, **values}
+        values = self._values | values
         there = replace(self, directory=directory)
         there._perform_all(parse(story, values, exact_for=self.build), {})
 
@@ -144,16 +175,17 @@ class Session:
                 self._perform(step, files.get(step.stdin, ""))
 
     def _perform(self, step: Step, stdin: str) -> None:
-        deadline = time.perf_counter() + (UNTIL_S if step.until else 0)
+        began_s = time.perf_counter()
         while True:
             output = self.attempt(*step.arguments, stdin=stdin)
             problem = step.missing(output)
             if not problem:
                 return
-            if time.perf_counter() > deadline:
+            waited_s = time.perf_counter() - began_s
+            if not step.until or waited_s > UNTIL_S:
                 shown = f"kubectl {label(self.build)} {step.typed}"
                 pytest.fail(f"{shown}: {problem}\n{output}", pytrace=False)
-            time.sleep(0.1)
+            time.sleep(2 * poll_interval_s(waited_s))  # each look starts a process
 
     @contextlib.contextmanager
     def running(self, *arguments: str) -> Iterator["subprocess.Popen[str]"]:

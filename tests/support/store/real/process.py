@@ -163,6 +163,7 @@ class Processes:
                 ],
                 stderr=log,
                 stdout=log,
+                start_new_session=True,  # a share of the CPU for each member, as under `wherry up`
             )
 
     def start_all(self) -> None:
@@ -239,33 +240,6 @@ async def cluster(count: int, *, flags: Sequence[str] = ()) -> AsyncIterator[Pro
         yield processes
     finally:
         processes.close()
-
-
-@contextlib.asynccontextmanager
-async def one() -> AsyncIterator[Store]:
-    async with cluster(1) as processes:
-        client = processes.client(timeout_s=30)
-        yield client
-        await client.close()
-
-
-@contextlib.asynccontextmanager
-async def three() -> AsyncIterator[Store]:
-    async with cluster(3) as processes:
-        client = processes.client(processes.names[-1], timeout_s=30)
-        yield client
-        await client.close()
-
-
-@contextlib.asynccontextmanager
-async def through_etcd_door() -> AsyncIterator[Store]:
-    async with cluster(1) as processes:
-        name = processes.names[0]
-        store = EtcdStore(
-            [processes.etcd(name)], Random(), tls=processes.tls("admin"), timeout_s=30
-        )
-        yield store
-        await store.close()
 
 
 @contextlib.asynccontextmanager

@@ -1,0 +1,135 @@
+"""A master's REST port, as `wherry join` and `wherry token` call it.
+
+A joining machine is three users in turn: anonymous, the holder of a token, and a node with a
+certificate. Its few requests each have a connection of their own, so that a load balancer can
+send the next one to another master.
+"""
+
+import ipaddress
+import ssl
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+from wherry.api.errors import ConfigError, UnavailableError
+from wherry.api.kinds import Kind
+from wherry.client.credentials import StaticCredentials
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
+from wherry.client.rest_transport import NoAnswerError, UntrustedError
+from wherry.machine.certificates.obtain import Objects
+
+TIMEOUT_S: Final = 10.0
+DEFAULT_PORT: Final = 6443
+_OUT_OF_DATE: Final = (9, 10)
+"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
+_BODY_BYTES: Final = 4 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class Address:
+    """HOST and PORT of an API server (REST)."""
+
+    host: str
+    port: int = DEFAULT_PORT
+
+    @property
+    def url(self) -> str:
+        """Return the address as a URL."""
+        return f"https://{bracketed(self.host)}:{self.port}"
+
+
+def parse_address(text: str) -> Address:
+    """Read `https://HOST[:PORT]`, `HOST:PORT` or `HOST`.
+
+    Raises:
+        ConfigError: the text has none of these forms.
+    """
+    try:
+        parts = urlsplit(text if "//" in text else f"https://{_bare(text)}")
+        host, port = parts.hostname, parts.port
+    except ValueError as error:
+        raise ConfigError(f"cannot read server {text!r}: {error}") from error
+    if parts.scheme != "https" or not host or parts.path not in ("", "/"):
+        raise ConfigError(f"cannot read server {text!r}: expected https://HOST[:PORT]")
+    return Address(host, DEFAULT_PORT if port is None else port)
+
+
+def _bare(text: str) -> str:
+    try:
+        return bracketed(str(ipaddress.ip_address(text)))
+    except ValueError:
+        return text
+
+
+def bracketed(host: str) -> str:
+    """Return a host as it stands before `:PORT`."""
+    return f"[{host}]" if ":" in host else host
+
+
+class RestServer:
+    """Makes clients for one API server; `local_address` is this machine's on the way there."""
+
+    def __init__(self, address: Address, *, timeout_s: float = TIMEOUT_S) -> None:
+        self.address = address
+        self.local_address = ""
+        self._timeout_s = timeout_s
+
+    def unverified(self) -> Objects:
+        """Return a client that accepts any server; the caller verifies the answers."""
+        return _Client(self, ClientConfig(self.address.url, insecure=True))
+
+    def by_token(self, ca: bytes, token: str) -> Objects:
+        """Return a client with a bearer token, which verifies servers by this authority (PEM)."""
+        return _Client(self, ClientConfig(self.address.url, ca, StaticCredentials(token=token)))
+
+    def by_certificate(self, ca: bytes, certificate: Path, key: Path) -> Objects:
+        """Return a client with a client certificate."""
+        credentials = StaticCredentials(certificate=certificate, key=key)
+        return _Client(self, ClientConfig(self.address.url, ca, credentials))
+
+    async def request(self, config: ClientConfig, method: str, path: str, body: bytes) -> bytes:
+        """Make one request.
+
+        Raises:
+            ConfigError: the server's certificate is not of the cluster.
+            UnavailableError: no answer.
+            StatusError: a refusal.
+        """
+        url, timeout_s = self.address.url, self._timeout_s
+        api = RestApi(
+            config, timeout_s=timeout_s, connect_s=timeout_s, least_tls=ssl.TLSVersion.TLSv1_3
+        )
+        try:
+            return await api.request(method, path, body, most_bytes=_BODY_BYTES)
+        except UntrustedError as error:
+            if error.code in _OUT_OF_DATE:
+                raise ConfigError(
+                    f"{url}: {error.reason}; the clock of this machine or of that one is wrong: "
+                    "compare 'date -u' on both, and set it ('timedatectl')"
+                ) from error
+            raise ConfigError(
+                f"{url} shows a certificate that is not for this name, or not of this cluster: "
+                f"{error.reason}"
+            ) from error
+        except NoAnswerError as error:
+            raise UnavailableError(
+                f"{url} does not answer within {timeout_s:g} s: it can only while a majority of "
+                "the masters is up"
+            ) from error
+        finally:
+            self.local_address = api.local_address or self.local_address
+            await api.close()
+
+
+@dataclass(frozen=True, slots=True)
+class _Client:
+    server: RestServer
+    config: ClientConfig
+
+    async def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
+        return await self.server.request(self.config, "GET", kind.path(namespace, name), b"")
+
+    async def create(self, kind: Kind, body: bytes, namespace: str = "") -> bytes:
+        return await self.server.request(self.config, "POST", kind.path(namespace), body)
