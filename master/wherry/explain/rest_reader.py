@@ -1,0 +1,80 @@
+"""`Reader` on the REST client. Explanations are plain functions, so each read blocks."""
+
+import asyncio
+from collections.abc import Coroutine, Iterator, Mapping, Sequence
+from email.utils import parsedate_to_datetime
+from typing import Any, Final, TypeVar
+from urllib.parse import quote
+
+import msgspec
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError
+from wherry.api.kinds import Kind
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
+from wherry.client.rest_transport import UntrustedError
+from wherry.explain.ask import Served
+
+T = TypeVar("T")
+TIMEOUT_S: Final = 60.0
+_DISCOVERY: Final = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
+
+
+class RestReader:
+    """Reads a cluster on an event loop of its own; the calling thread must have no running loop."""
+
+    def __init__(self, config: ClientConfig, clock: Clock) -> None:
+        self._api = RestApi(config, timeout_s=TIMEOUT_S, connect_s=TIMEOUT_S)
+        self._runner = asyncio.Runner()
+        self._clock = clock
+        self._ahead_s = 0.0
+
+    def close(self) -> None:
+        """Close the connection and the event loop."""
+        with self._runner:
+            self._runner.run(self._api.close())
+
+    @property
+    def now(self) -> float:
+        """Return the server's date, from the Date header of its last response."""
+        return self._clock.now() + self._ahead_s
+
+    def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
+        """See `Reader.get`."""
+        path = kind.path(quote(namespace, safe=""), quote(name, safe=""))
+        return self._run(self._api.request("GET", path))
+
+    def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
+        """See `Reader.list`."""
+        return self._run(self._api.list(kind, namespace, fields=fields)).items
+
+    def served(self) -> Iterator[Served]:
+        """Yield the kinds, the core ones first, of each group the preferred version first."""
+        for path in ("/api", "/apis"):
+            raw = self._run(self._api.request("GET", path, headers={"Accept": _DISCOVERY}))
+            document = msgspec.json.decode(raw)
+            for group in document.get("items", ()):
+                name = group["metadata"].get("name") or ""
+                for version in group["versions"]:
+                    for entry in version["resources"]:
+                        yield _served(name, version["version"], entry)
+
+    def _run(self, call: Coroutine[Any, Any, T]) -> T:
+        try:
+            answer = self._runner.run(call)
+        except UntrustedError as error:
+            raise ConfigError(str(error)) from error
+        if self._api.date:
+            self._ahead_s = parsedate_to_datetime(self._api.date).timestamp() - self._clock.now()
+        return answer
+
+
+def _served(group: str, version: str, entry: Mapping[str, Any]) -> Served:
+    plural, singular = entry["resource"], entry.get("singularResource") or ""
+    kind = Kind(
+        group, version, entry["responseKind"]["kind"], plural, entry["scope"] == "Namespaced"
+    )
+    names = {plural, singular, kind.kind.lower(), *entry.get("shortNames", ())} - {""}
+    names |= {f"{name}.{group}" for name in (plural, singular) if group and name}
+    return Served(kind, frozenset(names))
