@@ -191,7 +191,7 @@ class NetworkConfigStrategy(Strategy):
         return () if name == "config" else ["must be 'config': a cluster has one network"]
 
 
-_BACKEND_DATA, _BACKEND = "io.wherry.v1.BackendData", "io.wherry.v1.NetworkBackend"
+_BACKEND_DATA, _NETWORK_BACKEND = "io.wherry.v1.BackendData", "io.wherry.v1.NetworkBackend"
 _LEASE_SCHEMA = own_schema(
     kinds.SUBNET_LEASE,
     "A pod subnet leased to a node; the name is the subnet with '-' for '/'.",
@@ -230,10 +230,10 @@ _CONFIG_SCHEMA = own_schema(
         "IPv6SubnetMin": string("The first IPv6 subnet that may be leased."),
         "IPv6SubnetMax": string("The last IPv6 subnet that may be leased."),
         "EnableNFTables": boolean("Must not be true."),
-        "Backend": reference(_BACKEND, "How packets travel between nodes."),
+        "Backend": reference(_NETWORK_BACKEND, "How packets travel between nodes."),
     },
 ) | {
-    _BACKEND: record(
+    _NETWORK_BACKEND: record(
         "Backend and its options.",
         {
             "Type": string("vxlan, host-gw or wireguard."),

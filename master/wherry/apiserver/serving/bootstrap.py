@@ -65,8 +65,8 @@ class BootstrapConfig:
 
     Attributes:
         advertise_address: Where pods reach this API server; a loopback address is not published.
-        secure_port: The port of its REST door.
-        grpc_port: The port of its gRPC door.
+        secure_port: The port of its REST listener.
+        grpc_port: The port of its gRPC listener.
         service_cidr: Where Services get their addresses from.
         dns_ip: The address of the cluster's DNS.
         network: flannel's configuration.
@@ -140,7 +140,7 @@ def first_objects(config: BootstrapConfig) -> list[tuple[Kind, str, Object]]:
 def cluster_info(config: BootstrapConfig) -> Object:
     """Return the ConfigMap that tells anybody whom to trust, if they know the authority's hash.
 
-    As kubeadm's: a kubeconfig without a user. The gRPC door's port stands in an annotation.
+    As kubeadm's: a kubeconfig without a user. The gRPC listener's port stands in an annotation.
     """
     address = ipaddress.ip_address(config.advertise_address)
     host = f"[{address}]" if address.version == 6 else str(address)

@@ -1,4 +1,4 @@
-"""NodeRestriction: an agent writes only its own Node, its Lease and the status of its pods.
+"""NodeRestriction: an agent writes only its own Node, its Leases and the status of its pods.
 
 Every node also has a certificate of the overlay, which may patch Nodes. That user is therefore held
 to `spec.podCIDR`. The rules for tokens are in `registry/subresources/token_request.py`.
@@ -13,7 +13,6 @@ from wherry.api import kinds
 from wherry.apiserver import refusal
 from wherry.apiserver.access.authorization.node import OWN_CSI_NODE, OWN_LEASE, node_of
 from wherry.apiserver.access.authorization.references import used_resources
-from wherry.apiserver.admission.builtin.subnet_lease import mark_lease, why_not_lease
 from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
@@ -25,6 +24,8 @@ from wherry.pki.request import parse_request
 Object = dict[str, Any]
 _OF_DRIVERS: Final = (kinds.CSI_NODE, kinds.RESOURCE_SLICE, kinds.PERSISTENT_VOLUME_CLAIM)
 _OVERLAY: Final = HELPERS["overlay"].user
+NODE_ONLY: Final = "wherry.io/node-only"
+"""Annotation of a SubnetLease that its node has written: the shared user of older overlays may not."""
 _ROLE: Final = "node-role.kubernetes.io/"
 _MASTER_ROLES: Final = (f"{_ROLE}control-plane", f"{_ROLE}master")
 _KUBELET_SIGNERS: Final = (
@@ -62,13 +63,13 @@ class NodeRestriction(Plugin):
     async def mutate(self, attempt: Attempt, view: View) -> None:
         """Mark a node's subnet lease as its own."""
         if attempt.request.resource.kind == kinds.SUBNET_LEASE:
-            mark_lease(attempt)
+            _mark_lease(attempt)
 
     async def validate(self, attempt: Attempt, view: View) -> None:
         """Refuse a node's write to an object of another node."""
         request = attempt.request
         if request.resource.kind == kinds.SUBNET_LEASE:
-            why = await why_not_lease(attempt, view)
+            why = await _why_not_lease(attempt, view)
         elif node := node_of(attempt.user):
             why = _of_driver(node, attempt) or await _why_not(node, attempt, view)
         elif attempt.user.name == _OVERLAY and request.resource.kind == kinds.NODE:
@@ -213,3 +214,26 @@ def _without_cidr(node: Object) -> list[Object]:
 def _without(obj: Object, parts: tuple[str, ...], free: tuple[str, ...]) -> list[Object]:
     free += ("managedFields", "resourceVersion", "generation")
     return [{k: v for k, v in obj.get(part, {}).items() if v and k not in free} for part in parts]
+
+
+def _mark_lease(attempt: Attempt) -> None:
+    """Annotate a SubnetLease that a node writes."""
+    if attempt.object and node_of(attempt.user):
+        meta = attempt.object["metadata"]
+        meta["annotations"] = {**meta.get("annotations", {}), NODE_ONLY: "true"}
+
+
+async def _why_not_lease(attempt: Attempt, view: View) -> str:
+    """Return why a write of a SubnetLease is refused, "" if it is not (ADR 99)."""
+    node, old = node_of(attempt.user), attempt.old or {}
+    if attempt.user.name == _OVERLAY:
+        marked = NODE_ONLY in old.get("metadata", {}).get("annotations", {})
+        return f'only node "{old.get("node")}" may write its subnet lease' if marked else ""
+    holders = {lease.get("node", "") for lease in (attempt.object, old) if lease}
+    if not node or holders == {node}:
+        return ""
+    if attempt.operation is Operation.DELETE:  # to take over the subnet of a node that is gone
+        holder = old.get("node")
+        if not holder or await view.find(BUILT_IN[kinds.NODE], "", holder, fresh=True) is None:
+            return ""
+    return f'node "{node}" can only write its own subnet lease'
