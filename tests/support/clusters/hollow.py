@@ -138,7 +138,7 @@ def _tail(file: Path) -> str:
 
 def first_port(rng: random.Random | None = None) -> int:
     """Return the first of as many consecutive free ports as a cluster needs."""
-    return claim_row(len(PORTS), rng=rng)
+    return claim_row(len(PORTS) + 1, rng=rng)  # and one for the process of an add-on
 
 
 def command(directory: Path, first_port: int, *more: str) -> list[str]:
