@@ -203,7 +203,7 @@ def test_without_the_extra_there_are_types_and_no_prose() -> None:
     script = (
         "import importlib.util as u; find = u.find_spec\n"
         "u.find_spec = lambda n, *a: None if n == 'kubernetes_validate' else find(n, *a)\n"
-        "from documents import OPENAPI\n"
+        "from support.apiserver.documents import OPENAPI\n"
         "print(len(OPENAPI.group_version('api/v1').body))\n"
         "import sys; assert 'kubernetes_validate' not in sys.modules"
     )
