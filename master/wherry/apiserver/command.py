@@ -17,8 +17,6 @@ import click
 from wherry.api.duration import parse_duration
 from wherry.api.errors import ConfigError
 from wherry.api.families import DNS_OFFSET, parse_ranges
-from wherry.api.memory import keep_freed
-from wherry.api.text import read_text
 from wherry.apiserver.access.authentication.tokens import DEFAULT_ISSUER, TokenConfig
 from wherry.apiserver.admission.config import AdmissionFlags
 from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
@@ -40,6 +38,8 @@ from wherry.process.command import process_command
 from wherry.process.flags import FILE, PORT, Flag, with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.supervisor import Child, Supervisor
+from wherry.system.memory import keep_freed
+from wherry.system.text import read_text
 
 log = logging.getLogger(__name__)
 

@@ -8,8 +8,6 @@ from typing import Annotated, Final
 
 import click
 
-from wherry.api.memory import collect_regularly
-from wherry.api.text import decode
 from wherry.controllers.autoscaler.controller import AutoscalerConfig
 from wherry.controllers.autoscaler.replica_calculator import StartUp
 from wherry.controllers.catalogue import CONTROLLERS, choose
@@ -21,6 +19,8 @@ from wherry.process.client import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.system.memory import collect_regularly
+from wherry.system.text import decode
 
 _UNIT_S: Final = {"h": 3600.0, "m": 60.0, "s": 1.0}
 

@@ -17,7 +17,6 @@ from pathlib import Path
 
 from wherry.api.errors import ConfigError
 from wherry.api.families import parse_ranges
-from wherry.api.text import read_text
 from wherry.machine import addons
 from wherry.machine.certificates.dates import mismatch
 from wherry.machine.certificates.pairs import Pairs
@@ -38,6 +37,7 @@ from wherry.pki.request import belongs
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.trust import Authorities, read
 from wherry.process.files import atomic_write
+from wherry.system.text import read_text
 
 PRIVATE = 0o600
 _NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")

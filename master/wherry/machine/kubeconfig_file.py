@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
-from wherry.api.text import read_text
 from wherry.machine.kubeconfig import Kubeconfig, merge, owner, remove
 from wherry.process.files import atomic_write
+from wherry.system.text import read_text
 
 LOCK_S: Final = 10.0
 _RETRY_S: Final = 0.1

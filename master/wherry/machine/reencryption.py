@@ -10,7 +10,6 @@ from pathlib import Path
 from random import SystemRandom
 
 from wherry.api.errors import ConfigError
-from wherry.api.text import read_text
 from wherry.apiserver.encryption.config import REGISTRY, Encryption
 from wherry.apiserver.encryption.providers import prefix_of
 from wherry.apiserver.encryption.rewrite import rewrite, stale_in_file, stale_values
@@ -20,6 +19,7 @@ from wherry.machine.plan import at
 from wherry.store.kv import CompactedError, Range
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
+from wherry.system.text import read_text
 
 Say = Callable[[str], None]
 """Reports a step that is done."""

@@ -9,7 +9,6 @@ from typing import Annotated, Any, Final
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.api.text import read_text
 from wherry.process.client import ClientFlags, ElectionFlags, default_identity
 from wherry.process.command import process_command, read_flags
 from wherry.process.flags import with_flags
@@ -18,6 +17,7 @@ from wherry.scheduler.component import Scheduler, SchedulerConfig
 from wherry.scheduler.config.configuration import decode, flags_of, published, read_document
 from wherry.scheduler.config.profiles import profiles_of
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
+from wherry.system.text import read_text
 
 log = logging.getLogger(__name__)
 _GIVEN: Final = "wherry.scheduler.config.configuration"

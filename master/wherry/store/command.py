@@ -11,7 +11,6 @@ import click
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
-from wherry.api.memory import give_back
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
@@ -37,6 +36,7 @@ from wherry.store.rpc.renewal import keep_renewed
 from wherry.store.rpc.server import StoreServer
 from wherry.store.rpc.shared_revision import SharedRevision, revision_file
 from wherry.store.tools.command import StoreCommand
+from wherry.system.memory import give_back
 
 _TIDY_S: Final = 2.0
 _TIDY_AT_MOST: Final = 5  # of these it waits for the end of a sweep

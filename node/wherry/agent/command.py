@@ -26,7 +26,6 @@ from wherry.agent.runtime.cri.shims import ForgottenShims
 from wherry.agent.storage.mounts import LinuxMounter
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.api.errors import ConfigError
-from wherry.api.memory import collect_regularly
 from wherry.pki.tls import TlsFiles, server_context
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
@@ -34,6 +33,7 @@ from wherry.process.flags import PORT, Flag, with_flags
 from wherry.process.reload import CertificateReload
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.process.side_task import keep_running
+from wherry.system.memory import collect_regularly
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

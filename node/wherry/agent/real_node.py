@@ -46,7 +46,6 @@ from wherry.agent.storage.node_storage import NodeStorage, StorageFlags
 from wherry.agent.storage.tokens import TokenSource
 from wherry.api.clock import Clock
 from wherry.api.kinds import NODE, POD, SERVICE
-from wherry.api.memory import Turnover
 from wherry.api.objects import Node, Service
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
@@ -54,6 +53,7 @@ from wherry.client.informer import Informer
 from wherry.host.resolver import ResolvConf
 from wherry.process.health import Health
 from wherry.process.side_task import keep_running
+from wherry.system.memory import Turnover
 
 _STATUS_GATHER_S: Final = 0.0001
 """A status waits one turn of the event loop, unless its pod is starting."""

@@ -18,8 +18,8 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from wherry.api.errors import ConfigError
-from wherry.api.text import read_text
 from wherry.api.times import parse_time
+from wherry.system.text import read_text
 
 EXEC_VERSIONS: Final = ("client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1")
 

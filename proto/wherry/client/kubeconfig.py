@@ -24,7 +24,6 @@ from urllib.parse import quote
 
 from wherry.api import yaml_text
 from wherry.api.errors import ConfigError, UnreadableError
-from wherry.api.text import read_text
 from wherry.client.credentials import (
     EXEC_VERSIONS,
     Credentials,
@@ -33,6 +32,7 @@ from wherry.client.credentials import (
     StaticCredentials,
     read_pem,
 )
+from wherry.system.text import read_text
 
 SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _SECTIONS: Final = {"clusters": "cluster", "users": "user", "contexts": "context"}

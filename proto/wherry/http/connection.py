@@ -28,7 +28,6 @@ from wherry.api.errors import (
     TimeoutStatusError,
     TooManyRequestsError,
 )
-from wherry.api.name import new_uid
 from wherry.http import encode
 from wherry.http.bounds import Deadlines, Flight, Holdings
 from wherry.http.message import (
@@ -45,6 +44,7 @@ from wherry.http.message import (
 )
 from wherry.http.parser import RequestParser
 from wherry.pki.tls import presented
+from wherry.system.name import new_uid
 
 log = logging.getLogger(__name__)
 OUT_OF_TIME: Final = "Timeout: request did not complete within the allotted timeout"

@@ -13,10 +13,10 @@ from random import Random
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, TooManyRequestsError
-from wherry.api.memory import Turnover
 from wherry.http.bounds import Flight, Holdings
 from wherry.http.connection import Connection
 from wherry.http.message import DEFAULT_LIMITS, Handler, Limits, Request
+from wherry.system.memory import Turnover
 
 log = logging.getLogger(__name__)
 

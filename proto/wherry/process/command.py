@@ -19,10 +19,10 @@ from typing import Any
 import click
 
 from wherry.api.errors import ConfigError
-from wherry.api.text import read_text
 from wherry.process.config import parse_flags
 from wherry.process.flags import PORT
 from wherry.process.run import ProcessOptions
+from wherry.system.text import read_text
 
 
 def process_command(

@@ -27,8 +27,8 @@ from msgspec import inspect
 from wherry.api import yaml_text
 from wherry.api.errors import ConfigError, UnreadableError
 from wherry.api.objects.view import null_free
-from wherry.api.text import decode, read_text
 from wherry.api.yaml_text import Document
+from wherry.system.text import decode, read_text
 
 T = TypeVar("T")
 Warn = Callable[[str], None]

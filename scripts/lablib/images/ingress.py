@@ -15,7 +15,7 @@ from lablib.errors import LabError
 from lablib.images.recipes import PATH, Recipe
 from lablib.images.rootfs import Rootfs
 
-PACKAGES: Final = ("api", "client", "control", "http", "addons.ingress", "pki", "process")
+PACKAGES: Final = ("api", "client", "control", "http", "addons.ingress", "pki", "process", "system")
 DISTRIBUTIONS: Final = (
     "cffi",
     "click",

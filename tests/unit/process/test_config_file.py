@@ -10,7 +10,6 @@ import yaml
 
 from wherry.agent.images.registries import Registries
 from wherry.api.errors import ConfigError
-from wherry.api.text import read_text
 from wherry.apiserver.admission.config import AdmissionFlags
 from wherry.apiserver.audit.policy import Policy
 from wherry.apiserver.encryption.config import Encryption
@@ -19,6 +18,7 @@ from wherry.machine.masters.cluster_file import parse_cluster_file
 from wherry.process.config_file import parse_config, read_config
 from wherry.scheduler.config.configuration import decode, published, read_document
 from wherry.scheduler.config.profiles import profiles_of
+from wherry.system.text import read_text
 
 POLICY = """\
 apiVersion: audit.k8s.io/v1

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from wherry.addons.ingress.views import SecretData
-from wherry.api.text import decode
+from wherry.system.text import decode
 
 _USER: Final = re.compile(r"([\w.@+-]+):((?:\$[156]\$[\w./]+|\$2[aby]\$0[4-8])\$[\w./]+)", re.ASCII)
 """Hashes that crypt(3) knows, and computes fast: HAProxy serves nobody else meanwhile."""

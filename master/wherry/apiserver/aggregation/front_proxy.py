@@ -16,12 +16,12 @@ import msgspec
 import orjson
 
 from wherry.api.errors import BadRequestError, ConfigError
-from wherry.api.text import read_text
 from wherry.apiserver.tunnel.outbound import pem_certificates
 from wherry.apiserver.verbs import User
 from wherry.pki.request import validity
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.process.flags import FILE, Flag
+from wherry.system.text import read_text
 
 CONFIG_MAP: Final = "extension-apiserver-authentication"
 HEADER_PREFIX: Final = "x-remote-"

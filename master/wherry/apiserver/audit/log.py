@@ -17,12 +17,12 @@ from prometheus_client.registry import Collector
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
-from wherry.api.name import new_uid
 from wherry.apiserver.audit.event import Record, render
 from wherry.apiserver.audit.file import RotatedFile, Rotation
 from wherry.apiserver.audit.policy import DEFAULT, Policy, Stage
 from wherry.process.config_file import read_config
 from wherry.process.flags import FILE
+from wherry.system.name import new_uid
 
 log = logging.getLogger(__name__)
 

@@ -10,7 +10,6 @@ import orjson
 
 from wherry.api.clock import Clock
 from wherry.api.errors import BadRequestError, StatusError
-from wherry.api.memory import Turnover
 from wherry.apiserver.access.gate import Gate
 from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.aggregation.adapters import ADAPTER, list_metric
@@ -43,6 +42,7 @@ from wherry.client.grpc_batching import MOST_WRITES
 from wherry.client.grpc_failure import STATUS_KEY
 from wherry.kinds.catalogue import Catalogue
 from wherry.kinds.schema import normalize
+from wherry.system.memory import Turnover
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterServicer
 

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from wherry.api import kinds
 from wherry.api.errors import AlreadyExistsError
-from wherry.api.name import generate_name, new_uid
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.builtin.quota import is_counted
 from wherry.apiserver.admission.chain import Attempt, Operation
@@ -28,6 +27,7 @@ from wherry.apiserver.registry.namespace_content import content_of
 from wherry.apiserver.registry.parts import Parts, conformed, written
 from wherry.apiserver.verbs import ApiRequest, Written
 from wherry.kinds.catalogue import BUILT_IN
+from wherry.system.name import generate_name, new_uid
 
 Object = dict[str, Any]
 _WEBHOOKS = BUILT_IN[kinds.VALIDATING_WEBHOOK_CONFIGURATION]

@@ -8,7 +8,6 @@ Wherry's controller only restores them when they were deleted.
 from collections.abc import Sequence
 
 from wherry.api import kinds
-from wherry.api.name import new_uid
 from wherry.api.namespace_content import default_account, root_ca
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.plan import Guard
@@ -17,6 +16,7 @@ from wherry.apiserver.registry.parts import Parts
 from wherry.apiserver.verbs import ApiRequest
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Compare, Op, Put, Target
+from wherry.system.name import new_uid
 
 
 async def content_of(

@@ -10,7 +10,6 @@ from urllib.parse import urlsplit
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
-from wherry.api.text import read_text
 from wherry.apiserver.access.access import Access
 from wherry.apiserver.access.authentication.authenticator import Authenticator, read_token_file
 from wherry.apiserver.access.authentication.oidc import ALGORITHMS, Oidc, OidcConfig, fetch
@@ -20,6 +19,7 @@ from wherry.pki.trust import Authorities
 from wherry.process.flags import FILE, Flag
 from wherry.process.reload import Reload
 from wherry.store.kv import Store
+from wherry.system.text import read_text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

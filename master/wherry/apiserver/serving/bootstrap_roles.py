@@ -15,7 +15,6 @@ from typing import Any, Final
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import WherryError
-from wherry.api.name import new_uid
 from wherry.api.times import format_time
 from wherry.apiserver.access.authorization.authorizer import RBAC_KINDS
 from wherry.apiserver.access.authorization.default_roles import (
@@ -31,6 +30,7 @@ from wherry.apiserver.registry.registry import Registry
 from wherry.client.backoff import Backoff
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.store.kv import Compare, Put, Store, Target
+from wherry.system.name import new_uid
 
 log = logging.getLogger(__name__)
 Object = dict[str, Any]

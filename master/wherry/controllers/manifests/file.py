@@ -9,10 +9,10 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from wherry.api.kinds import Kind
-from wherry.api.text import decode
 from wherry.api.yaml_text import Document
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.process.config_file import Warn, documents, is_json, name_repeats
+from wherry.system.text import decode
 
 NO_OBJECTS: Final = "{apiVersion: v1, kind: List, items: []}"
 """A file that names no object on purpose, which an empty file cannot show."""

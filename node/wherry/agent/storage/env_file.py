@@ -9,7 +9,7 @@ from typing import Final
 
 from wherry.agent.spec.environment import ContainerConfigError
 from wherry.agent.storage.tree import path_of, pinned
-from wherry.api.text import decode
+from wherry.system.text import decode
 
 MOST_BYTES: Final = 1 << 20
 _LINE: Final = re.compile(r"[ \t]*+(?:([^\s=#][^\s=]*)='([^']*)'[ \t]*)?(?:#.*)?(?:\n|\Z)")

@@ -8,13 +8,13 @@ import orjson
 
 from wherry.api import kinds
 from wherry.api.kinds import Kind
-from wherry.api.name import generate_name
 from wherry.api.namespace_content import CA_KEY, DEFAULT_ACCOUNT, ROOT_CA
 from wherry.apiserver.access.authorization.references import used_resources
 from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.pod import MIRROR
+from wherry.system.name import generate_name
 
 _ACCOUNT = BUILT_IN[kinds.SERVICE_ACCOUNT]
 _ATTEMPTS = 10

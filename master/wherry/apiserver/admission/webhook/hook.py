@@ -18,7 +18,6 @@ from typing import Final
 import orjson
 
 from wherry.api.errors import BadRequestError, ConflictError, UnavailableError
-from wherry.api.name import new_uid
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Attempt, Object
 from wherry.apiserver.admission.expressions import match_conditions
@@ -29,6 +28,7 @@ from wherry.apiserver.admission.webhook.response import GROUP, DeniedError, Resp
 from wherry.apiserver.tunnel.outbound import Outbound
 from wherry.kinds.cel.errors import ExpressionError
 from wherry.kinds.resource import Resource
+from wherry.system.name import new_uid
 
 log = logging.getLogger(__name__)
 _VERSIONS: Final = ("v1", "v1beta1")

@@ -16,7 +16,6 @@ from typing import Any, Final
 import orjson
 
 from wherry.api.errors import UnavailableError
-from wherry.api.name import new_uid
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.storage import decode, encode, with_revision
 from wherry.apiserver.long_work import portions
@@ -24,6 +23,7 @@ from wherry.apiserver.registry.custom import review
 from wherry.apiserver.tunnel.outbound import Outbound
 from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.schema.problem import Report
+from wherry.system.name import new_uid
 
 Object = dict[str, Any]
 _TIMEOUT_S: Final = 30

@@ -19,7 +19,6 @@ from wherry.api.errors import (
     InvalidError,
     ServiceUnavailableError,
 )
-from wherry.api.name import new_uid
 from wherry.api.times import format_time
 from wherry.apiserver import refusal
 from wherry.apiserver.access.authentication.authenticator import Lookup
@@ -36,6 +35,7 @@ from wherry.apiserver.verbs import User
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_token_lifetime
+from wherry.system.name import new_uid
 
 Object = dict[str, Any]
 _ACCOUNT: Final = BUILT_IN[kinds.SERVICE_ACCOUNT]

@@ -11,11 +11,11 @@ from wherry.agent.spec.views import CONFIG_SOURCE, Pod, decode_pod
 from wherry.api.errors import ConfigError, StatusError
 from wherry.api.kinds import POD
 from wherry.api.objects.view import null_free
-from wherry.api.text import decode
 from wherry.kinds.pod import PodStrategy
 from wherry.kinds.rules import names
 from wherry.kinds.schema.check import Schema
 from wherry.process.config_file import Warn, document, name_repeats
+from wherry.system.text import decode
 
 _REFERENCES: Final = {
     "configmaps": ("configMap", "configMapRef", "configMapKeyRef"),

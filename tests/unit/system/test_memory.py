@@ -1,4 +1,4 @@
-"""What `wherry.api.memory` asks of the C library, seen from outside by page faults."""
+"""What `wherry.system.memory` asks of the C library, seen from outside by page faults."""
 
 import asyncio
 import gc
@@ -9,11 +9,11 @@ import weakref
 import pytest
 
 from support import virtual_loop
-from wherry.api.memory import Turnover, collect_regularly
+from wherry.system.memory import Turnover, collect_regularly
 
 PROGRAM = """
 import resource
-from wherry.api.memory import keep_freed
+from wherry.system.memory import keep_freed
 if {kept}:
     keep_freed({kept})
 def fill():

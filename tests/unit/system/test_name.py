@@ -5,7 +5,7 @@ import uuid
 
 import pytest
 
-from wherry.api.name import generate_name, new_uid
+from wherry.system.name import generate_name, new_uid
 
 
 @pytest.mark.parametrize("seed", range(50))
