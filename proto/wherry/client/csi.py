@@ -1,4 +1,4 @@
-"""What the agent and the controllers both tell a CSI driver."""
+"""Parts of CSI requests that the agent and the controllers share."""
 
 import base64
 from collections.abc import Collection, Mapping, Sequence

@@ -63,7 +63,7 @@ def decide(seen: Observed, identity: str, *, now_s: float) -> bool:
 
 
 class LeaderElector:
-    """Competes for the Lease `namespace/name` and runs something while it holds it.
+    """Competes for the Lease `namespace/name` and runs a coroutine while holding the Lease.
 
     Args:
         api: Where the Lease is.
@@ -130,7 +130,7 @@ class LeaderElector:
             log.warning("stopped leading", extra={"lease": self._name})
 
     async def _acquire(self) -> float:
-        """Wait for the lead; return when (monotonic) the attempt began that got it."""
+        """Wait for the lead; return when (monotonic) the successful attempt began."""
         while True:
             began_s = self._clock.monotonic()
             if await self._try_once():
@@ -172,7 +172,7 @@ class LeaderElector:
         await asyncio.sleep(max(0.0, due_s - self._clock.monotonic()))
 
     async def _try_once(self) -> bool:
-        """Acquire or renew once; False when somebody else holds it or nobody answers."""
+        """Acquire or renew once; False if another candidate holds the Lease or no server answers."""
         try:
             async with asyncio.timeout(max(self._retry_s, self._renew_s / 2)):
                 return await self._try_write()
@@ -207,7 +207,7 @@ class LeaderElector:
         self._observe(await self._api.update(LEASE, self._name, orjson.dumps(new), self._namespace))
 
     def _annotated(self, meta: dict[str, Any]) -> dict[str, Any]:
-        """Return the metadata with what this holder tells about itself."""
+        """Return the metadata with this holder's own entries."""
         told = {**(meta.get("annotations") or {}), **self._annotations}
         kept = {key: value for key, value in told.items() if value}
         return {**meta, "annotations": kept} if kept or "annotations" in meta else meta

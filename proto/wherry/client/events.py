@@ -138,7 +138,7 @@ class EventRecorder:
         return left >= 1
 
     async def run(self) -> None:
-        """Write what is recorded until cancelled."""
+        """Write the recorded events until cancelled."""
         while True:
             while not self._queue:
                 self._dropping = False

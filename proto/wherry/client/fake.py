@@ -27,7 +27,7 @@ from wherry.client.api import EventType, ObjectList, PatchType, WatchEvent
 
 Json = dict[str, Any]
 _STATUS_METADATA = ("labels", "annotations", "finalizers", "ownerReferences")
-"""What of the metadata a write of the status changes too, as for most kinds upstream."""
+"""The metadata fields that a write of the status changes too, as for most kinds upstream."""
 
 
 class FakeApi:
@@ -80,7 +80,7 @@ class FakeApi:
         fields: str = "",
         revision: int,
     ) -> AsyncIterator[Sequence[WatchEvent]]:
-        """Yield what happened after `revision`, then what happens."""
+        """Yield the past changes after `revision`, then the new ones."""
         matches = _Matcher(namespace, labels, fields)
         seen = next((i for i, h in enumerate(self._history) if h[4] > revision), len(self._history))
         while True:
@@ -304,7 +304,7 @@ def _field(obj: Mapping[str, Any], path: str) -> str:
 def _transition(
     entry: tuple[Kind, EventType, Json, Json | None, int], matches: _Matcher
 ) -> WatchEvent | None:
-    """Turn a change into what a watcher with a selector sees of it."""
+    """Turn a change into the event that a watcher with a selector gets."""
     _, event, new, old, revision = entry
     before, now = old is not None and matches(old), matches(new)
     if event is not EventType.DELETED and before != now:

@@ -392,7 +392,7 @@ async def _outdated(server: Server, link: Link) -> bool:
 
 
 def _cancelled() -> bool:
-    """Tell whether it is the task that is cancelled, and not a call that it waits for."""
+    """Tell whether the current task is cancelled, and not only its gRPC call."""
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
 

@@ -25,7 +25,7 @@ _MOST_BYTES: Final = 32 << 10
 """A larger write goes alone, so that a call stays below the server's limit of 4 MiB."""
 
 Outcome = bytes | WherryError | None
-"""The object as written, why it was not, or None for a write that was not sent."""
+"""The object as written, the write's error, or None for a write that was not sent."""
 _Waiting = tuple[Any, asyncio.Future[Outcome]]
 
 
@@ -88,7 +88,7 @@ class WriteBatcher:
 
 
 def outcomes(reply: pb.WriteManyReply) -> list[Outcome]:
-    """Return for each write what a call of its own would have returned or raised."""
+    """Return each write's object or error, as from a call of its own."""
     return [_error(one.status) if one.status else one.object for one in reply.replies]
 
 

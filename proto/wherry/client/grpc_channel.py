@@ -183,7 +183,7 @@ class Server:
             await self.renew()
 
     async def renew(self) -> bool:
-        """Give the link up if the files were renewed since it was made; tell whether."""
+        """Give the link up if its certificate files were renewed; return True if so."""
         link = self._link
         if link is None or not self._files.renewed():
             return False
@@ -215,7 +215,7 @@ class Server:
             await link.give_up()
 
     async def close(self) -> None:
-        """Close what is open; calls under way are cancelled."""
+        """Close the channels; calls under way are cancelled."""
         link, self._link = self._link, None
         for one in (*self._given_up, *([] if link is None else [link])):
             await one.close()

@@ -19,7 +19,7 @@ STATUS_KEY: Final = "wherry-status-bin"
 _NEVER_SENT = "failed to connect to all addresses"
 """How gRPC begins the details of an UNAVAILABLE that never left this process."""
 _UNFINISHED = "Handshake read failed"
-"""What gRPC says of a server that accepted the connection, and did not finish TLS in time."""
+"""gRPC's message for a server that accepted the connection, and did not finish TLS in time."""
 _LOST = (
     grpc.StatusCode.UNAVAILABLE,
     grpc.StatusCode.DEADLINE_EXCEEDED,
@@ -40,7 +40,7 @@ class UnimplementedError(InternalError):
 
 
 def translate(failure: grpc.aio.AioRpcError, address: str) -> WherryError | LostError:
-    """Return the Status that the server sent, or what gRPC itself found wrong."""
+    """Return the Status that the server sent, or gRPC's own error."""
     code, details = failure.code(), failure.details() or ""
     trailers: Any = failure.trailing_metadata()  # typed wrongly: it is a sequence of pairs
     for name, value in trailers or ():

@@ -153,22 +153,22 @@ class Holder(Protocol):
     """Bytes; kept by `Holdings`."""
 
     def holding_since(self) -> float:
-        """Return since when its memory is held."""
+        """Return since when the connection's memory is held."""
         ...
 
     def cut(self) -> None:
-        """Close it, which frees its memory."""
+        """Close the connection, which frees its memory."""
         ...
 
 
 class Holdings:
-    """What all connections together make the server hold, in bytes."""
+    """The bytes that the server holds for all connections together."""
 
     def __init__(self, most_bytes: int) -> None:
         self._most = most_bytes
         self._holders: set[Holder] = set()
         self._queue: dict[Callable[[], None], int] = {}
-        """What wakes each waiting answer, and its size."""
+        """The wake-up and the size of each waiting answer."""
         self.largest = most_bytes // 4
         """The most that one large answer counts for."""
         self._looked_at = float("-inf")

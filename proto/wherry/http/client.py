@@ -27,7 +27,7 @@ _WORDS = {
 
 @dataclass(slots=True)
 class Connection:
-    """An open connection; whoever has it closes it."""
+    """An open connection; its owner closes it."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
@@ -35,7 +35,7 @@ class Connection:
 
 @dataclass(slots=True)
 class Answer:
-    """The beginning of an answer. `head` is it as it came, up to and with the empty line."""
+    """The beginning of an answer. `head` is the raw status line and headers, with the empty line."""
 
     connection: Connection
     status: int
@@ -100,7 +100,7 @@ class Answer:
 
 @dataclass(slots=True)
 class _Body:
-    """Collects what httptools finds; `framed` if the body says itself where it ends."""
+    """Collects the body from httptools; `framed` if it has a length or chunks."""
 
     parts: list[bytes] = field(default_factory=list)
     done: bool = False
@@ -130,7 +130,7 @@ async def exchange(
     headers: Sequence[tuple[str, str]],
     body: bytes = b"",
 ) -> Answer:
-    """Send a request and return the head of the answer, what announced one (100, 103) left out.
+    """Send a request and return the head of the answer, skipping interim responses (100, 103).
 
     The body is handed over whole: an answer may come before all of it was taken. When this fails
     or is cancelled, the connection is gone.

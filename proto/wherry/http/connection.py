@@ -258,7 +258,7 @@ class Handling:
 
 
 class Phase(Enum):
-    """What a connection is doing."""
+    """The state of a connection."""
 
     IDLE = auto()
     BUSY = auto()
@@ -268,7 +268,7 @@ class Phase(Enum):
 
 
 class Host(Protocol):
-    """What a connection needs of its server."""
+    """The server, as a connection sees it."""
 
     handler: Handler
     limits: Limits

@@ -13,7 +13,7 @@ Headers = Sequence[tuple[str, str]]
 
 LAST_CHUNK = b"0\r\n\r\n"
 GZIPPED: Headers = (("Content-Encoding", "gzip"), ("Vary", "Accept-Encoding"))
-"""What an answer says of a body that was compressed for its client."""
+"""The headers of a compressed body."""
 _SLICE_BYTES = 128 * 1024
 
 

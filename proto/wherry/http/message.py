@@ -29,7 +29,7 @@ _NUMBER = re.compile(r"[+-]?[0-9]{1,40}")
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What a client may ask of the server. Sizes in bytes, times in seconds."""
+    """The server's limits for clients. Sizes in bytes, times in seconds."""
 
     header_bytes: int = 64 * 1024
     """Request line and headers together; kube-apiserver allows 1 MB."""
@@ -106,7 +106,7 @@ class Peer:
 
     address: str = ""
     certificate: bytes | None = None
-    """The client certificate, if it sent one, and what it sent along; PEM, verified by TLS."""
+    """The client certificate, if any, and its chain; PEM, verified by TLS."""
     cache: dict[str, Any] = field(default_factory=dict)
     """Data that a handler keeps for this connection, such as the authenticated user."""
     subject: Sequence[Sequence[tuple[str, str]]] = ()
@@ -119,7 +119,7 @@ class Request:
 
     method: str
     target: str
-    """As it was sent: path and query, percent-encoded."""
+    """Path and query as sent, percent-encoded."""
     headers: Mapping[str, str]
     """Lower-case names; values of repeated headers joined with `, `."""
     header_lines: Sequence[tuple[str, str]]
@@ -131,7 +131,7 @@ class Request:
     upgrade: bool = False
     """The client asks to switch protocols; bytes that followed are kept for the tunnel."""
     audit_id: str = ""
-    """By which the client finds its request in logs: its own `Audit-Id`, or a new one."""
+    """The request's ID in logs: the client's `Audit-Id`, or a new one."""
 
 
 @dataclass(slots=True)
@@ -158,11 +158,11 @@ class Stream:
     content_type: str = JSON
     headers: Sequence[tuple[str, str]] = ()
     length: int | None = None
-    """Of the body in bytes, where it is known before it comes; one that is not so long is cut off."""
+    """The body's length in bytes, if known in advance; a body of another length is cut off."""
     sink: Callable[[bytes], bool] | None = None
     """Set by the connection while the iterator runs; see `push`."""
     ended: Callable[[], None] | None = None
-    """Called when it is over, for whatever reason."""
+    """Called when the response is over, for whatever reason."""
 
     def push(self, piece: bytes) -> bool:
         """Send a piece at once, while the iterator waits; False: it has to be yielded.
@@ -191,9 +191,9 @@ class Upgrade:
 
     run: Callable[[Tunnel], Awaitable[None]]
     streams: bool = False
-    """It is cancelled like a `Stream`: when the client goes away, or the server drains."""
+    """The tunnel is cancelled like a `Stream`: when the client goes away, or the server drains."""
     ended: Callable[[], None] | None = None
-    """Called when it is over, for whatever reason."""
+    """Called when the response is over, for whatever reason."""
 
 
 Reply = Response | Stream | Upgrade

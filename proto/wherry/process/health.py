@@ -45,7 +45,7 @@ class Health:
         self._problems[name] = check
 
     def failures(self) -> dict[str, str]:
-        """Return what is not ready, by name."""
+        """Return the message of each failed check, by name."""
         return {name: why for name, check in self._checks.items() if (why := check())}
 
     def report(self) -> str:

@@ -1,4 +1,4 @@
-"""Compares the clock with the dates in certificates, and says what helps. Pure.
+"""Compares the clock with the dates in certificates, and names the remedy. Pure.
 
 A certificate that is not valid now means that the clock is wrong, that it was wrong when the
 certificate was issued, or that the certificate has expired. Only the administrator can tell which,

@@ -1,4 +1,4 @@
-"""A master's certificate towards aggregated API servers, made when it first starts (ADR 82).
+"""A master's certificate towards aggregated API servers, made at the master's first start (ADR 82).
 
 Its authority is the master's own and signs nothing else, so its key is not kept, and the certificate
 is valid as long as the authority.

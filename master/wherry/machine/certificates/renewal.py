@@ -76,7 +76,7 @@ class Renewal:
         self._backoff = Backoff(rng, first_s=5.0, most_s=600.0)
 
     async def run(self) -> None:
-        """Renew what is due, again and again, until cancelled."""
+        """Renew each certificate when it is due, until cancelled."""
         while True:
             failed = [name for name in self._subjects if not await self._keep(name)]
             wait_s = min(map(self._left_s, self._subjects))
@@ -109,7 +109,7 @@ class Renewal:
         return True
 
     def _hint(self, name: str) -> str:
-        """Return what to do if the certificate has expired: the node must join again."""
+        """Return the remedy if the certificate has expired: the node must join again."""
         late = span([self._pairs.read(name)])[1] <= self._clock.now()
         return ", which has expired (run 'wherry join' again)" if late else ""
 

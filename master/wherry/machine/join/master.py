@@ -174,7 +174,7 @@ class JoinMaster:
         initialise(Cluster(self._directory, (host,), (host,), cidr, port), now_s=self._clock.now())
 
     async def _admitted(self, host: Host, cluster: ClusterFile) -> tuple[Host, ...]:
-        """Return all masters, this one included, if it can become one."""
+        """Return all masters, this one included, if this machine can become one."""
         pki = self._directory / "pki"
         stores = self._stores(
             TlsFiles(pki / "apiserver.crt", pki / "apiserver.key", pki / "ca.crt")

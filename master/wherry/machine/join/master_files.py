@@ -45,7 +45,7 @@ def seal(files: Mapping[str, bytes], key: bytes, nonce: bytes, token_id: str) ->
 
 
 def unseal(sealed: bytes, key: bytes, token_id: str) -> dict[str, bytes]:
-    """Decrypt what `seal` made.
+    """Decrypt the files that `seal` encrypted.
 
     Raises:
         ConfigError: not with this key, or something that a master needs is missing.

@@ -23,7 +23,7 @@ _JOIN_ROW: Final = re.compile(
     r'^[ "]*(([a-z0-9]{6})\.[a-z0-9]{16})[ ",;\t]+system:bootstrap:\2\b', re.MULTILINE
 )
 _DELIMITER: Final = re.compile(r"^[^#\s,;][^,;\t\n]*([,;\t])", re.MULTILINE)
-"""As the API server finds it: spreadsheets also save semicolons and tabs."""
+"""The delimiter, found as by the API server: spreadsheets also save semicolons and tabs."""
 
 
 def complete(tokens: str | None, join: str, ca: bytes, fresh: str) -> dict[str, str]:
