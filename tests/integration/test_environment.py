@@ -57,3 +57,4 @@ def test_the_runtime_lock_installs_from_an_empty_cache(tmp_path, installer):
         [tree / ".venv" / "bin" / "wherry", "version"], check=True, capture_output=True, text=True
     )
     assert answer.stdout.startswith("wherry ")
+    assert not list(tree.glob(".venv/lib/*/site-packages/rich")), "only the lab needs rich"
