@@ -28,7 +28,6 @@ from wherry.api.errors import (
     TimeoutStatusError,
     TooManyRequestsError,
 )
-from wherry.api.name import new_uid
 from wherry.http import encode
 from wherry.http.bounds import Deadlines, Flight, Holdings
 from wherry.http.message import (
@@ -45,6 +44,7 @@ from wherry.http.message import (
 )
 from wherry.http.parser import RequestParser
 from wherry.pki.tls import presented
+from wherry.system.name import new_uid
 
 log = logging.getLogger(__name__)
 OUT_OF_TIME: Final = "Timeout: request did not complete within the allotted timeout"
@@ -258,7 +258,7 @@ class Handling:
 
 
 class Phase(Enum):
-    """What a connection is doing."""
+    """The state of a connection."""
 
     IDLE = auto()
     BUSY = auto()
@@ -268,7 +268,7 @@ class Phase(Enum):
 
 
 class Host(Protocol):
-    """What a connection needs of its server."""
+    """The server, as a connection sees it."""
 
     handler: Handler
     limits: Limits
