@@ -10,7 +10,7 @@ from support.pauses import attempts
 pytestmark = pytest.mark.cluster
 
 EXPERIMENTS = {
-    "kill_leader": ("--kills", "7"),  # the contract is about a median, and single failovers vary much
+    "kill_leader": ("--kills", "7"),  # for a median: single failovers vary much
     "kill_agent": ("--seconds", "5"),
     "kill_containerd": ("--seconds", "5"),
     "kill_all_masters": ("--seconds", "15"),
