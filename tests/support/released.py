@@ -1,7 +1,9 @@
 """Checkouts of released revisions, each with an environment of its own."""
 
+import io
 import shutil
 import subprocess
+import tarfile
 from pathlib import Path
 
 from support.programs import missing
@@ -12,16 +14,23 @@ LAST = "8e0634afa372d78cee9c328f097be491f84eca95"
 _GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", ROOT)
 
 
-def in_history(revision: str) -> bool:
-    """Tell whether this clone has the revision; a shallow one has not."""
+def _require(revision: str) -> None:
     asked = [*_GIT, "cat-file", "-e", f"{revision}^{{commit}}"]
-    return subprocess.run(asked, capture_output=True, check=False).returncode == 0
+    if subprocess.run(asked, capture_output=True, check=False).returncode:
+        missing(f"revision {revision[:8]}", "run git fetch --unshallow")
+
+
+def texts(revision: str, *paths: str) -> dict[str, str]:
+    """Return the text of each file at or below these paths of a revision."""
+    _require(revision)
+    packed = subprocess.run([*_GIT, "archive", revision, *paths], capture_output=True, check=True)
+    with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as tar:
+        return {file.name: tar.extractfile(file).read().decode() for file in tar if file.isfile()}
 
 
 def checkout(revision: str, directory: Path) -> Path:
     """Unpack a revision into `directory`, install what its lock file names, and return its Python."""
-    if not in_history(revision):
-        missing(f"revision {revision[:8]}", "run git fetch --unshallow")
+    _require(revision)
     directory.mkdir(exist_ok=True)
     archive = directory / "old.tar"
     subprocess.run([*_GIT, "archive", f"--output={archive}", revision], check=True)

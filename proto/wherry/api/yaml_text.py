@@ -24,6 +24,8 @@ Kubernetes type comes near 128, so deeper request bodies and patch results are r
 MAX_ALIASED = 300_000
 """Values that the aliases of a document stand for, a long text counted as many. Values that are
 written out are not counted: the size of the text bounds them."""
+MAX_NODES = MAX_ALIASED
+"""A released name of the same limit."""
 _NODE_CHARACTERS = 32
 """Text that counts as another value: an alias of a megabyte is five bytes in a list."""
 
