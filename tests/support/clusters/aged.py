@@ -17,7 +17,7 @@ from support.clusters.master_hosts import Machines
 from wherry.api.times import format_time
 from wherry.process.clock import SystemClock
 
-NODES = 20  # for each step of the scale: 100 pods a node
+PODS_A_NODE = 100
 CLIENT = Path(__file__).with_name("aged_client.py")
 
 
@@ -31,12 +31,16 @@ class Cost:
 
 
 class Life:
-    """Machine m1 is filled and saved, m2 is restored from the archive, and m3 joins m2."""
+    """Machine m1 is filled and saved, m2 is restored from the archive, and m3 joins m2.
 
-    def __init__(self, three: Machines, scale: int) -> None:
+    Each step of the scale has 30 MB of pods, divided among `pods` of them.
+    """
+
+    def __init__(self, three: Machines, scale: int, pods: int = 2_000) -> None:
         self._machines = three
         three.patience_s *= scale
-        self._scale = scale
+        self._scale, self._pods = scale, pods * scale
+        self._nodes = pods * scale // PODS_A_NODE
         self._archive = three.data("backup.tar")
         self.costs: dict[str, Cost] = {}
 
@@ -85,7 +89,7 @@ class Life:
     def _up(self, name: str, python: Path | str = sys.executable) -> None:
         flags = ("--name", "m1", "--address", self._machines.address(name))
         began = format_time(SystemClock().now())
-        self._machines.up(name, *flags, "--nodes", str(NODES * self._scale), python=python)
+        self._machines.up(name, *flags, "--nodes", str(self._nodes), python=python)
         if self.costs:  # hollow nodes start their pods anew, and new leaders fill their caches
             self._client("restarted", name, began)
             self._leaders_work(name)
@@ -97,7 +101,14 @@ class Life:
     def _client(self, verb: str, name: str, *more: str) -> None:
         """Run the client with the first master's credentials: they outlive the restore."""
         machines = self._machines
-        words = (CLIENT, verb, machines.address(name), machines.data("m1") / "pki", self._scale)
+        words = (
+            CLIENT,
+            verb,
+            machines.address(name),
+            machines.data("m1") / "pki",
+            self._scale,
+            self._pods,
+        )
         argv = [*machines.argv(name)[:-2], *map(str, words), *more]
         done = subprocess.run(argv, capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{verb} on {name}: {done.stderr[-4000:]}"

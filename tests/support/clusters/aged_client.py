@@ -1,6 +1,6 @@
 """The user of an aged cluster; `aged.py` runs it on a master's machine.
 
-python aged_client.py fill|check|running|restarted ADDRESS PKI-DIRECTORY SCALE [TIME]
+python aged_client.py fill|check|running|restarted ADDRESS PKI-DIRECTORY SCALE PODS [TIME]
 
 Scale 1 is 30 MB in each of Secrets, pods and a custom kind, and 100 definitions. Every object follows
 from its number, so `check` needs no record of what `fill` wrote.
@@ -14,6 +14,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -31,7 +32,8 @@ from wherry.client.informer import Informer
 NAMESPACE = "aged"
 REPORT = kinds.Kind("aged.example", "v1", "Report0", "report0s")
 WRITERS = 8
-PODS = 2_000
+SETTINGS = 28_000
+"""Variables of 1 KB in all pods together, for each step of the scale."""
 Object = dict[str, Any]
 
 
@@ -61,8 +63,8 @@ def secret(number: int) -> Object:
     return {"metadata": {"name": f"s{number}"}, "data": {"release": noise(number, 30_000)}}
 
 
-def pod(number: int) -> Object:
-    env = [{"name": f"SETTING_{n}", "value": noise(number + n, 1_000)} for n in range(14)]
+def pod(number: int, settings: int) -> Object:
+    env = [{"name": f"SETTING_{n}", "value": noise(number + n, 1_000)} for n in range(settings)]
     container = {"name": "app", "image": "app:1", "env": env}
     return {"metadata": {"name": f"p{number}"}, "spec": {"containers": [container]}}
 
@@ -85,17 +87,18 @@ class Heap:
         return NAMESPACE if self.kind.namespaced else ""
 
 
-def heaps(scale: int) -> list[Heap]:
+def heaps(scale: int, pods: int) -> list[Heap]:
+    sized_pod = partial(pod, settings=SETTINGS * scale // pods)
     crd = kinds.CUSTOM_RESOURCE_DEFINITION
     return [
         Heap(crd, 100 * scale, definition, lambda obj: obj["spec"]["versions"]),
         Heap(kinds.SECRET, 1_000 * scale, secret, lambda obj: obj["data"]),
         Heap(REPORT, 100 * scale, report, lambda obj: obj["spec"]),
-        Heap(kinds.POD, PODS * scale, pod, lambda obj: obj["spec"]["containers"][0]["env"]),
+        Heap(kinds.POD, pods, sized_pod, lambda obj: obj["spec"]["containers"][0]["env"]),
     ]
 
 
-async def fill(api: GrpcApi, scale: int) -> None:
+async def fill(api: GrpcApi, scale: int, pods: int) -> None:
     async def write(heap: Heap, numbers: Iterator[int]) -> None:
         for number in numbers:
             typed = {"apiVersion": heap.kind.api_version, "kind": heap.kind.kind}
@@ -103,7 +106,7 @@ async def fill(api: GrpcApi, scale: int) -> None:
 
     await api.create(kinds.NAMESPACE, orjson.dumps({"metadata": {"name": NAMESPACE}}))
     await found(lambda: api.get(kinds.SERVICE_ACCOUNT, "default", NAMESPACE))
-    for heap in heaps(scale):
+    for heap in heaps(scale, pods):
         await found(lambda heap=heap: api.list(heap.kind, heap.namespace, limit=1))
         numbers = iter(range(heap.count))
         async with asyncio.TaskGroup() as writers:
@@ -148,7 +151,7 @@ class Pod(msgspec.Struct):
         )
 
 
-async def restarted(api: GrpcApi, scale: int, since: str) -> None:
+async def restarted(api: GrpcApi, scale: int, count: int, since: str) -> None:
     """Follow the pods, as a controller does, until each has a container started after `since`."""
     pods = Informer(api, kinds.POD, Pod, namespace=NAMESPACE, rng=Random())
     async with asyncio.timeout(300 * scale), asyncio.TaskGroup() as tasks:
@@ -157,12 +160,12 @@ async def restarted(api: GrpcApi, scale: int, since: str) -> None:
         while not all(each.runs_since(since) for each in pods.values()):
             await asyncio.sleep(0.2 * scale)
         following.cancel()
-    assert len(pods.items) == PODS * scale
+    assert len(pods.items) == count
 
 
-async def check(api: GrpcApi, rest: http.client.HTTPSConnection, scale: int) -> None:
+async def check(api: GrpcApi, rest: http.client.HTTPSConnection, scale: int, pods: int) -> None:
     """Read everything over gRPC, and in kubectl's pages over REST while the kind is written to."""
-    for heap in heaps(scale):
+    for heap in heaps(scale, pods):
         made = map(heap.make, range(heap.count))
         wanted = {obj["metadata"]["name"]: hash(digest(heap, obj)) for obj in made}
         listed = map(orjson.loads, (await api.list(heap.kind, heap.namespace)).items)
@@ -189,23 +192,25 @@ def digest(heap: Heap, obj: Object) -> bytes:
     return orjson.dumps(heap.content(obj), option=orjson.OPT_SORT_KEYS)
 
 
-async def main(verb: str, address: str, pki: Path, scale: int, *more: str) -> None:
+async def main(verb: str, address: str, pki: Path, scale: int, pods: int, *more: str) -> None:
     ca, cert, key = pki / "ca.crt", pki / "admin.crt", pki / "admin.key"
     api = GrpcApi([f"{address}:6444"], ca=ca, cert=cert, key=key, rng=Random(), timeout_s=120)
     tls = ssl.create_default_context(cafile=ca)
     tls.load_cert_chain(cert, key)
     try:
         if verb == "fill":
-            await fill(api, scale)
+            await fill(api, scale, pods)
         elif verb == "running":
             await running(api)
         elif verb == "restarted":
-            await restarted(api, scale, *more)
+            await restarted(api, scale, pods, *more)
         else:
-            await check(api, http.client.HTTPSConnection(address, 6443, context=tls), scale)
+            await check(api, http.client.HTTPSConnection(address, 6443, context=tls), scale, pods)
     finally:
         await api.close()
 
 
 if __name__ == "__main__":
-    asyncio.run(main(sys.argv[1], sys.argv[2], Path(sys.argv[3]), int(sys.argv[4]), *sys.argv[5:]))
+    asyncio.run(
+        main(sys.argv[1], sys.argv[2], Path(sys.argv[3]), *map(int, sys.argv[4:6]), *sys.argv[6:])
+    )
