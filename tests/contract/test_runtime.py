@@ -261,6 +261,7 @@ def test_an_exit_arrives_as_an_event(play: Play) -> None:
             async with asyncio.timeout(180):
                 while len(seen) == 1:  # the subscription is on its way to containerd
                     await bench.running()
+                    await asyncio.sleep(0.01)  # the hollow runtime never lets the follower run
                 while await _start_and_exit(bench, seen) is RuntimeEventKind.RESYNC:
                     pass
             follower.cancel()

@@ -138,9 +138,9 @@ from wherry.apiserver.grpc import ClusterService, GrpcServer
 from wherry.apiserver.metrics import Metrics
 from wherry.pki.tls import TlsFiles
 from wherry.process.clock import SystemClock
-from open_gate import OpenGate
+from support.apiserver.open_gate import OpenGate
 from prometheus_client import CollectorRegistry
-from verbs_stub import StubVerbs, event
+from support.apiserver.verbs_stub import StubVerbs, event
 from wherry.client.api import EventType
 from wherry.kinds.catalogue import Catalogue
 

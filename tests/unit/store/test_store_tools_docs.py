@@ -19,7 +19,7 @@ def test_a_test_that_is_named_exists(reference: str) -> None:
 
 def test_places_of_rules_exist() -> None:
     rules = TEXT.partition("## Raft's rules")[2].partition("## Where we differ")[0]
-    places = re.findall(r"`(\w+\.py): ([\w, ]+)`", rules)
+    places = re.findall(r"`([\w/]+\.py): ([\w, ]+)`", rules)
     assert len(places) > 15
     for file, names in places:
         path = RAFT / file if (RAFT / file).exists() else RAFT.parent / file
