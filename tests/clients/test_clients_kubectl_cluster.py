@@ -7,7 +7,14 @@ from typing import Any
 
 import pytest
 
-from support.clients.kubectl_session import Session, both_ends, every_build
+from support.clients.kubectl_session import (
+    NEWEST,
+    OLDEST,
+    Session,
+    both_ends,
+    every_build,
+    with_builds,
+)
 from support.clusters.hollow import HollowCluster, until
 from support.clusters.lab import get
 
@@ -285,7 +292,7 @@ def test_events(kubectl: Session) -> None:
     )
 
 
-@both_ends
+@with_builds(NEWEST, release=[OLDEST, (1, 27)])
 def test_every_kind_is_described(kubectl: Session) -> None:
     """`kubectl describe` of each kind that is served reads other objects too; none may fail."""
     kubectl("create", "deployment", "web", "--image=nginx:1")

@@ -18,7 +18,8 @@ pytestmark = pytest.mark.cluster
 DEBIAN = "debian"
 OTHERS = {path.name: path for path in others()}
 BUILDS = (DEBIAN, *sized(list(OTHERS)[-1:], release=list(OTHERS)))
-FULL = sorted({DEBIAN, BUILDS[-1], *(name for name in BUILDS if name.endswith(".1.27"))})
+ENDS = sorted({DEBIAN, BUILDS[-1], *(name for name in BUILDS if name.endswith(".1.27"))})
+FULL = sized(BUILDS[-1:], release=ENDS)
 
 DEPLOYMENT = """\
 apiVersion: apps/v1

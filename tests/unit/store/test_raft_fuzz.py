@@ -55,6 +55,7 @@ def test_members_are_changed_by_hand_written_faults() -> None:
     assert total.acknowledged > 20
 
 
+@pytest.mark.release  # test_store_fuzz_replay.py compares the traces of a seed in every run
 def test_the_same_seed_is_the_same_history() -> None:
     assert fuzz(Plan(7)) == fuzz(Plan(7))
 

@@ -10,10 +10,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+from support.search import sized
 from support.store.fuzz import Plan, fuzz
 
 _TESTS = Path(__file__).parents[2]
-_SEEDS = (7, 1153, 11)
+_SEEDS = sized((1153, 11), release=(7, 1153, 11))
 _PROGRAM = """
 import gc, json, sys
 from support.store.fuzz import Plan, fuzz
