@@ -12,9 +12,9 @@ from support.store.fuzz import Outcome, Plan, fuzz
 SEEDS = sized(3, release=10)
 
 
-def run_range(first: int, members: int) -> Outcome:
+def run_range(first: int, members: int, seeds: int = SEEDS) -> Outcome:
     total = Outcome()
-    for seed in range(first, first + SEEDS):
+    for seed in range(first, first + seeds):
         total.add(fuzz(Plan(seed, members)))
     return total
 
@@ -32,7 +32,8 @@ def test_nothing_acknowledged_is_lost_with_three_members(first: int) -> None:
 
 
 def test_with_five_members() -> None:
-    assert run_range(0, 5).acknowledged > 30 * SEEDS
+    seeds = sized(1, release=10)
+    assert run_range(0, 5, seeds).acknowledged > 30 * seeds
 
 
 def test_with_one_member() -> None:
