@@ -19,6 +19,7 @@ from wherry.api.errors import ConfigError
 from wherry.machine.layout import addon_identity, addon_user
 from wherry.machine.masters.lists import write_changed
 from wherry.machine.plan import Addon, Machine
+from wherry.system.text import read_text
 
 _NAME: Final = re.compile(r"[a-z][a-z0-9]*")
 """Fits into the names of modules, files and API objects."""
@@ -105,14 +106,25 @@ def default_image(name: str) -> str:
 
 
 def manifest(addon: Addon) -> str:
-    """Return all manifests of an add-on as one file, in the order of their names."""
-    paths = sorted((addon.folder / "manifests").glob("*.yaml"))
-    parts = [path.read_text(encoding="utf-8").rstrip("\n") + "\n" for path in paths]
+    """Return all manifests of an add-on as one file, in the order of their names.
+
+    Raises:
+        ConfigError: a file cannot be read, or is empty.
+    """
+    parts = [_read_manifest(path) for path in sorted((addon.folder / "manifests").glob("*.yaml"))]
     if addon.has_process:
         rights = _PROCESS_RIGHTS.replace("$user", addon_user(addon.name))
         parts.append(rights.replace("$lease", addon_identity(addon.name)))
     text = re.sub(r"\$image\b", lambda _: json.dumps(addon.image), "---\n".join(parts))
     return _ON.format(name=addon.name) + text
+
+
+def _read_manifest(path: Path) -> str:
+    """Refuse an empty file: joined with the others, it would have its objects pruned."""
+    text = read_text(path)
+    if all(line.partition("#")[0].strip() in ("", "---") for line in text.splitlines()):
+        raise ConfigError(f"{path} is empty: restore it, or remove it to have its objects deleted")
+    return text.rstrip("\n") + "\n"
 
 
 def write_manifests(directory: Path, enabled: Sequence[Addon]) -> None:

@@ -89,6 +89,31 @@ def test_a_start_without_a_name_empties_only_the_file_that_was_written_for_it(
     }
 
 
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_manifests_as_windows_editors_save_them(encoding: str) -> None:
+    (plain,) = addons.find(["plain"])
+    clean = addons.manifest(plain)
+    for path in plain.folder.glob("manifests/*.yaml"):
+        path.write_text(path.read_text() + "\n", encoding, newline="\r\n")
+    assert addons.manifest(plain) == clean
+
+
+def test_a_manifest_that_is_no_text_is_named_and_changes_nothing(tmp_path: Path) -> None:
+    (plain,), directory = addons.find(["plain"]), tmp_path / "manifests"
+    addons.write_manifests(directory, [plain])
+    (plain.folder / "manifests/b.yaml").write_bytes("# Büro".encode("cp1252"))
+    with pytest.raises(ConfigError, match=r"cannot read .*b\.yaml: line 1"):
+        addons.write_manifests(directory, [plain])
+    assert named(directory / "wherry-plain.yaml") == ["plain-a", "plain-b"]
+
+
+def test_an_emptied_manifest_does_not_have_its_objects_deleted() -> None:
+    (plain,) = addons.find(["plain"])
+    (plain.folder / "manifests/b.yaml").write_text("\n")
+    with pytest.raises(ConfigError, match=r"b\.yaml is empty"):
+        addons.manifest(plain)
+
+
 @pytest.mark.parametrize(
     ("given", "image"), [("", "localhost/wherry/ingress:"), ("r/i:1", "r/i:1")]
 )
