@@ -15,11 +15,11 @@ from _report import cpu_s, rss_mb
 
 from lablib.chaos.rest import Connection
 from support.ports import claim
+from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.process.clock import SystemClock
 
 LOCALHOST = "127.0.0.1"
 START_S = 90.0

@@ -20,6 +20,7 @@ from _report import Report, cpu_s
 
 from support.ports import claim
 from wherry.api import kinds
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.dns.answer import Rcode, Type, name_of
 from wherry.dns.dns import Dns, DnsConfig
@@ -28,7 +29,6 @@ from wherry.dns.message import build_query
 from wherry.dns.upstream import NoUpstream
 from wherry.host.file import MemoryFile
 from wherry.host.thread import HostThread
-from wherry.process.clock import SystemClock
 
 WINDOW = 60
 """Queries under way; more could overflow a socket's buffer."""

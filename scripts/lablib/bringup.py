@@ -34,10 +34,10 @@ from lablib.processes import Processes, State
 from lablib.shell import run
 from lablib.steps import Steps
 from lablib.waiting import until
+from wherry.client.clock import SystemClock
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
 from wherry.machine.masters.lists import write_lists
 from wherry.machine.ranges import Ranges
-from wherry.process.clock import SystemClock
 
 READY_S: Final = 180.0
 NODES_READY_S: Final = 180.0

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from lablib.errors import LabError
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 
 CLOCK: Final = SystemClock()
 

@@ -29,9 +29,9 @@ from wherry.api.errors import (
 )
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.client.api import Api, EventType, PatchType, WatchEvent
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.client.rest import RestApi
-from wherry.process.clock import SystemClock
 
 Test = Callable[[Api], Awaitable[None]]
 POD = {"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}}

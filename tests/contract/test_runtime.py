@@ -31,7 +31,7 @@ from wherry.agent.runtime.interface import (
     RuntimePod,
     RuntimeRefusedError,
 )
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 
 Scenario = Callable[["Bench"], Awaitable[None]]
 

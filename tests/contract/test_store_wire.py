@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 
 from support.pauses import attempts
 from support.store.real.etcd_pair import Server, asked, differences, pair, told
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 from wherry.wire.etcd import election_pb2, lock_pb2, rpc_pb2
 from wherry.wire.etcd.rpc_pb2 import (
     Compare,

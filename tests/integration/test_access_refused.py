@@ -46,6 +46,7 @@ from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.serving.access_flags import AccessFlags, set_up
 from wherry.apiserver.verbs import User
+from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.http import HttpServer
 from wherry.http.client import Connection, exchange
@@ -55,7 +56,6 @@ from wherry.pki.node import API_CLIENT, SIGNER
 from wherry.pki.request import create_request
 from wherry.pki.subject import Subject
 from wherry.pki.tls import server_context
-from wherry.process.clock import SystemClock
 from wherry.store.memory import MemoryStore
 
 pytestmark = pytest.mark.integration

@@ -40,11 +40,11 @@ from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.registry.versions import Versions
 from wherry.apiserver.verbs import ApiRequest
+from wherry.client.clock import SystemClock
 from wherry.http.client import Connection, exchange
 from wherry.http.message import Request, Response
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.pki.tls import client_context
-from wherry.process.clock import SystemClock
 from wherry.store.kv import Put
 from wherry.store.memory import MemoryStore
 

@@ -15,7 +15,7 @@ from wherry.agent.probe.runner import LinuxProbeRunner
 from wherry.agent.spec.lifecycle_views import LifecycleHandler, Probe
 from wherry.agent.spec.views import Container
 from wherry.api.errors import ConfigError, UnavailableError
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 

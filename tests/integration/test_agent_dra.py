@@ -23,9 +23,9 @@ from wherry.agent.resources.dra.drivers import Drivers
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.api.kinds import POD, RESOURCE_CLAIM
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.client.plugin import PluginError
-from wherry.process.clock import SystemClock
 from wherry.wire.dra import dra_pb2 as pb
 from wherry.wire.dra import dra_pb2_grpc as rpc
 from wherry.wire.pluginregistration import registration_pb2, registration_pb2_grpc

@@ -41,13 +41,13 @@ from wherry.apiserver.aggregation.front_proxy import (
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.verbs import User
+from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.http.client import Answer, Connection, exchange
 from wherry.http.message import Reply, Request, Response, Stream
 from wherry.kinds.metrics import CUSTOM_GROUP, EXTERNAL_GROUP
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
 from wherry.pki.certificates import identity
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 

@@ -27,12 +27,12 @@ from wherry.apiserver.access.authentication.authenticator import Authenticator, 
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.serving.bootstrap_roles import BootstrapRoles
 from wherry.client.api import ObjectList
+from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 from wherry.pki.tls import TlsFiles, client_context
 from wherry.pki.trust import Authorities
-from wherry.process.clock import SystemClock
 from wherry.store.memory import MemoryStore
 from wherry.wire.v1 import cluster_pb2 as pb
 from wherry.wire.v1.cluster_pb2_grpc import ClusterStub

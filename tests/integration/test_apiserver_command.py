@@ -16,9 +16,9 @@ from support.clusters.hollow import until
 from support.pki.certificates import TestPki
 from support.pki.renewed_files import renew
 from support.ports import claim
+from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, create_signing_key
 from wherry.pki.tls import client_context
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 

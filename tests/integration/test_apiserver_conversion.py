@@ -14,10 +14,10 @@ from support.pki.certificates import TestPki
 from wherry.api.errors import InternalError
 from wherry.api.kinds import NAMESPACE
 from wherry.apiserver.registry.local_api import LocalApi
+from wherry.client.clock import SystemClock
 from wherry.http import HttpServer
 from wherry.http.message import Request, Response
 from wherry.pki.tls import server_context
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 SPLIT = "{type: object, properties: {host: {type: string}, port: {type: string}}}"

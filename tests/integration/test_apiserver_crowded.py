@@ -8,11 +8,11 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
+from wherry.client.clock import SystemClock
 from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream
 from wherry.http.connection import Connection
 from wherry.http.message import Peer
 from wherry.http.parser import RequestParser
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 

@@ -18,10 +18,10 @@ from wherry.api.errors import ForbiddenError, TooManyRequestsError
 from wherry.api.kinds import NAMESPACE
 from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.audit.policy import DEFAULT
+from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.http import Limits
 from wherry.pki.tls import client_context
-from wherry.process.clock import SystemClock
 from wherry.store.kv import Range, RangeResult
 from wherry.store.memory import MemoryStore
 

@@ -16,10 +16,10 @@ import uvloop
 from support.pki.certificates import TestPki
 from support.ports import claim
 from wherry.api.errors import ConfigError
+from wherry.client.clock import SystemClock
 from wherry.http import HttpServer, Limits, Reply, Request, Response, Stream
 from wherry.pki.certificates import identity
 from wherry.pki.tls import client_context, server_context
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 

@@ -11,7 +11,7 @@ from support.clients.kubectl_session import Session, both_ends
 from support.clusters.hollow import HollowCluster, until
 from support.pki.certificates import TestPki
 from wherry.apiserver.access.authentication.tokens import TokenConfig, TokenIssuer
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 

@@ -12,9 +12,9 @@ from support.clusters.hollow import HollowCluster, first_port, until
 from support.fork_server import DEADLINE_S, fork_server
 from support.pki.certificates import TestPki
 from wherry.cli.main import SUBCOMMANDS
+from wherry.client.clock import SystemClock
 from wherry.machine.init import Cluster, initialise
 from wherry.machine.layout import Host
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 

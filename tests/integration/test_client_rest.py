@@ -29,6 +29,7 @@ from wherry.api.errors import (
 )
 from wherry.api.kinds import NODE, POD
 from wherry.client import kubeconfig
+from wherry.client.clock import SystemClock
 from wherry.client.credentials import ExecPlugin, StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import PAGE_SIZE, RestApi
@@ -36,7 +37,6 @@ from wherry.client.rest_transport import NoAnswerError, UntrustedError
 from wherry.http import HttpServer, Request, Response
 from wherry.pki.certificates import identity
 from wherry.pki.tls import server_context
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 V1 = "client.authentication.k8s.io/v1"

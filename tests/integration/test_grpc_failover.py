@@ -137,7 +137,7 @@ from support.pki.certificates import TestPki
 from wherry.apiserver.grpc import ClusterService, GrpcServer
 from wherry.apiserver.metrics import Metrics
 from wherry.pki.tls import TlsFiles
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 from support.apiserver.open_gate import OpenGate
 from prometheus_client import CollectorRegistry
 from support.apiserver.verbs_stub import StubVerbs, event

@@ -15,11 +15,11 @@ from support.pki.renewed_files import renew
 from wherry.api.errors import UnauthorizedError
 from wherry.api.kinds import CONFIG_MAP
 from wherry.client.api import EventType, WatchEvent
+from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.client.grpc_channel import Link
 from wherry.pki.certificates import issue
 from wherry.pki.subject import Subject
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 

@@ -28,10 +28,10 @@ from wherry.agent.spec.environment import NodeFacts
 from wherry.agent.spec.views import Pod
 from wherry.agent.storage.tokens import TokenSource
 from wherry.api.objects import Decoder, Service
+from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.pki.certificates import issue
 from wherry.pki.subject import KeyPair, Subject
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 

@@ -20,6 +20,7 @@ from support.clusters.hollow import HollowCluster, first_port, hollow_cluster, u
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import NODE, SECRET, SERVICE
 from wherry.api.times import format_time
+from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.certificates.renewal import Renewal
@@ -28,7 +29,6 @@ from wherry.pki.certificates import create_key, hosts, identity
 from wherry.pki.node import API_CLIENT, node_pairs
 from wherry.pki.request import belongs, create_request, signed_by, validity
 from wherry.pki.subject import Subject
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 CLOCK = SystemClock()

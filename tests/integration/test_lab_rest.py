@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from lablib.chaos.rest import Connection, NoAnswerError, Response
+from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 

@@ -13,11 +13,11 @@ import pytest
 from support.network.netns_lab import eventually
 from support.ports import claim
 from wherry.api import kinds
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
 from wherry.host.iptables import FakeIptables
 from wherry.host.netlink import NoHostEvents
-from wherry.process.clock import SystemClock
 from wherry.proxy.config import ProxyConfig
 from wherry.proxy.conntrack import FakeConntrack
 from wherry.proxy.iptables.proxier import IptablesProxier

@@ -19,11 +19,11 @@ from support.pki.certificates import TestPki
 from support.ports import claim
 from wherry.api.errors import UnavailableError
 from wherry.api.kinds import NAMESPACE
+from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.pki.certificates import issue
 from wherry.pki.request import validity
 from wherry.pki.subject import Subject
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.integration
 CLOCK = SystemClock()

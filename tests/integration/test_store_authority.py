@@ -8,8 +8,8 @@ import pytest
 from support.pki.certificates import TestPki
 from support.pki.renewed_files import renew
 from support.ports import claim
+from wherry.client.clock import SystemClock
 from wherry.pki.tls import TlsFiles, client_context, server_context
-from wherry.process.clock import SystemClock
 from wherry.store.rpc.net import Connection, Sockets
 from wherry.store.rpc.peer_trust import PeerTrust
 

@@ -17,8 +17,8 @@ import pytest
 from support.pauses import attempts
 from support.store.real.process import ETCDCTL_PATIENT, PATIENT, CountedSockets, Processes
 from wherry.api.errors import UnavailableError
+from wherry.client.clock import SystemClock
 from wherry.pki.tls import client_context
-from wherry.process.clock import SystemClock
 from wherry.store.kv import Range
 from wherry.store.rpc.client import StoreClient
 from wherry.wire.etcd import rpc_pb2 as m

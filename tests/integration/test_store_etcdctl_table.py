@@ -18,7 +18,7 @@ import pytest
 
 from support.store.real.etcd_pair import Server, pair, told
 from support.store.real.process import ETCDCTL_PATIENT
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 from wherry.wire.etcd import rpc_pb2
 
 pytestmark = [pytest.mark.integration, pytest.mark.needs("etcd", "etcdctl")]

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 from wherry.store.kv import Compare, Put, Range, Target
 from wherry.store.members.membership import cluster_id
 from wherry.store.raft.disk import Directory

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from support.store.real.process import ETCDCTL_PATIENT, PATIENT, Processes
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 from wherry.store.kv import Put, Range
 
 pytestmark = [pytest.mark.integration, pytest.mark.needs("etcdctl")]

@@ -11,10 +11,10 @@ import pytest
 from support.store.real.process import CountedSockets, Processes, cluster, write_pair
 from support.store.real.recorder import leader
 from wherry.api.errors import UnavailableError
+from wherry.client.clock import SystemClock
 from wherry.pki.certificates import issue
 from wherry.pki.subject import Subject
 from wherry.pki.tls import client_context
-from wherry.process.clock import SystemClock
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Put, Range
 from wherry.store.rpc.client import StoreClient

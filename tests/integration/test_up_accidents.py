@@ -16,6 +16,7 @@ import uvloop
 
 from support.clusters.hollow import DOWN_S, READY, HollowCluster, first_port, until
 from support.ports import claim_row
+from wherry.client.clock import SystemClock
 from wherry.machine.certificates.watch import Peers
 from wherry.machine.layout import Host
 from wherry.machine.lock import holder, locked
@@ -24,7 +25,6 @@ from wherry.machine.plan import Machine, plan, ports_from
 from wherry.machine.problems import Problems
 from wherry.machine.up.supervise import child_of
 from wherry.pki.tls import TlsFiles
-from wherry.process.clock import SystemClock
 from wherry.process.health import Health
 from wherry.process.supervisor import Supervisor
 

@@ -14,8 +14,8 @@ from support.network.overlay_hosts import pod_network
 from support.network.proxy_parts import DeadMasters, proxy_on
 from wherry.api import kinds
 from wherry.api.load_balancer import CONDITION, POOL_ADDRESS
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
-from wherry.process.clock import SystemClock
 from wherry.proxy.balancer.component import announce
 
 pytestmark = pytest.mark.netns

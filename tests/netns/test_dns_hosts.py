@@ -15,13 +15,13 @@ from dnslib import RR, A, DNSRecord
 from support.network.netns_lab import Place, eventually, lab
 from wherry.api import kinds
 from wherry.api.errors import ConfigError
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.dns.dns import Dns, DnsConfig
 from wherry.dns.listener import SocketListener
 from wherry.dns.upstream import SocketUpstream
 from wherry.host.file import DiskFile, File, MemoryFile
 from wherry.host.iptables import IptablesCommand
-from wherry.process.clock import SystemClock
 
 pytestmark = [pytest.mark.netns, pytest.mark.needs("dig")]
 ADDRESS = "10.96.0.10"

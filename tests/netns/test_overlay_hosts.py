@@ -12,6 +12,7 @@ import pytest
 
 from support.network.netns_lab import Lab, Place, eventually, lab
 from wherry.api import kinds
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
@@ -22,7 +23,6 @@ from wherry.overlay.lease_cache import OverlayConfig
 from wherry.overlay.overlay import Overlay, OverlayFiles
 from wherry.overlay.packets import SocketPackets
 from wherry.overlay.plan import HostOptions
-from wherry.process.clock import SystemClock
 
 pytestmark = pytest.mark.netns
 

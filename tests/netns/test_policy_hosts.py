@@ -28,8 +28,8 @@ from wherry.agent.runtime.interface import Sandbox
 from wherry.agent.spec.views import Pod
 from wherry.api import kinds
 from wherry.api.families import family_of
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
-from wherry.process.clock import SystemClock
 from wherry.process.health import Health
 from wherry.proxy.policy.component import enforce_policies
 from wherry.proxy.policy.enforcer import PolicyConfig

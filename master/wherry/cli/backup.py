@@ -6,10 +6,10 @@ from typing import Annotated
 
 import click
 
+from wherry.client.clock import SystemClock
 from wherry.machine.backup.save import save
 from wherry.machine.directory import default_directory
 from wherry.machine.status.report import format_bytes
-from wherry.process.clock import SystemClock
 from wherry.process.flags import DIRECTORY, FILE, Flag, with_flags
 
 

@@ -6,6 +6,7 @@ import click
 from click.core import ParameterSource
 
 from wherry.api.errors import ConfigError
+from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.certificates.dates import SET_CLOCK, mismatch
 from wherry.machine.certificates.pairs import Pairs
@@ -13,7 +14,6 @@ from wherry.machine.init import SAN_HELP, Cluster, initialise, parse_host, parse
 from wherry.machine.layout import Host
 from wherry.machine.masters.lists import read_masters
 from wherry.machine.ranges import SERVICE_CIDR, SERVICE_HELP
-from wherry.process.clock import SystemClock
 
 
 @click.command("init", context_settings={"show_default": True})

@@ -8,6 +8,7 @@ from typing import Annotated
 
 import click
 
+from wherry.client.clock import SystemClock
 from wherry.machine.directory import default_directory
 from wherry.machine.status.gather import gather
 from wherry.machine.status.report import (
@@ -16,7 +17,6 @@ from wherry.machine.status.report import (
     judge,
     worst,
 )
-from wherry.process.clock import SystemClock
 from wherry.process.flags import DIRECTORY, with_flags
 
 

@@ -8,7 +8,6 @@ request is made, after its credential has expired, and after the API server has 
 import asyncio
 import base64
 import os
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -19,6 +18,7 @@ import msgspec
 
 from wherry.api.errors import ConfigError
 from wherry.api.times import parse_time
+from wherry.client.clock import SystemClock
 from wherry.system.text import read_text
 
 EXEC_VERSIONS: Final = ("client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1")
@@ -119,7 +119,7 @@ class ExecPlugin:
     async def get(self, rejected: Credential | None = None) -> Credential:
         """Return the cached credential, or run the program; concurrent requests share one run."""
         async with self._running:
-            now_s = time.time()  # noqa: TID251  # the plugin dates by this machine's real clock
+            now_s = SystemClock().now()  # the plugin dates by this machine's real clock
             expired = self._expires_s is not None and now_s > self._expires_s
             if self._cached is None or self._cached is rejected or expired:
                 self._cached, self._expires_s = self._parse(await self._run())

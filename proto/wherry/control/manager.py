@@ -1,7 +1,6 @@
 """Runs controllers in a process of one's own: caches, a driver for each, and their Events."""
 
 import asyncio
-import time
 from collections.abc import Iterable, Mapping
 from random import Random, SystemRandom
 
@@ -9,15 +8,11 @@ from wherry.api.clock import Clock
 from wherry.api.kinds import Kind
 from wherry.api.objects import View
 from wherry.client.api import Api
+from wherry.client.clock import SystemClock
 from wherry.client.events import EventRecorder
 from wherry.control.caches import InformerSet
 from wherry.control.driver import Driver
 from wherry.control.framework import Controller
-
-
-class _Clock:
-    now = staticmethod(time.time)  # noqa: TID251  # `wherry.process.clock` is not public
-    monotonic = staticmethod(time.monotonic)  # noqa: TID251
 
 
 async def run_controllers(
@@ -37,7 +32,7 @@ async def run_controllers(
         rng: Jitter of retries, and names of Events.
         views: The view in which each kind is cached; every other kind is cached as `Meta`.
     """
-    clock, rng = clock or _Clock(), rng or SystemRandom()
+    clock, rng = clock or SystemClock(), rng or SystemRandom()
     caches = InformerSet(api, rng, views)
     async with asyncio.TaskGroup() as group:
         drivers = []

@@ -28,7 +28,7 @@ import uvloop
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.api.times import format_micro_time
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 from wherry.process.health import Health
 
 log = logging.getLogger(__name__)

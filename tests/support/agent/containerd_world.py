@@ -24,9 +24,9 @@ from wherry.agent.runtime.cri.client import CriRuntime
 from wherry.api.errors import NotFoundError, UnavailableError
 from wherry.api.kinds import EVENT, POD, Kind
 from wherry.api.times import format_time
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.pki.tls import client_context, server_context
-from wherry.process.clock import SystemClock
 
 Json = dict[str, Any]
 Scenario = Callable[["World"], Awaitable[None]]

@@ -9,9 +9,9 @@ from wherry.agent.storage.node_storage import NodeStorage, StorageFlags
 from wherry.agent.storage.tokens import TokenSource
 from wherry.api.kinds import NODE
 from wherry.api.objects import Node
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.client.informer import Informer
-from wherry.process.clock import SystemClock
 
 
 class FakeMounter:

@@ -17,12 +17,12 @@ from wherry.api import kinds
 from wherry.apiserver.tunnel.agent import AgentAddress, TcpDialer
 from wherry.apiserver.tunnel.streams import relay
 from wherry.client.api import Api
+from wherry.client.clock import SystemClock
 from wherry.http import HttpServer, Limits
 from wherry.http.client import Connection
 from wherry.http.message import Handler, Query, Reply, Request, Tunnel, Upgrade
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
-from wherry.process.clock import SystemClock
 
 Json = dict[str, Any]
 SERVICE: Json = {"namespace": "default", "name": "extension", "port": 443}

@@ -18,9 +18,9 @@ from wherry.apiserver.grpc import ClusterService, GrpcServer
 from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.tunnel.agent import TcpDialer
 from wherry.apiserver.tunnel.usage import NodeUsage
+from wherry.client.clock import SystemClock
 from wherry.client.grpc_api import GrpcApi
 from wherry.kinds.catalogue import Catalogue
-from wherry.process.clock import SystemClock
 
 
 class Door:

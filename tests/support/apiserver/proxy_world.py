@@ -13,11 +13,11 @@ from support.apiserver.scripted_server import ScriptedServer
 from wherry.agent.server.streaming import dial
 from wherry.api.errors import StatusError
 from wherry.apiserver.tunnel.agent import AgentAddress, TcpDialer
+from wherry.client.clock import SystemClock
 from wherry.http import HttpServer, Reply, Request, Response, Upgrade
 from wherry.http.client import Connection
 from wherry.http.message import TEXT, status_response
 from wherry.pki.tls import server_context
-from wherry.process.clock import SystemClock
 
 NAMESPACE = "/api/v1/namespaces/a"
 POD = f"{NAMESPACE}/pods/p/proxy"

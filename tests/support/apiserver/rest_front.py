@@ -22,9 +22,9 @@ from wherry.apiserver.rest.documents import Documents
 from wherry.apiserver.rest.handler import RestHandler
 from wherry.apiserver.rest.info import is_long_running
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
+from wherry.client.clock import SystemClock
 from wherry.http import HttpServer, Limits
 from wherry.pki.tls import client_context, server_context
-from wherry.process.clock import SystemClock
 
 
 class Server(Protocol):

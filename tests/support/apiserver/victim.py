@@ -18,8 +18,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from support.pauses import attempts
 from support.pki.certificates import TestPki
 from support.ports import claim
+from wherry.client.clock import SystemClock
 from wherry.pki.tls import client_context
-from wherry.process.clock import SystemClock
 
 MAPS = "/api/v1/namespaces/default/configmaps"
 NO_WEBHOOKS = "--disable-admission-plugins=MutatingAdmissionWebhook,ValidatingAdmissionWebhook"

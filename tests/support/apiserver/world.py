@@ -19,11 +19,11 @@ from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
+from wherry.client.clock import SystemClock
 from wherry.client.credentials import StaticCredentials
 from wherry.client.kubeconfig import ClientConfig
 from wherry.http import Limits
 from wherry.pki.tls import TlsFiles
-from wherry.process.clock import SystemClock
 from wherry.store.kv import Store
 from wherry.store.memory import MemoryStore
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from support.clusters.hollow import until
 from support.clusters.master_hosts import Machines
 from wherry.api.times import format_time
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 
 PODS_A_NODE = 100
 CLIENT = Path(__file__).with_name("aged_client.py")

@@ -20,9 +20,9 @@ from wherry.addons.ingress.command import default_certificate
 from wherry.addons.ingress.controller import Controller
 from wherry.addons.ingress.haproxy import Haproxy, HaproxyConfig
 from wherry.api import kinds
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.pki.certificates import identity
-from wherry.process.clock import SystemClock
 
 CLOCK: Final = SystemClock()
 DEADLINE_S: Final = 120

@@ -12,10 +12,10 @@ from typing import Any
 from support.network.netns_lab import Lab, Place, eventually, lab
 from support.network.overlay_hosts import pod_network
 from wherry.api import kinds
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.host.file import MemoryFile
 from wherry.host.netlink import NetlinkEvents
-from wherry.process.clock import SystemClock
 from wherry.proxy.config import Facts, ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.modes import proxiers

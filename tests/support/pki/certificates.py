@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
+from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import Subject
 from wherry.pki.tls import TlsFiles
-from wherry.process.clock import SystemClock
 
 
 class TestPki:

@@ -24,8 +24,8 @@ from wherry.agent.storage.runtime_mounts import for_runtime, mount_annotations, 
 from wherry.agent.storage.volumes import Volumes
 from wherry.api import kinds, local_path
 from wherry.api.objects.storage import PROVISIONED_BY, PersistentVolume
+from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
-from wherry.process.clock import SystemClock
 
 Json = dict[str, Any]
 EMPTY: Json = {"emptyDir": {}}

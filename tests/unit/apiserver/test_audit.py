@@ -16,7 +16,7 @@ from wherry.apiserver.audit.file import RotatedFile, Rotation
 from wherry.apiserver.audit.log import AuditFlags, AuditLog, open_audit_log
 from wherry.apiserver.audit.policy import DEFAULT, Policy
 from wherry.apiserver.verbs import Attributes, User
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 from wherry.process.config_file import read_config
 
 ANN = User("ann", ("devs",))

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from support.virtual_loop import EPOCH_S, VirtualClock, run
 from wherry.api.kinds import CONFIG_MAP
 from wherry.api.times import format_time
+from wherry.client.clock import SystemClock
 from wherry.client.events import EventRecorder
 from wherry.client.fake import FakeApi
 from wherry.control.driver import Driver
@@ -21,7 +22,6 @@ from wherry.controllers.catalogue import CONTROLLERS, choose
 from wherry.controllers.command import command
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.pki.subject import KeyPair
-from wherry.process.clock import SystemClock
 
 ALL = {row.name for row in CONTROLLERS}
 PAGE = Path(__file__).parents[3] / "docs" / "new-controller.md"

@@ -8,10 +8,10 @@ from threading import Thread
 import pytest
 
 from support.pki.renewed_files import renew
+from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, identity, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, server_context
-from wherry.process.clock import SystemClock
 from wherry.process.reload import CertificateReload
 
 NOW_S = SystemClock().now()

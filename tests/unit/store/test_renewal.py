@@ -9,10 +9,10 @@ import pytest
 
 from support.pki.renewed_files import renew
 from support.virtual_loop import run
+from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, client_context, server_context
-from wherry.process.clock import SystemClock
 from wherry.process.reload import EVERY_S
 from wherry.store.rpc.net import Sockets
 from wherry.store.rpc.peer_trust import PeerTrust

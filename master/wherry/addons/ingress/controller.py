@@ -25,6 +25,7 @@ from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError
 from wherry.api.objects import EndpointSlice, Service, View
+from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.client.api import Api
 from wherry.client.election import LeaderElector
 from wherry.client.events import EventRecorder
@@ -56,7 +57,7 @@ _VIEWS: Final[dict[kinds.Kind, type[View]]] = {
 
 
 def _service_of(one: EndpointSlice) -> list[str]:
-    return [f"{one.metadata.namespace}/{one.metadata.labels.get('kubernetes.io/service-name', '')}"]
+    return [f"{one.metadata.namespace}/{one.metadata.labels.get(SERVICE_NAME_LABEL, '')}"]
 
 
 class Controller:

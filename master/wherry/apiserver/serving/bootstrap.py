@@ -31,6 +31,7 @@ from wherry.api.errors import (
     UnavailableError,
 )
 from wherry.api.kinds import Kind
+from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.apiserver.registry.allocator import first_address
 from wherry.apiserver.rest.render import to_yaml
 from wherry.apiserver.serving.names import keep_names
@@ -49,7 +50,6 @@ RENEW_S: Final = 5.0
 CLUSTER_INFO: Final = "cluster-info"
 GRPC_PORT: Final = "wherry.io/grpc-port"
 _NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
-_SERVICE_NAME = "kubernetes.io/service-name"
 
 _WHAT_FOR = {
     "system-node-critical": "For pods that their node does not work without.",
@@ -203,7 +203,7 @@ def slices_of(masters: Sequence[Master]) -> list[Object]:
         {
             "metadata": {
                 "name": f"kubernetes-{port}" if index else "kubernetes",
-                "labels": {_SERVICE_NAME: "kubernetes"},
+                "labels": {SERVICE_NAME_LABEL: "kubernetes"},
             },
             "addressType": "IPv4",
             "endpoints": [{"addresses": [a], "conditions": {"ready": True}} for a in addresses],
@@ -310,7 +310,7 @@ class Bootstrap:
             await self._put(kinds.ENDPOINT_SLICE, obj)
         names = {obj["metadata"]["name"] for obj in wanted}
         row = BUILT_IN[kinds.ENDPOINT_SLICE]
-        options = ListOptions(labels=f"{_SERVICE_NAME}=kubernetes")
+        options = ListOptions(labels=f"{SERVICE_NAME_LABEL}=kubernetes")
         for raw in (
             await self._verbs.list(ApiRequest("list", row, "default", user=_SELF), options)
         ).items:

@@ -22,6 +22,7 @@ from random import SystemRandom
 from typing import Final
 
 from wherry.api.errors import ConfigError
+from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.backup.archive import LOG, SNAPSHOT, Archive, open_archive
 from wherry.machine.backup.contents import UNFINISHED
@@ -29,7 +30,6 @@ from wherry.machine.backup.restore_plan import Restored, first_revision, is_outs
 from wherry.machine.init import PRIVATE, parse_host
 from wherry.machine.layout import Host
 from wherry.machine.plan import at
-from wherry.process.clock import SystemClock
 from wherry.process.files import atomic_write, sync_directory
 from wherry.store.members import membership
 from wherry.store.tools import rebuild, stopped

@@ -17,6 +17,7 @@ import orjson
 from wherry.api.errors import ConfigError, StatusError, UnavailableError
 from wherry.api.kinds import SECRET
 from wherry.api.times import format_time
+from wherry.client.clock import SystemClock
 from wherry.machine.join.join_token import JoinToken, ca_fingerprint
 from wherry.machine.join.master_files import (
     FIELD,
@@ -28,7 +29,6 @@ from wherry.machine.join.master_files import (
 )
 from wherry.machine.join.server import Address, RestServer
 from wherry.machine.masters.cluster_file import FILE_NAME, ClusterFile, parse_cluster_file
-from wherry.process.clock import SystemClock
 
 
 def create_token(directory: Path, role: str, ttl_s: float) -> tuple[JoinToken, Address]:

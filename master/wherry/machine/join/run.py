@@ -9,12 +9,12 @@ from random import SystemRandom
 from typing import Any
 
 from wherry.api.errors import ConfigError
+from wherry.client.clock import SystemClock
 from wherry.machine import lock
 from wherry.machine.join.join_token import JoinToken, parse_token
 from wherry.machine.join.node import Join, read_or_empty
 from wherry.machine.join.server import RestServer, parse_address
 from wherry.machine.machine_file import FILE_NAME, JoinedMachine, parse_machine, with_flag
-from wherry.process.clock import SystemClock
 from wherry.process.files import atomic_write
 
 

@@ -45,7 +45,7 @@ from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.serving.stores import open_store
 from wherry.apiserver.verbs import User
 from wherry.client.api import EventType
-from wherry.process.clock import SystemClock
+from wherry.client.clock import SystemClock
 
 ADMIN: Final = User("admin", ("system:masters",))
 AWAY: Final = (TimeoutStatusError, ServiceUnavailableError, UnavailableError)

@@ -16,10 +16,10 @@ from typing import Final
 
 from support.ports import claim
 from wherry.api.errors import UnavailableError
+from wherry.client.clock import SystemClock
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.subject import KeyPair, Subject
 from wherry.pki.tls import TlsFiles, client_context
-from wherry.process.clock import SystemClock
 from wherry.store.etcd.client import EtcdStore
 from wherry.store.kv import Range, Store
 from wherry.store.rpc.client import StoreClient
