@@ -14,11 +14,10 @@ from functools import partial
 import pytest
 
 from support.clusters.hollow import HollowCluster, until
-from support.search import sized
 
 pytestmark = pytest.mark.integration
 
-PODS = sized(50, release=200)
+PODS = 200
 WATCHES = 40
 PROCESSES = ("apiserver", "scheduler", "controller-manager", "agent")
 ROUNDS = 4

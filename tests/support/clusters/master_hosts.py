@@ -18,6 +18,7 @@ from pathlib import Path
 from random import Random
 
 from support.clusters.hollow import until
+from support.search import sized
 from support.store.real.hosts import Hosts
 from wherry.api.errors import UnavailableError
 from wherry.store.rpc.client import StoreClient
@@ -206,7 +207,9 @@ class Load:
         servers = machines.data(name) / "apiservers"
         argv = [*machines.argv(name)[:-2], str(HERE.with_name("master_load.py"))]
         self._process = subprocess.Popen(
-            [*argv, str(servers), str(identity)], stdout=subprocess.PIPE, text=True
+            [*argv, str(servers), str(identity), sized("0.05", release="0.01")],
+            stdout=subprocess.PIPE,
+            text=True,
         )
         self.acknowledged: list[str] = []
         self._reader = threading.Thread(target=self._read, daemon=True)

@@ -1,6 +1,6 @@
 """Run by `master_hosts.Load`: creates ConfigMaps and prints the names of those that are acknowledged.
 
-python master_load.py FILE-WITH-API-SERVERS PKI-DIRECTORY
+python master_load.py FILE-WITH-API-SERVERS PKI-DIRECTORY SECONDS-BETWEEN-WRITES
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from wherry.api.kinds import CONFIG_MAP
 from wherry.client.grpc_api import GrpcApi
 
 
-async def main(servers: str, pki: Path) -> None:
+async def main(servers: str, pki: Path, pause_s: float) -> None:
     api = GrpcApi(
         [f"file://{servers}"],
         ca=pki / "ca.crt",
@@ -31,8 +31,8 @@ async def main(servers: str, pki: Path) -> None:
         except (UnavailableError, StatusError):
             continue  # it may be there: nobody was told
         print(f"load-{number}", flush=True)
-        await asyncio.sleep(0.05)
+        await asyncio.sleep(pause_s)
 
 
 if __name__ == "__main__":
-    asyncio.run(main(sys.argv[1], Path(sys.argv[2])))
+    asyncio.run(main(sys.argv[1], Path(sys.argv[2]), float(sys.argv[3])))

@@ -1,6 +1,6 @@
 """Many histories of a whole store, each from one seed; see `tests/support/store/fuzz.py`.
 
-`scripts/test` runs nine seeds, with `--release` a hundred, and `scripts/soak store` has no end.
+`scripts/test` runs eleven seeds, with `--release` a hundred, and `scripts/soak store` has no end.
 """
 
 import pytest
@@ -9,7 +9,7 @@ from support.search import sized
 from support.store.faults import Fault, parse, render
 from support.store.fuzz import Outcome, Plan, fuzz
 
-SEEDS = sized(3, release=10)
+SEEDS = sized(5, release=10)
 
 
 def run_range(first: int, members: int, seeds: int = SEEDS) -> Outcome:
@@ -28,7 +28,7 @@ def test_nothing_acknowledged_is_lost_with_three_members(first: int) -> None:
     assert total.renewals > 2 * SEEDS
     assert total.terms > SEEDS
     assert total.probed > 100 * SEEDS
-    assert sum(total.faults.values()) > sized(10, release=50)
+    assert sum(total.faults.values()) > 5 * SEEDS
 
 
 def test_with_five_members() -> None:

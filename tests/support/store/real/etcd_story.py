@@ -51,6 +51,7 @@ ADMIN: Final = User("admin", ("system:masters",))
 AWAY: Final = (TimeoutStatusError, ServiceUnavailableError, UnavailableError)
 SPACE: Final = "n"
 PATIENCE_S: Final = 90.0  # 15 s are promised; machines that run tests pause
+TIMES: Final = sized(20, release=50)
 ROUNDS: Final = (
     ("at rest", "asked"),
     ("under load", "leads"),
@@ -100,7 +101,7 @@ class Clients:
                 await self._api.create(CONFIG_MAP, _config_map(name, {}), SPACE)
                 self.acknowledged.add(name)
                 self.served["write"] += 1
-            await asyncio.sleep(0.1)  # each object makes every later list longer
+            await asyncio.sleep(sized(0.1, release=0.01))  # each object lengthens later lists
 
     async def count(self) -> None:
         """Increment a number, with the resourceVersion that was read."""
@@ -114,7 +115,7 @@ class Clients:
                 await self._api.update(CONFIG_MAP, "counter", orjson.dumps(body), SPACE)
                 self.counted = value + 1
                 self.served["count"] += 1
-            await asyncio.sleep(0.05)
+            await asyncio.sleep(sized(0.05, release=0.01))
 
     async def list(self) -> None:
         while True:
@@ -266,13 +267,13 @@ async def story(fault: str, etcd: EtcdProcesses, where: Hosts) -> None:
             faults.begin(fault, victim)
             clients.running.set()
             first = await clients.progress()
-            more = await clients.progress(times=20)
+            more = await clients.progress(times=TIMES)
             faults.end(fault, victim)
             await etcd.member_ready(victim)
             back = await clients.progress()
             print(
                 f"{fault} {load}, the member that {role}: served after {first:.1f} s, "
-                f"20 times within {more:.1f} s; after its return within {back:.1f} s",
+                f"{TIMES} times within {more:.1f} s; after its return within {back:.1f} s",
                 flush=True,
             )
     unknown = len(clients.tried) - len(clients.acknowledged)
