@@ -83,7 +83,7 @@ class Counter(Operator):
 
 
 class Builder(Operator):
-    """Of Widgets: webhooks that it registers itself, a timer that writes the status, a finalizer."""
+    """Of Widgets: webhooks that it registers itself, a handler that writes the status, a finalizer."""
 
     def __init__(self, hollow: HollowCluster, pki: TestPki) -> None:
         super().__init__(hollow)
@@ -95,7 +95,8 @@ class Builder(Operator):
         kind, wanted = (GROUP, "v1", "widgets"), {"registry": self.registry}
         kopf.on.mutate(*kind, id="paint", operations=["CREATE"], **wanted)(self.paint)
         kopf.on.validate(*kind, id="check", operations=["CREATE"], **wanted)(self.check)
-        kopf.timer(*kind, interval=0.2, **wanted)(self.built)
+        # No timer: kopf calls the delete handler again if the deletion finds a timer at work.
+        kopf.on.create(*kind, **wanted)(self.built)
         kopf.on.delete(*kind, **wanted)(self.deleted)
 
     async def paint(self, patch: Any, **_: Any) -> None:
@@ -214,7 +215,7 @@ def test_a_custom_kind_with_webhooks(hollow: HollowCluster, namespace: str, tmp_
     with running(operator, namespace):
         until(lambda: "unlucky" in str(post("?dryRun=All", size=13)), "both webhooks")
         assert post()["spec"] == {"size": 1, "colour": "red"}
-        until(lambda: hollow.ask(f"{path}/x")[1].get("status", {}).get("built") == 1, "the timer")
+        until(lambda: hollow.ask(f"{path}/x")[1].get("status", {}).get("built") == 1, "the status")
         assert hollow.ask(defined, method="DELETE")[0] == 200
         until(lambda: hollow.ask(defined)[0] == 404, "the end of the definition")
     assert operator.seen == ["delete x"]
