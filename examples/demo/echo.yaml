@@ -63,6 +63,8 @@ spec:
           lifecycle:
             preStop:
               exec: {command: [sleep, "2"]}
+          resources:
+            requests: {cpu: 50m}
           ports:
             - containerPort: 8080
           readinessProbe:

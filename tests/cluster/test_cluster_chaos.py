@@ -36,9 +36,16 @@ def test_the_failure_contract_holds(lab: Lab, experiment: str) -> None:
 
 def test_random_kills_on_the_nodes_leave_nothing_behind(lab: Lab) -> None:
     arguments = ("--name", lab.name, "--seconds", "0", "--seed", "1")
-    done = call([ROOT / "scripts/soak", "node", *arguments], timeout_s=1800)
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "4 kills" in done.stdout
+    for attempt in attempts(pause_s=CONTRACT_PAUSE_S):
+        done = call([ROOT / "scripts/soak", "node", *arguments], timeout_s=1800)
+        said = done.stdout + done.stderr
+        assert "4 kills" in said, said
+        assert "no process, mount, address or cgroup is left" in said, said
+        # A pause can make a name late, but not wrong, and it refuses no connection.
+        errors = re.findall(r"^ +(?:dns|http): (.*)", said, re.MULTILINE)
+        late = errors and all(re.search(r" took \d|timed out", error) for error in errors)
+        assert done.returncode == 0 or (late and "a status was wrong" not in said), said
+        attempt.expect(done.returncode == 0, "; ".join(errors))
 
 
 def test_a_killed_process_stays_dead_until_started(lab: Lab) -> None:

@@ -72,6 +72,8 @@ def manifest(namespace: str, node: str, service_ip: str) -> str:
                         "name": "client",
                         "image": "python:3.11",
                         "command": ["python3", "-c", PROGRAM.read_text(), service_ip, FULL_NAME],
+                        # A BestEffort pod on a busy machine would count its own wait for the CPU.
+                        "resources": {"requests": {"cpu": "500m"}},
                     }
                 ],
             },

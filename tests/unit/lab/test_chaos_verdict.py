@@ -116,6 +116,7 @@ def test_a_client_reads_its_own_log_back() -> None:
 def test_a_client_pod_is_pinned_to_its_node_and_tolerates_everything() -> None:
     pod = json.loads(manifest("chaos-1", "node-2", "10.96.0.7"))
     assert pod["spec"]["nodeName"] == "node-2"
+    assert pod["spec"]["containers"][0]["resources"]["requests"]["cpu"], "it is BestEffort"
     assert pod["spec"]["containers"][0]["command"][3:] == [
         "10.96.0.7",
         "echo.demo.svc.cluster.local",
