@@ -37,6 +37,7 @@ from wherry.apiserver.rest.handler import RestHandler
 from wherry.apiserver.rest.info import is_long_running
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
 from wherry.apiserver.tunnel.usage import NodeUsage
+from wherry.apiserver.verbs import Verbs
 from wherry.http import HttpServer, Limits
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.reload import CertificateReload
@@ -130,6 +131,7 @@ class ApiServer:
             names requests (`Audit-Id`); without one, watches last as long as their clients.
         audit: Gets every request of both listeners.
         warning: Why writes fail, for `/readyz`; None if they do not.
+        intercept: Wraps the verbs that the listeners call; the test kit injects faults there.
     """
 
     def __init__(
@@ -146,6 +148,7 @@ class ApiServer:
         rng: Random | None = None,
         audit: AuditLog | None = None,
         warning: Callable[[], str | None] = lambda: None,
+        intercept: Callable[[Verbs], Verbs] = lambda verbs: verbs,
     ) -> None:
         self._config = config
         self._store = store
@@ -168,7 +171,7 @@ class ApiServer:
             address=f"{config.advertise_address or config.bind_address}:{config.secure_port}",
         )
         agents = config.agent_tls
-        verbs = Versions(registry, clock=clock)
+        verbs = intercept(Versions(registry, clock=clock))
         dialer = dialer or TlsDialer(
             Rotating(_files(agents), lambda: client_context(agents, check_hostname=False))
         )
