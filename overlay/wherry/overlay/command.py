@@ -1,5 +1,6 @@
 """`wherry overlay`: creates the component from flags."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
@@ -58,7 +59,9 @@ class Flags:
     ] = None
     state_dir: Annotated[Path, DIRECTORY] = Path("/var/lib/wherry/overlay")
     cni_conf_dir: Annotated[Path, DIRECTORY] = Path("/etc/cni/net.d")
-    cni_bin_dir: Annotated[Path, DIRECTORY] = Path("/usr/lib/cni")
+    cni_bin_dir: Annotated[
+        tuple[Path, ...], DIRECTORY, "Where the CNI plugins may be; repeat for several."
+    ] = (Path("/opt/cni/bin"), Path("/usr/lib/cni"), Path("/usr/libexec/cni"))
     cni_data_dir: Annotated[Path, DIRECTORY] = Path("/var/lib/cni/networks")
     resync: Annotated[float, click.FloatRange(min=1), "Seconds."] = 30.0
 
@@ -120,10 +123,10 @@ def _address(flag: str, text: str, parse: type[IpAddress]) -> str:
         raise ConfigError(f"{flag}: {error}") from error
 
 
-def _check_plugins(directory: Path) -> None:
-    missing = [name for name in CNI_PLUGINS if not (directory / name).exists()]
+def _check_plugins(directories: Sequence[Path]) -> None:
+    missing = [name for name in CNI_PLUGINS if not any((d / name).exists() for d in directories)]
     if missing:
         raise ConfigError(
-            f"no CNI plugin {', '.join(missing)} in {directory}: install "
+            f"no CNI plugin {', '.join(missing)} in {', '.join(map(str, directories))}: install "
             "containernetworking-plugins, or name their directory by --cni-bin-dir"
         )

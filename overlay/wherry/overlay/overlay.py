@@ -32,7 +32,7 @@ from wherry.overlay.kernel import Kernel
 from wherry.overlay.lease import parse_name
 from wherry.overlay.lease_cache import Memory, OverlayConfig, Views, network_of, underlays_of, wait
 from wherry.overlay.network import WIREGUARD
-from wherry.overlay.plan import CNI_FILE, OWNED_CHAINS, Plan, plan, preferred_cni_file
+from wherry.overlay.plan import CNI_FILE, OWNED_CHAINS, Plan, plan, preferred_cni_file, with_chained
 from wherry.overlay.probe import Finding, Packets, Prober
 from wherry.overlay.rtnetlink import RefusedEntryError
 from wherry.overlay.wireguard_key import key_pair
@@ -182,7 +182,7 @@ class Overlay:
 
     def _admit_pods(self, wanted: Plan) -> None:
         _replace(self._files.subnet_env, wanted.subnet_env)
-        _replace(self._files.cni, wanted.cni)
+        _replace(self._files.cni, with_chained(wanted.cni, self._files.cni.load()))
         self._programmed = True
         self._prober.follow(wanted)
 
@@ -195,7 +195,8 @@ class Overlay:
         if used not in (CNI_FILE, self._cni_used):
             message = (
                 f"containerd takes the CNI configuration {used!r} instead of {CNI_FILE}: "
-                "remove that file, or pods get addresses that other nodes cannot reach"
+                "unless it delegates to ours, pods get addresses that other nodes cannot reach; "
+                "remove that file, or start 'wherry up' with --disable overlay"
             )
             self._report(Finding("ForeignCNIConfig", message))
         self._cni_used = used

@@ -19,6 +19,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_interface, summarize_address_range
 from itertools import groupby
+from typing import Any
 
 import msgspec
 
@@ -277,6 +278,36 @@ def cni_config(subnets: Sequence[IpNetwork], mtu: int, data_dir: str) -> bytes:
             {"type": "portmap", "capabilities": {"portMappings": True}, "snat": True},
         ],
     }
+    return _formatted(conflist)
+
+
+def with_chained(ours: bytes, found: bytes | None) -> bytes:
+    """Return what the CNI file should hold: our entries, and those that add-ons put into `found`.
+
+    Istio and Linkerd append an entry to the list and watch the file. Such entries keep their
+    places, and a file that says the right thing keeps its bytes, so that nobody rewrites it in turn.
+
+        found   bridge (mtu 1450), portmap, istio-cni
+        result  bridge (mtu 1420), portmap, istio-cni
+    """
+    if found is None:
+        return ours
+    try:
+        actual = msgspec.json.decode(found, type=dict[str, Any])
+        entries = msgspec.convert(actual.get("plugins"), list[dict[str, Any]])
+    except msgspec.MsgspecError:
+        return ours
+    desired = msgspec.json.decode(ours)
+    own = {entry["type"]: entry for entry in desired["plugins"]}
+    named = [entry for entry in entries if isinstance(entry.get("type"), str)]
+    chain = [own.get(entry["type"], entry) for entry in named]
+    if [entry for entry in chain if entry["type"] in own] != desired["plugins"]:
+        chain = desired["plugins"] + [entry for entry in named if entry["type"] not in own]
+    desired["plugins"] = chain
+    return found if desired == actual else _formatted(desired)
+
+
+def _formatted(conflist: object) -> bytes:
     return msgspec.json.format(msgspec.json.encode(conflist), indent=2) + b"\n"
 
 

@@ -424,6 +424,38 @@ def test_a_cni_file_that_containerd_prefers_is_reported(name: str, wins: bool) -
     run(main())
 
 
+@pytest.mark.parametrize(
+    ("written", "kept"),
+    [
+        ("bridge portmap istio-cni", "bridge portmap istio-cni"),
+        ("bridge bandwidth portmap", "bridge bandwidth portmap"),
+        ("istio-cni portmap", "bridge portmap istio-cni"),
+    ],
+)
+def test_chained_cni_entries_stay_while_ours_are_repaired(written: str, kept: str) -> None:
+    async def main() -> None:
+        api, clock = await configured()
+        host = Host(1)
+        cni = host.files.cni
+        async with running(host.overlay(api, clock)):
+            await until(lambda: cni.load() is not None)
+            ours = json.loads(cni.load() or b"")
+            own = {entry["type"]: entry for entry in ours["plugins"]}
+            right = ours | {"plugins": [own.get(t, {"type": t, "x": 1}) for t in kept.split()]}
+            cni.save(
+                json.dumps({"plugins": [{"type": t, "x": 1} for t in written.split()]}).encode()
+            )
+            await asyncio.sleep(100)
+            assert json.loads(cni.load() or b"") == right
+            cni.save(json.dumps(right).encode())  # in the add-on's own layout
+            await asyncio.sleep(100)
+            assert cni.load() == json.dumps(right).encode()
+            cni.save(b'{"plugins": [')
+            await until(lambda: b"bridge" in (cni.load() or b""))
+
+    run(main())
+
+
 def test_masquerading_and_forward_rules_can_be_left_to_the_host() -> None:
     async def main() -> None:
         api, clock = await configured()
