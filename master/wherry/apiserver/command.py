@@ -88,6 +88,11 @@ class Flags:
     service_cluster_ip_range: Annotated[str, Flag(metavar="CIDR[,CIDR]")] = "10.96.0.0/12"
     service_node_port_range: Annotated[str, Flag(metavar="FIRST-LAST")] = "30000-32767"
     cluster_cidr: Annotated[str, "Pod addresses.", Flag(metavar="CIDR[,CIDR]")] = "10.244.0.0/16"
+    dns_service: Annotated[
+        bool,
+        "Create the Service kube-system/kube-dns whenever it is missing.",
+        Flag("--dns-service/--no-dns-service"),
+    ] = True
     tls_cert_file: Annotated[Path, FILE, "Serving certificate."]
     tls_private_key_file: Annotated[Path, FILE, "Its key."]
     tls_min_version: Annotated[
@@ -207,7 +212,7 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
         advertise_address=_address(flags.advertise_address, "--advertise-address"),
         secure_port=flags.secure_port,
         service_cidr=config.service_cidr,
-        dns_ip=config.dns_ip,
+        dns_ip=config.dns_ip if flags.dns_service else "",
         network=network_config(flags.cluster_cidr),
         ca=read_text(flags.client_ca_file),
         grpc_port=flags.grpc_port,

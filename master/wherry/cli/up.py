@@ -11,7 +11,7 @@ import logging
 import os
 import shlex
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -28,6 +28,7 @@ from wherry.machine.init import SAN_HELP, parse_host, parse_sans
 from wherry.machine.kubeconfig_file import add_context, file_to_change, remove_context
 from wherry.machine.lock import locked
 from wherry.machine.machine_file import FILE_NAME
+from wherry.machine.parts import PARTS, parse_parts
 from wherry.machine.plan import (
     PORTS,
     Machine,
@@ -57,13 +58,20 @@ def _read_machine(
     return directory
 
 
-def _addon_names(
-    _context: click.Context, _param: click.Parameter, given: tuple[str, ...]
-) -> tuple[str, ...]:
-    try:
-        return addons.parse_names(given)
-    except ConfigError as error:
-        raise click.BadParameter(str(error)) from error
+def _names(parse: Callable[[Iterable[str]], tuple[str, ...]]) -> Flag:
+    """Return a flag whose values are lists of names, which `parse` checks."""
+
+    def check(_context: click.Context, _param: click.Parameter, given: Iterable[str]) -> object:
+        try:
+            return parse(given)
+        except ConfigError as error:
+            raise click.BadParameter(str(error)) from error
+
+    return Flag(metavar="NAME", callback=check)
+
+
+def _dashed(arguments: Iterable[str]) -> tuple[str, ...]:
+    return tuple(f"--{each.lstrip('-')}" for each in arguments)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,12 +128,23 @@ class Flags:
         tuple[str, ...],
         "Add-ons to run, with commas or repeated; on every master. A start without a name removes "
         "that add-on.",
-        Flag(metavar="NAME", callback=_addon_names),
+        _names(addons.parse_names),
+    ] = ()
+    disable: Annotated[
+        tuple[str, ...],
+        "Built-in parts to leave out, with commas or repeated; the same on every machine: "
+        f"{', '.join(PARTS)}.",
+        _names(parse_parts),
     ] = ()
     ingress: Annotated[bool, "The same as --enable ingress."] = False
     ingress_image: Annotated[
         str, "Image of the ingress controller.  [default: that of 'scripts/lab ingress-image']"
     ] = ""
+    store_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry store', as log-level=debug; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
     kube_apiserver_arg: Annotated[
         tuple[str, ...],
         "A flag of 'wherry apiserver', as audit-log-path=/var/log/audit.log; repeat for several.",
@@ -134,6 +153,11 @@ class Flags:
     kube_controller_manager_arg: Annotated[
         tuple[str, ...],
         "A flag of 'wherry controller-manager', as csi-driver=NAME=SOCKET; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
+    kube_scheduler_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry scheduler', as config=/etc/scheduler.yaml; repeat for several.",
         Flag(metavar="FLAG=VALUE"),
     ] = ()
     kubelet_arg: Annotated[
@@ -147,6 +171,16 @@ class Flags:
     kube_proxy_arg: Annotated[
         tuple[str, ...],
         "A flag of 'wherry proxy', as nodeport-addresses=primary; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
+    overlay_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry overlay', as iface=eth1; repeat for several.",
+        Flag(metavar="FLAG=VALUE"),
+    ] = ()
+    dns_arg: Annotated[
+        tuple[str, ...],
+        "A flag of 'wherry dns', as upstream=192.168.1.1; repeat for several.",
         Flag(metavar="FLAG=VALUE"),
     ] = ()
     kubeconfig_context: Annotated[
@@ -196,13 +230,15 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         signing_duration=flags.cluster_signing_duration,
         snapshots=flags.snapshots.arguments(),
         quota_backend_bytes=flags.quota_backend_bytes,
-        apiserver_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kube_apiserver_arg),
-        manager_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kube_controller_manager_arg),
-        agent_flags=tuple(f"--{each.lstrip('-')}" for each in flags.kubelet_arg),
-        proxy_flags=(
-            f"--proxy-mode={flags.proxy_mode}",
-            *(f"--{each.lstrip('-')}" for each in flags.kube_proxy_arg),
-        ),
+        store_flags=_dashed(flags.store_arg),
+        apiserver_flags=_dashed(flags.kube_apiserver_arg),
+        scheduler_flags=_dashed(flags.kube_scheduler_arg),
+        manager_flags=_dashed(flags.kube_controller_manager_arg),
+        agent_flags=_dashed(flags.kubelet_arg),
+        proxy_flags=(f"--proxy-mode={flags.proxy_mode}", *_dashed(flags.kube_proxy_arg)),
+        overlay_flags=_dashed(flags.overlay_arg),
+        dns_flags=_dashed(flags.dns_arg),
+        disabled=flags.disable,
         sans=parse_sans(flags.tls_san),
         addons=addons.find(enabled, images={"ingress": flags.ingress_image}),
     )

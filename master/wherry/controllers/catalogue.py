@@ -32,6 +32,7 @@ from wherry.controllers.job.cron_job import CronJobController
 from wherry.controllers.job.orphans import JobOrphanController
 from wherry.controllers.job.ttl_after_finished import TTLAfterFinishedController
 from wherry.controllers.load_balancer.controller import LoadBalancerController
+from wherry.controllers.node.ipam import NodeIpamController
 from wherry.controllers.node.lifecycle import NodeLifecycleController
 from wherry.controllers.node.taint_eviction import TaintEvictionController
 from wherry.controllers.policy.admission_policy import PolicyStatusController
@@ -220,6 +221,13 @@ CONTROLLERS: Final = (
         source="local-path-provisioner",
     ),
     Row("namespace-controller", _plain(NamespaceController), "namespace"),
+    Row(
+        "node-ipam-controller",
+        lambda config, _: (NodeIpamController(config.pod_ranges),) if config.pod_ranges else (),
+        "nodeipam",
+        account="node-controller",
+        workers=1,
+    ),
     Row(
         "node-lifecycle-controller",
         _node_lifecycle,

@@ -8,11 +8,13 @@ from typing import Annotated, Final
 
 import click
 
+from wherry.api.families import parse_ranges
 from wherry.controllers.autoscaler.controller import AutoscalerConfig
 from wherry.controllers.autoscaler.replica_calculator import StartUp
 from wherry.controllers.catalogue import CONTROLLERS, choose
 from wherry.controllers.component import ControllerManager
 from wherry.controllers.config import ControllerManagerConfig
+from wherry.controllers.node.ipam import PodRange
 from wherry.controllers.node.zones import EvictionRates
 from wherry.pki.subject import KeyPair
 from wherry.process.client import ClientFlags, ElectionFlags, default_identity
@@ -98,6 +100,38 @@ class AutoscalerFlags:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class IpamFlags:
+    """How nodes get their podCIDRs in a cluster without the overlay."""
+
+    allocate_node_cidrs: Annotated[
+        bool,
+        "Give each Node a subnet of --cluster-cidr as its podCIDR. Not beside the overlay.",
+        Flag(is_flag=False, flag_value=True, type=click.BOOL, metavar="[true|false]"),
+    ] = False
+    cluster_cidr: Annotated[str, "Pod addresses.", Flag(metavar="CIDR[,CIDR]")] = "10.244.0.0/16"
+    node_cidr_mask_size_ipv4: Annotated[
+        int,
+        click.IntRange(1, 30),
+        "Prefix length of a node's IPv4 subnet.",
+        Flag("--node-cidr-mask-size-ipv4", "--node-cidr-mask-size"),
+    ] = 24
+    node_cidr_mask_size_ipv6: Annotated[int, click.IntRange(1, 126), "The same for IPv6."] = 64
+
+    def ranges(self) -> tuple[PodRange, ...]:
+        """Return them as the controller takes them."""
+        if not self.allocate_node_cidrs:
+            return ()
+        sizes = {4: self.node_cidr_mask_size_ipv4, 6: self.node_cidr_mask_size_ipv6}
+        cidrs = parse_ranges(self.cluster_cidr, "--cluster-cidr")
+        if small := next((each for each in cidrs if each.prefixlen > sizes[each.version]), None):
+            raise click.UsageError(
+                f"--cluster-cidr {small} is smaller than one node's subnet: "
+                f"raise --node-cidr-mask-size-ipv{small.version}"
+            )
+        return tuple(PodRange(each, sizes[each.version]) for each in cidrs)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Flags:
     """What the command line says."""
 
@@ -110,6 +144,7 @@ class Flags:
         Flag(callback=_controllers),
     ] = ("*",)
     autoscaler: AutoscalerFlags
+    ipam: IpamFlags
     manifests: Annotated[
         Path | None, DIRECTORY, "Apply the YAML and JSON files in it, whenever they change."
     ] = None
@@ -193,6 +228,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             flags.unhealthy_zone_threshold,
             flags.large_cluster_size_threshold,
         ),
+        pod_ranges=flags.ipam.ranges(),
         terminated_pod_threshold=flags.terminated_pod_gc_threshold,
         reserved_ports=flags.service_lb_reserved_port,
         root_ca=_read("--kube-root-ca-file", flags.kube_root_ca_file),

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.controllers.autoscaler.controller import AutoscalerConfig
+from wherry.controllers.node.ipam import PodRange
 from wherry.controllers.node.lifecycle import GRACE_S, STARTUP_GRACE_S
 from wherry.controllers.node.zones import EvictionRates
 from wherry.pki.subject import KeyPair
@@ -27,6 +28,7 @@ class ControllerManagerConfig:
         node_grace_s: Silence after which a node counts as lost.
         node_startup_grace_s: The same for a node that has never posted its status.
         eviction_rates: How fast nodes that are lost may lose their pods.
+        pod_ranges: Where nodes get their podCIDRs from; (): the overlay sets them.
         terminated_pod_threshold: Ended pods that may stay, 0 for any number.
         reserved_ports: Further ports that no load balancer gets on the nodes' addresses.
         root_ca: The authority that every namespace gets, PEM; "" for none.
@@ -47,6 +49,7 @@ class ControllerManagerConfig:
     node_grace_s: float = GRACE_S
     node_startup_grace_s: float = STARTUP_GRACE_S
     eviction_rates: EvictionRates = field(default_factory=EvictionRates)
+    pod_ranges: tuple[PodRange, ...] = ()
     terminated_pod_threshold: int = 12500
     reserved_ports: tuple[int, ...] = ()
     root_ca: str = ""

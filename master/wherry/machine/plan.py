@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.machine.layout import Host, addon_identity
+from wherry.machine.parts import controller_flags
 from wherry.machine.ranges import CLUSTER_CIDR, SERVICE_CIDR, dns_addresses
 
 PORTS: Final = {
@@ -45,8 +46,8 @@ _LISTENERS: Final = {
 _ADDON_HEALTH: Final = 10270
 """The /readyz of the first add-on's process; the others follow."""
 _DISPENSABLE: Final = ("overlay", "dns")
-"""Processes that take no flag from the user: whatever stops them lies in the machine or in the
-cluster, and may need the API server and the agent to be mended."""
+"""Whatever stops these processes, a wrong flag apart, lies in the machine or in the cluster, and may
+need the API server and the agent to be mended."""
 
 
 def ports_from(first: int) -> dict[str, int]:
@@ -109,7 +110,12 @@ class Machine:
     manager_flags: tuple[str, ...] = ()
     agent_flags: tuple[str, ...] = ()
     proxy_flags: tuple[str, ...] = ()
-    """Further flags of the proxy."""
+    store_flags: tuple[str, ...] = ()
+    scheduler_flags: tuple[str, ...] = ()
+    overlay_flags: tuple[str, ...] = ()
+    dns_flags: tuple[str, ...] = ()
+    disabled: tuple[str, ...] = ()
+    """Names of `wherry.machine.parts`."""
     addons: tuple[Addon, ...] = ()
 
     @property
@@ -174,7 +180,7 @@ def plan(machine: Machine) -> list[Planned]:
         planned += [_apiserver(machine), *_deciders(machine), *_addons(machine)]
     if "node" in machine.roles:
         planned += [_hollow(machine)] if machine.runtime == "hollow" else _node(machine)
-    return planned
+    return [each for each in planned if each.name not in machine.disabled]
 
 
 def _planned(machine: Machine, name: str, flags: Sequence[str | int | Path]) -> Planned:
@@ -220,6 +226,7 @@ def _store(machine: Machine) -> Planned:
             *machine.snapshots,
             *(() if quota is None else (f"--quota-backend-bytes={quota}",)),
             *_tls(machine, f"store-{name}"),
+            *machine.store_flags,
         ],
     )
 
@@ -252,6 +259,7 @@ def _apiserver(machine: Machine) -> Planned:
             *("--token-auth-file", machine.directory / "tokens.csv"),
             *("--service-account-signing-key-file", pki / "sa.key"),
             *(front_proxy if machine.front_proxy else ()),
+            *(("--no-dns-service",) if "dns" in machine.disabled else ()),
             *machine.apiserver_flags,
         ],
     )
@@ -265,7 +273,7 @@ def _deciders(machine: Machine) -> list[Planned]:
         *("--cluster-signing-duration", machine.signing_duration),
     ]
     return [
-        _planned(machine, "scheduler", _client(machine, "scheduler")),
+        _planned(machine, "scheduler", [*_client(machine, "scheduler"), *machine.scheduler_flags]),
         _planned(
             machine,
             "controller-manager",
@@ -276,6 +284,7 @@ def _deciders(machine: Machine) -> list[Planned]:
                 *("--manifests", machine.manifests),
                 *(f"--service-lb-reserved-port={port}" for port in moved),
                 *(signing if machine.signs else ()),
+                *controller_flags(machine.disabled, machine.cluster_cidr, machine.manager_flags),
                 *machine.manager_flags,
             ],
         ),
@@ -338,6 +347,10 @@ def _node(machine: Machine) -> list[Planned]:
     name, directory = machine.host.name, machine.directory
     addresses = filter(None, (machine.host.address, machine.ipv6_address))
     dns = dns_addresses(machine.service_cidr)
+    # Another DNS server runs in pods, so its Service needs rules like any other.
+    answered_here = [""] if "dns" in machine.disabled else dns
+    gate = () if "proxy" in machine.disabled else ("--proxy-state-dir", directory / "proxy")
+    domain = [flag for flag in machine.agent_flags if flag.startswith("--cluster-domain=")]
     return [
         _planned(
             machine,
@@ -348,6 +361,7 @@ def _node(machine: Machine) -> list[Planned]:
                 *(("--public-ipv6", machine.ipv6_address) if machine.ipv6_address else ()),
                 *("--state-dir", directory / "overlay"),
                 *_client(machine, agent_identity(machine.host)),
+                *machine.overlay_flags,
             ],
         ),
         _planned(
@@ -355,7 +369,7 @@ def _node(machine: Machine) -> list[Planned]:
             "agent",
             [
                 *("--runtime", "cri"),
-                *("--proxy-state-dir", directory / "proxy"),
+                *gate,
                 *("--runtime-endpoint", machine.runtime_endpoint),
                 *("--node-name", name),
                 *("--node-ip", ",".join(addresses)),
@@ -374,7 +388,7 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--cluster-cidr", machine.cluster_cidr),
                 *("--service-cidr", machine.service_cidr),
                 *("--state-dir", directory / "proxy"),
-                *(f"--cluster-dns={address}" for address in dns),
+                *(f"--cluster-dns={address}" for address in answered_here),
                 *_client(machine, "proxy"),
                 *machine.proxy_flags,
             ],
@@ -386,6 +400,8 @@ def _node(machine: Machine) -> list[Planned]:
                 *("--state-dir", directory / "dns"),
                 *(f"--listen={address}" for address in dns),
                 *_client(machine, "dns"),
+                *domain,
+                *machine.dns_flags,
             ],
         ),
     ]

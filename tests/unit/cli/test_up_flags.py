@@ -123,3 +123,10 @@ def test_a_machine_that_never_joined_is_told_to(machine: Machine) -> None:
         check(replace(machine, runtime="hollow"))
     with pytest.raises(ConfigError, match=r"agent-n1\.crt is missing: .* run 'wherry join TOKEN"):
         settle_certificates(machine)
+
+
+def test_parts_to_disable_may_have_the_names_of_k3s(tmp_path: Path) -> None:
+    found = flags("--data-dir", tmp_path, "--disable=local-storage, coredns,", "--disable=overlay")
+    assert found["disable"] == ("overlay", "dns", "local-path")
+    with pytest.raises(click.BadParameter, match="no part 'traefik'; the parts are: overlay, "):
+        flags("--data-dir", tmp_path, "--disable=traefik")

@@ -3,6 +3,7 @@
 import asyncio
 import re
 from importlib.util import module_from_spec, spec_from_file_location
+from ipaddress import ip_network
 from pathlib import Path
 from random import Random
 
@@ -21,6 +22,7 @@ from wherry.controllers.caches import SharedInformers
 from wherry.controllers.catalogue import CONTROLLERS, choose
 from wherry.controllers.command import command
 from wherry.controllers.config import ControllerManagerConfig
+from wherry.controllers.node.ipam import PodRange
 from wherry.pki.subject import KeyPair
 
 ALL = {row.name for row in CONTROLLERS}
@@ -61,6 +63,7 @@ def test_rows_have_the_names_of_their_controllers() -> None:
         token_key="key",
         signing_ca=KeyPair(b"", b""),
         csi_drivers={"d": "/d.sock"},
+        pod_ranges=(PodRange(ip_network("10.244.0.0/16"), 24),),
     )
     made = {row.name: row.make(config, SystemClock()) for row in CONTROLLERS}
     assert {name: parts[0].name for name, parts in made.items()} == {name: name for name in ALL}

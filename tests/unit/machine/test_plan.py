@@ -106,3 +106,43 @@ def test_only_where_the_authoritys_key_is_certificates_are_signed() -> None:
     ]
     without = flags(replace(MASTER, signs=False), "controller-manager")
     assert not any("signing" in flag for flag in without)
+
+
+BOTH = replace(MASTER, roles=frozenset({"master", "node"}), runtime="cri")
+FIELDS = {"controller-manager": "manager"}
+
+
+@pytest.mark.parametrize("name", [each.name for each in plan(BOTH)])
+def test_each_process_gets_its_own_flags_after_ours(name: str) -> None:
+    machine = replace(BOTH, **{f"{FIELDS.get(name, name)}_flags": ("--log-level=debug",)})
+    assert [each.name for each in plan(machine) if "--log-level=debug" in each.arguments] == [name]
+    assert flags(machine, name)[-3] == "--log-level=debug"  # the health port is the supervisor's
+
+
+@pytest.mark.parametrize(
+    ("part", "process", "gained", "lost"),
+    [
+        ("overlay", "controller-manager", {"--allocate-node-cidrs", "--cluster-cidr=10.244.0.0/16"}, set()),
+        ("proxy", "agent", set(), {"--proxy-state-dir", "/d/proxy"}),
+        ("dns", "proxy", {"--cluster-dns="}, set()),
+        ("dns", "apiserver", {"--no-dns-service"}, set()),
+        ("servicelb", "controller-manager", {"--controllers=-service-lb-controller,*"}, set()),
+        ("local-path", "controller-manager", {"--controllers=-local-path-provisioner,*"}, set()),
+    ],
+)  # fmt: skip
+def test_a_disabled_part(part: str, process: str, gained: set[str], lost: set[str]) -> None:
+    machine = replace(BOTH, disabled=(part,))
+    assert [p.name for p in plan(machine)] == [p.name for p in plan(BOTH) if p.name != part]
+    before, after = set(flags(BOTH, process)), set(flags(machine, process))
+    assert (after - before, before - after) == (gained, lost)
+
+
+def test_disabling_a_controller_does_not_widen_the_users_choice() -> None:
+    machine = replace(BOTH, disabled=("servicelb",), manager_flags=("--controllers=job",))
+    chosen = [each for each in flags(machine, "controller-manager") if "--controllers" in each]
+    assert chosen == ["--controllers=-service-lb-controller", "--controllers=job"]
+
+
+def test_dns_serves_the_domain_that_the_agent_gives_to_pods() -> None:
+    machine = replace(BOTH, agent_flags=("--cluster-domain=home.arpa", "--max-pods=9"))
+    assert set(flags(machine, "dns")) - set(flags(BOTH, "dns")) == {"--cluster-domain=home.arpa"}

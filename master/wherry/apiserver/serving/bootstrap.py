@@ -68,7 +68,7 @@ class BootstrapConfig:
         secure_port: The port of its REST listener.
         grpc_port: The port of its gRPC listener.
         service_cidr: Where Services get their addresses from.
-        dns_ip: The address of the cluster's DNS.
+        dns_ip: The address of the cluster's DNS; "": its Service is left to another DNS server.
         network: flannel's configuration.
         ca: The cluster's authority, PEM, told to everybody (`cluster-info`); "" tells nobody.
         certificate: Its serving certificate, whose hosts are reserved: see `names.py`.
@@ -131,7 +131,8 @@ def first_objects(config: BootstrapConfig) -> list[tuple[Kind, str, Object]]:
             ],
         },
     }
-    objects.append((kinds.SERVICE, "kube-system", dns))
+    if config.dns_ip:
+        objects.append((kinds.SERVICE, "kube-system", dns))
     if config.ca:
         objects.append((kinds.CONFIG_MAP, "kube-public", cluster_info(config)))
     return objects

@@ -2,6 +2,7 @@
 
 import contextlib
 import ipaddress
+import logging
 import os
 from collections.abc import Sequence
 from dataclasses import replace
@@ -31,6 +32,8 @@ from wherry.machine.plan import (
 )
 from wherry.machine.ranges import Ranges
 from wherry.machine.up.node import settle_certificates
+
+log = logging.getLogger(__name__)
 
 
 def own_host(name: str, address: str) -> Host:
@@ -68,6 +71,8 @@ def prepare(machine: Machine, name: str, clock: Clock) -> tuple[Machine, Cluster
         )
     machine = _with_own_name(machine, name)
     preflight.check(machine)
+    if "proxy" in machine.disabled:
+        log.warning("--disable proxy: Services and NetworkPolicies need another implementation")
     cluster = None
     if "master" in machine.roles and machine.masters == (machine.host,):
         cluster = Cluster(

@@ -142,6 +142,12 @@ def child_of(machine: Machine, planned: Planned, lock: Lock) -> Child:
         partial(not_ready, planned.health_port),
         planned.after,
         planned.uses,
-        retried=lambda said: planned.dispensable or is_accident(said),
+        retried=partial(_may_pass, planned),
         inherits=(lock.descriptor,),
     )
+
+
+def _may_pass(planned: Planned, last_line: str) -> bool:
+    """Tell whether a process that refused to start is worth another try."""
+    wrong_flag = last_line.startswith("Error: ")  # as click says it
+    return (planned.dispensable and not wrong_flag) or is_accident(last_line)
