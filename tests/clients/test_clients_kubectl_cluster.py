@@ -112,7 +112,7 @@ def test_nodes(kubectl: Session, node: str) -> None:
         {node} Ready <none> * v1.*
         $ get nodes -o wide
         NAME STATUS ROLES AGE VERSION INTERNAL-IP EXTERNAL-IP OS-IMAGE KERNEL-VERSION CONTAINER-RUNTIME
-        {node} Ready <none> * v1.* 127.0.0.1 <none> * hollow://*
+        {node} Ready <none> * v1.* 198.18.* <none> * hollow://*
         $ describe node {node}                          # until
         Name: {node}
         Taints: <none>

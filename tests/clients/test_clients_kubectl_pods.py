@@ -78,7 +78,7 @@ def test_run_get_describe_delete(kubectl: Session) -> None:
         $ describe pod web                              # until
         Name: web
         Namespace: {namespace}
-        Node: *-*/127.0.0.1
+        Node: *-*/198.18.*
         Labels: app=web
         tier=front
         Status: Running

@@ -23,6 +23,8 @@ from wherry.agent.runtime.config import CgroupDriver
 from wherry.agent.runtime.cri.client import CriRuntime
 from wherry.agent.runtime.cri.netns import ForgottenNamespaces
 from wherry.agent.runtime.cri.shims import ForgottenShims
+from wherry.agent.runtime.hollow.flags import HollowFlags
+from wherry.agent.runtime.hollow.rules_file import RulesFile
 from wherry.agent.storage.mounts import LinuxMounter
 from wherry.agent.storage.node_storage import StorageFlags
 from wherry.api.errors import ConfigError
@@ -45,6 +47,7 @@ class Flags:
     registries: RegistryFlags
     shutdown: ShutdownFlags
     resources: ResourceFlags
+    hollow: HollowFlags
     node_name: Annotated[str, "Name of the Node object.", Flag("--node-name", "--name")] = ""
     node_ip: Annotated[
         str, "Address that the API server reaches us at; for dual stack IPV4,IPV6."
@@ -100,6 +103,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     labels = dict(_pair("--node-label", text) for text in flags.node_label)
     labels |= {f"node-role.kubernetes.io/{role}": "" for role in flags.node_role}
 
+    flags.hollow.arguments(has_hollow_nodes=flags.runtime == "hollow")
     sysctls = parse_allowed(flags.allowed_unsafe_sysctls)
     taints = tuple(_taint(text) for text in flags.taint)
     ip, *additional_ips = _addresses(flags.node_ip)
@@ -133,13 +137,19 @@ def command(process: ProcessOptions, flags: Flags) -> None:
                 host=flags.address or ip,
                 port=flags.port,
                 tls=context,
+                rules=flags.hollow.rules(),
             ),
             client.connect(runtime.rng),
             runtime.clock,
             runtime.rng,
         )
         runtime.health.add_problem("node", fleet.problem)
-        await _reloading(fleet.run, context, files)
+        async with asyncio.TaskGroup() as tasks:
+            if flags.hollow.hollow_rules is not None:
+                file = RulesFile(flags.hollow.rules, fleet.rules, fleet.set_rules)
+                runtime.health.add_problem("hollow-rules", file.problem)
+                tasks.create_task(file.run())
+            await _reloading(fleet.run, context, files)
 
     async def real(runtime: Runtime) -> None:
         if not flags.node_name:

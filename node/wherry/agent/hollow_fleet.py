@@ -7,10 +7,11 @@ Tests pass in runtimes that outlive the agents, as containerd does.
 """
 
 import asyncio
+import ipaddress
 import ssl
 import zlib
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Any, Protocol
 
@@ -20,12 +21,14 @@ from wherry.agent.node.objects import NodeIdentity
 from wherry.agent.plugins.events import Event
 from wherry.agent.pod.checkpoint import NoCheckpoint
 from wherry.agent.pod.configure import PodSettings
-from wherry.agent.pod.host import HollowPodHost
+from wherry.agent.pod.hollow import RuledPodHost
+from wherry.agent.pod.references import ReferenceCache
 from wherry.agent.pod.status.writer import StatusWriter
 from wherry.agent.probe.runner import HollowProbeRunner
 from wherry.agent.resources.allocatable import machine_offer
 from wherry.agent.resources.machine import HollowMachine
 from wherry.agent.runtime.hollow.load import SharedLoad
+from wherry.agent.runtime.hollow.rules import Rule
 from wherry.agent.runtime.hollow.runtime import HollowRuntime
 from wherry.agent.server.routes import listen
 from wherry.agent.spec.views import Pod
@@ -53,6 +56,7 @@ class FleetConfig:
     port: int = 10250
     tls: ssl.SSLContext | None = None
     allowed_unsafe_sysctls: tuple[str, ...] = ()
+    rules: tuple[Rule, ...] = ()
 
 
 class HollowFleet:
@@ -98,6 +102,9 @@ class HollowFleet:
             refreshes_volumes=False,
         )
         load = SharedLoad()
+        self.rules = config.rules
+        self._references = ReferenceCache(api, NoCheckpoint(), rng, self._references_changed)
+        host = RuledPodHost(api, self._references, lambda: self.rules)
         for number, identity in enumerate(config.nodes):
             runtime = self.runtimes.setdefault(
                 identity.name,
@@ -107,15 +114,15 @@ class HollowFleet:
             )
             parts = AgentParts(
                 runtime=runtime,
-                host=HollowPodHost(),
-                probes=HollowProbeRunner(clock),
+                host=host,
+                probes=HollowProbeRunner(clock, lambda: self.rules),
                 machine=machine,
                 offer=lambda: offer,
                 checkpoint=NoCheckpoint(),
                 statuses=self._statuses,
                 event=_filtered(self._recorder.event) if config.quiet else self._recorder.event,
             )
-            agent_config = AgentConfig(identity, settings)
+            agent_config = AgentConfig(_addressed(identity, names[0], number), settings)
             view = _PodsOfNode(self._pods, identity.name)
             self.agents[identity.name] = Agent(
                 agent_config, api, clock, rng, parts, view, self._nodes
@@ -131,6 +138,17 @@ class HollowFleet:
             if config.tls is not None
             else None
         )
+
+    def set_rules(self, rules: Sequence[Rule]) -> None:
+        """Use these rules for containers that start from now on; waiting pods try again at once."""
+        self.rules = tuple(rules)
+        for agent in self.agents.values():
+            for worker in agent.workers():
+                worker.references_changed()
+
+    def _references_changed(self, uid: str) -> None:
+        for agent in self.agents.values():
+            agent.references_changed(uid)
 
     def _pod_changed(self, old: Pod | None, new: Pod | None) -> None:
         pod = new or old
@@ -150,6 +168,7 @@ class HollowFleet:
         """Run until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             shared = (
+                self._references,
                 self._pods,
                 self._nodes,
                 self._statuses,
@@ -193,6 +212,23 @@ def _cidr(first: str, number: int) -> str:
     """
     block = (zlib.crc32(first.encode()) + number // 256) % 64
     return f"10.{128 + block}.{number % 256}.0/24"
+
+
+def _addressed(node: NodeIdentity, first: str, number: int) -> NodeIdentity:
+    """Make up addresses for a node on loopback: endpoints of hostNetwork pods may not be there.
+
+    They are of the ranges for benchmarks, 198.18.0.0/16 and 2001:2::/48, and nothing connects to
+    them. As in `_cidr`, the name of a fleet's first node decides where it begins.
+    """
+    if not ipaddress.ip_address(node.ip).is_loopback:
+        return node
+    block, last = divmod(number, 250)
+    offset = (zlib.crc32(first.encode()) + block) % 256 * 256 + last + 1
+    ip, *others = (
+        str(ipaddress.ip_address("2001:2::" if ":" in each else "198.18.0.0") + offset)
+        for each in node.ips
+    )
+    return replace(node, ip=ip, additional_ips=tuple(others), agent_ip=node.ip)
 
 
 def _filtered(record: Event) -> Event:

@@ -4,6 +4,8 @@ import os
 import ssl
 from typing import Final
 
+AGENT_IP: Final = "AgentIP"
+"""Type of the address at which the agent of a hollow node listens, whose InternalIP is made up."""
 NODE_HEADER: Final = "x-node-name"
 """Names the node to an agent process of several nodes; only the API server sets it."""
 

@@ -8,6 +8,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
+from wherry.api.dialing import AGENT_IP
 from wherry.api.errors import BadRequestError, Cause, InvalidError
 from wherry.api.objects import Decoder, NodeAddress, ObjectMeta, View
 from wherry.http.message import Query
@@ -74,7 +75,8 @@ class StreamNode(View, frozen=True):
     @property
     def address(self) -> tuple[str, int]:
         """Return host and port of the agent; host is "" while none is known."""
-        host = next((a.address for a in self.status.addresses if a.type == "InternalIP"), "")
+        first = {a.type: a.address for a in reversed(self.status.addresses)}
+        host = first.get(AGENT_IP) or first.get("InternalIP", "")
         return host, self.status.daemon_endpoints.kubelet_endpoint.port or AGENT_PORT
 
 

@@ -10,6 +10,7 @@ from wherry.agent.resources.machine import MachineInfo
 from wherry.agent.runtime.interface import Image, RuntimeFeatures, RuntimeHealth, RuntimeVersion
 from wherry.api import local_path, version
 from wherry.api.conditions import transition_time
+from wherry.api.dialing import AGENT_IP
 from wherry.api.objects import Condition
 from wherry.api.times import format_micro_time, format_time
 
@@ -34,6 +35,8 @@ class NodeIdentity:
     taints: tuple[Mapping[str, str], ...] = ()
     local_path_dir: str = "/var/lib/wherry/agent/storage"
     additional_ips: tuple[str, ...] = ()
+    agent_ip: str = ""
+    """Where the agent listens, if `ip` is made up."""
 
     @property
     def ips(self) -> tuple[str, ...]:
@@ -124,6 +127,7 @@ def node_status(
         "addresses": [
             *({"type": "InternalIP", "address": ip} for ip in identity.ips),
             {"type": "Hostname", "address": identity.name},
+            *([{"type": AGENT_IP, "address": identity.agent_ip}] if identity.agent_ip else ()),
         ],
         "daemonEndpoints": {"kubeletEndpoint": {"Port": identity.port}},
         "nodeInfo": {

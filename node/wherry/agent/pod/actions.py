@@ -157,10 +157,17 @@ class ContainerActions:
         self._events.container(pod, container, "Normal", "Started", f"Started container {name}")
         return container_id
 
+    async def _run_hook(
+        self, hook: LifecycleHandler, container: Container, container_id: str, pod_ip: str
+    ) -> str:
+        if hook.http_get is not None and not self._node.probes.dials:
+            return ""
+        return await run_hook(self._node.runtime, hook, container, container_id, pod_ip)
+
     async def _post_start(
         self, pod: Pod, container: Container, hook: LifecycleHandler, container_id: str, pod_ip: str
     ) -> None:
-        failure = await run_hook(self._node.runtime, hook, container, container_id, pod_ip)
+        failure = await self._run_hook(hook, container, container_id, pod_ip)
         if failure:
             self._events.container(
                 pod, container, "Warning", "FailedPostStartHook", "PostStartHook failed"
@@ -204,7 +211,7 @@ class ContainerActions:
     async def _pre_stop(
         self, pod: Pod, container: Container, hook: LifecycleHandler, container_id: str, pod_ip: str
     ) -> None:
-        if await run_hook(self._node.runtime, hook, container, container_id, pod_ip):
+        if await self._run_hook(hook, container, container_id, pod_ip):
             self._pre_stop_failed(pod, container)
 
     def _pre_stop_failed(self, pod: Pod, container: Container) -> None:

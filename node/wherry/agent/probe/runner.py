@@ -7,6 +7,7 @@
 import asyncio
 import re
 import ssl
+from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 from urllib.parse import SplitResult, quote, urljoin, urlsplit
 
@@ -17,6 +18,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from wherry.agent.probe.results import ProbeResult, port_number
 from wherry.agent.runtime.hollow.life import READY_AFTER, seconds
+from wherry.agent.runtime.hollow.rules import Rule, settings_of
 from wherry.agent.runtime.interface import ContainerRecord, Runtime, RuntimeRefusedError
 from wherry.agent.spec.environment import expand
 from wherry.agent.spec.lifecycle_views import HttpGetAction, Probe
@@ -36,6 +38,9 @@ _CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 class ProbeRunner(Protocol):
     """Runs one probe once."""
 
+    dials: bool
+    """False where pods have made-up addresses, to which no probe or hook may connect."""
+
     async def run(
         self, pod: Pod, container: Container, record: ContainerRecord, probe: Probe, pod_ip: str
     ) -> ProbeResult:
@@ -48,17 +53,20 @@ class ProbeRunner(Protocol):
 
 
 class HollowProbeRunner:
-    """Every probe passes, a readiness probe only some time after the start, where annotated."""
+    """Every probe passes; a readiness probe only after a while, if an annotation or rule says so."""
 
-    def __init__(self, clock: Clock) -> None:
+    dials = False
+
+    def __init__(self, clock: Clock, rules: Callable[[], Sequence[Rule]] = tuple) -> None:
         self._clock = clock
+        self._rules = rules
 
     async def run(
         self, pod: Pod, container: Container, record: ContainerRecord, probe: Probe, pod_ip: str
     ) -> ProbeResult:
-        """Compare the container's age with its pod's annotation."""
+        """Compare the container's age with its settings."""
         try:
-            after_s = seconds(pod.metadata.annotations, READY_AFTER)
+            after_s = seconds(settings_of(self._rules(), pod, container), READY_AFTER)
         except RuntimeRefusedError as error:
             return ProbeResult(False, str(error))
         if probe is not container.readiness_probe:
@@ -69,19 +77,30 @@ class HollowProbeRunner:
         return ProbeResult(ready, "" if ready else "hollow container is not ready yet")
 
     def adapt(self, pod: Pod) -> Pod:
-        """Give a pod that is to be ready late a readiness probe, and quicken the one it has."""
-        if READY_AFTER not in pod.metadata.annotations:
+        """Give containers that are to be ready late a readiness probe, or quicken the one they have."""
+        late = {c.name for c in pod.spec.containers if self._is_late(pod, c)}
+        if not late:
             return pod
         probe = Probe(period_seconds=1)
         containers = [
-            msgspec.structs.replace(c, readiness_probe=probe) for c in pod.spec.containers
+            msgspec.structs.replace(c, readiness_probe=probe) if c.name in late else c
+            for c in pod.spec.containers
         ]
         spec = msgspec.structs.replace(pod.spec, containers=containers)
         return msgspec.structs.replace(pod, spec=spec)
 
+    def _is_late(self, pod: Pod, container: Container) -> bool:
+        if READY_AFTER in settings_of(self._rules(), pod, container):
+            return True
+        # The rule that kept it from being ready is gone, and only a probe can change that verdict.
+        said = None if container.readiness_probe else pod.container_status(container.name)
+        return said is not None and "running" in said.state and not said.ready
+
 
 class LinuxProbeRunner:
     """Real probes; the node can reach its pods' addresses."""
+
+    dials = True
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime

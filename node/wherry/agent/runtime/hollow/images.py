@@ -8,6 +8,8 @@ from wherry.agent.runtime.interface import Image, ImageAuth, RuntimeRefusedError
 from wherry.api.errors import UnavailableError
 
 MISSING_PREFIX: Final = "does-not-exist/"
+USER: Final = 65532
+"""Of every image, as `nonroot` of distroless ones: pods with runAsNonRoot alone can start."""
 MOST_IMAGES: Final = 256
 """Beyond this the oldest is forgotten: a hollow node has no disk that would fill."""
 
@@ -28,7 +30,7 @@ class HollowImages:
             )
         path, slash, last = image.partition("@")[0].rpartition("/")
         digest = f"{path}{slash}{last.partition(':')[0]}@{_sha256(image)}"
-        pulled = Image(_sha256(digest), (image,), (digest,), size_bytes=1 << 20)
+        pulled = Image(_sha256(digest), (image,), (digest,), size_bytes=1 << 20, uid=USER)
         self._images |= dict.fromkeys((pulled.id, image, digest), pulled)
         if len(self._images) > 3 * MOST_IMAGES:
             await self.remove_image(next(iter(self._images.values())).id)

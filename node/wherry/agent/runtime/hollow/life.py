@@ -5,7 +5,7 @@
     wherry.io/hollow-ready-after: "3"     its readiness probe passes after so long
     wherry.io/hollow-oom: "true"          its end is an OOM kill (137, OOMKilled)
 
-Init containers end at once, with 0.
+Seconds may be "never". Init containers end at once, with 0. Rules (`rules.py`) give the same settings.
 """
 
 import math
@@ -35,6 +35,8 @@ def life_of(annotations: Mapping[str, str], *, init: bool) -> tuple[float, int, 
     if RUN_SECONDS not in annotations and EXIT_CODE not in annotations and OOM not in annotations:
         return None
     after_s = seconds(annotations, RUN_SECONDS)
+    if after_s == math.inf:
+        return None
     if annotations.get(OOM) == "true":
         return after_s, KILLED, "OOMKilled"
     text = annotations.get(EXIT_CODE, "0")
@@ -43,13 +45,20 @@ def life_of(annotations: Mapping[str, str], *, init: bool) -> tuple[float, int, 
     return after_s, int(text), "Completed" if int(text) == 0 else "Error"
 
 
+def fails(annotations: Mapping[str, str]) -> bool:
+    """Tell whether a container is to end with another code than 0."""
+    return annotations.get(OOM) == "true" or annotations.get(EXIT_CODE, "0").lstrip("0") != ""
+
+
 def seconds(annotations: Mapping[str, str], name: str) -> float:
-    """Return an annotation's seconds, 0 where there is none.
+    """Return an annotation's seconds, 0 where there is none; "never" is infinite.
 
     Raises:
         RuntimeRefusedError: it is no number of seconds.
     """
     text = annotations.get(name, "0")
+    if text == "never":
+        return math.inf
     try:
         value = float(text)
     except ValueError:

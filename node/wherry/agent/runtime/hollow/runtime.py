@@ -2,8 +2,8 @@
 """The runtime of hollow nodes: simulates pods in memory, without containers.
 
 Made for tests, for CI of operators, and for a thousand nodes on a laptop. All images exist,
-except those whose name begins with `does-not-exist/`. A pod's annotations say how its containers
-end (`life.py`). A killed container ends at once, with 137.
+except those whose name begins with `does-not-exist/`. A container's environment, else its pod's
+annotations, say how it ends (`life.py`). A killed container ends at once, with 137.
 """
 
 import asyncio
@@ -61,6 +61,8 @@ class _Box:
     """Taken until the sandbox is stopped, even if it has died."""
     containers: dict[str, ContainerRecord] = field(default_factory=dict)
     resources: dict[str, Resources] = field(default_factory=dict)
+    settings: dict[str, dict[str, str]] = field(default_factory=dict)
+    """The environment of each container."""
     loads: dict[str, float] = field(default_factory=dict)
     """Containers that share a load, and since when: see `load.py`."""
 
@@ -231,11 +233,12 @@ class HollowRuntime(HollowImages):
             annotations=dict(config.annotations),
         )
         box.resources[container_id] = config.resources
+        box.settings[container_id] = dict(config.env)
         self._homes[container_id] = sandbox_id
         return container_id
 
     async def start_container(self, container_id: str) -> None:
-        """Start the container; it ends when its pod's annotations say."""
+        """Start the container; it ends when its settings say."""
         if self._start_latency_s:
             await asyncio.sleep(self._start_latency_s)
         box, record = self._find(container_id)
@@ -244,8 +247,9 @@ class HollowRuntime(HollowImages):
                 "Unknown", f"container {container_id} is in {record.state} state"
             )
         is_init = INIT_ANNOTATION in record.annotations
-        life = life_of(box.config.annotations, init=is_init)
-        cpus = None if is_init else load_of(box.config.annotations)
+        settings = {**box.config.annotations, **box.settings.get(container_id, {})}
+        life = life_of(settings, init=is_init)
+        cpus = None if is_init else load_of(settings)
         if cpus is not None:
             group = group_of(box.config)
             box.loads[container_id] = self._load.start(group, cpus, self._clock.now())
@@ -310,6 +314,7 @@ class HollowRuntime(HollowImages):
         if home is not None:
             self._boxes[home].containers.pop(container_id, None)
             self._boxes[home].resources.pop(container_id, None)
+            self._boxes[home].settings.pop(container_id, None)
 
     async def update_resources(self, container_id: str, resources: Resources) -> None:
         """Store the container's resources, from which `stats` is computed."""

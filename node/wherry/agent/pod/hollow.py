@@ -1,0 +1,116 @@
+"""Applies the rules of hollow nodes when a pod starts.
+
+A container gets its settings as its environment, where the hollow runtime reads them. References
+are checked by the code of real nodes, so reasons, messages and events are the same.
+"""
+
+import base64
+import contextlib
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import orjson
+from msgspec.structs import replace
+
+from wherry.agent.pod.host import HollowPodHost, Prepared
+from wherry.agent.pod.references import ReferenceCache
+from wherry.agent.runtime.config import PodRef
+from wherry.agent.runtime.hollow.life import fails
+from wherry.agent.runtime.hollow.rules import (
+    Creation,
+    Rule,
+    checks_references,
+    creations_of,
+    settings_of,
+)
+from wherry.agent.spec.environment import ContainerConfigError, NodeFacts, References, environment
+from wherry.agent.spec.views import Container, Pod
+from wherry.agent.storage.projection import MountError, Sources, render_volume, wanted_objects
+from wherry.api.errors import AlreadyExistsError, StatusError
+from wherry.api.kinds import CONFIG_MAP, SECRET
+from wherry.client.api import Api
+
+_ACCOUNT: Final = "kube-api-access-"
+_NODE: Final = NodeFacts("", "")
+"""Nobody reads the files and variables that are rendered with it."""
+
+
+class RuledPodHost(HollowPodHost):
+    """The `PodHost` of all hollow nodes of a process; `rules` returns the current ones."""
+
+    def __init__(
+        self, api: Api, references: ReferenceCache, rules: Callable[[], Sequence[Rule]]
+    ) -> None:
+        self._api = api
+        self._references = references
+        self._rules = rules
+        self._referring: set[str] = set()
+
+    async def prepare(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
+        """Check that the pod's volumes could be made, if a rule asks for that."""
+        if not checks_references(self._rules(), pod):
+            return
+        pod = _with_needed_references(pod)
+        sources = Sources(await self._refer(pod), _NODE, pod_ips)
+        for volume in pod.spec.volumes:
+            try:
+                render_volume(volume, pod, sources)
+            except (MountError, ContainerConfigError) as error:
+                message = f'MountVolume.SetUp failed for volume "{volume.name}" : {error}'
+                raise MountError(message) from error
+
+    async def container(
+        self,
+        pod: Pod,
+        container: Container,
+        attempt: int,  # noqa: ARG002 - of the protocol
+        pod_ips: tuple[str, ...],
+    ) -> Prepared:
+        """Check the container's variables, create its objects, and return its settings."""
+        rules = self._rules()
+        if checks_references(rules, pod):
+            references = await self._refer(_with_needed_references(pod))
+            # Env files are written by init containers, and hollow ones write nothing.
+            env = [v for v in container.env if not (v.value_from and v.value_from.file_key_ref)]
+            environment(pod, replace(container, env=env), references, _NODE, pod_ips)
+        settings = settings_of(rules, pod, container)
+        for creation in () if fails(settings) else creations_of(rules, pod, container):
+            await self._create(creation, creation.namespace or pod.metadata.namespace)
+        return Prepared(settings, ())
+
+    async def _refer(self, pod: Pod) -> References:
+        meta, wanted = pod.metadata, wanted_objects(pod)
+        if wanted.config_maps or wanted.secrets:
+            self._referring.add(meta.uid)
+        return await self._references.references(meta.uid, meta.namespace, wanted)
+
+    async def _create(self, creation: Creation, namespace: str) -> None:
+        body: dict[str, Any] = {"metadata": {"name": creation.name}, "data": creation.data}
+        if is_secret := creation.kind == "Secret":
+            data = {k: base64.b64encode(v.encode()).decode() for k, v in creation.data.items()}
+            body |= {"data": data, "type": creation.type or "Opaque"}
+        try:
+            with contextlib.suppress(AlreadyExistsError):
+                kind = SECRET if is_secret else CONFIG_MAP
+                await self._api.create(kind, orjson.dumps(body), namespace)
+        except StatusError as error:
+            what = f"{creation.kind} {namespace}/{creation.name}"
+            raise ContainerConfigError(f"a hollow rule cannot create {what}: {error}") from error
+
+    async def cleanup(self, ref: PodRef) -> None:
+        """Stop watching the pod's ConfigMaps and Secrets."""
+        if ref.uid in self._referring:  # a release looks at every object that is watched
+            self._referring.remove(ref.uid)
+            await self._references.release(ref.uid)
+
+
+def _with_needed_references(pod: Pod) -> Pod:
+    """Drop what keeps no pod from starting: pull secrets, and volumes that nobody mounts.
+
+    The ServiceAccount's volume goes too; its ConfigMap would cost a watch in every namespace.
+    """
+    spec = pod.spec
+    containers = (*spec.init_containers, *spec.containers, *spec.ephemeral_containers)
+    mounted = {mount.name for each in containers for mount in each.volume_mounts}
+    volumes = [v for v in spec.volumes if v.name in mounted and not v.name.startswith(_ACCOUNT)]
+    return replace(pod, spec=replace(spec, volumes=volumes, image_pull_secrets=[]))

@@ -1,0 +1,203 @@
+"""Rules that say how hollow pods behave, for pods whose manifests are somebody else's.
+
+    rules:
+    - match: {owner: Job/*-admission-create}
+      creates: [{kind: Secret, name: admission, data: {cert: "", key: ""}}]
+    - match: {image: "*/redis:*"}
+      readyAfter: 30
+
+Every rule that matches a container applies. A later rule wins field by field, `creates` adds up,
+and the pod's annotations (`life.py`) win over all rules.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from fnmatch import fnmatchcase
+from functools import lru_cache
+from pathlib import Path
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+
+from wherry.agent.runtime.hollow.life import EXIT_CODE, OOM, READY_AFTER, RUN_SECONDS
+from wherry.agent.runtime.hollow.load import LOAD, load_of
+from wherry.agent.runtime.interface import RuntimeRefusedError
+from wherry.agent.spec.views import Container, Pod
+from wherry.api.errors import ConfigError, InvalidSelectorError
+from wherry.api.selectors import parse_labels
+from wherry.process.config_file import convert, parse_config
+from wherry.system.text import read_text
+
+_Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e9)] | Literal["never"]
+_Key = Annotated[str, msgspec.Meta(pattern=r"\A[-._a-zA-Z0-9]+\Z")]
+_Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9]([-.a-z0-9]*[a-z0-9])?\Z", max_length=253)]
+_ANNOTATIONS: Final = (RUN_SECONDS, EXIT_CODE, OOM, READY_AFTER, LOAD)
+_selector = lru_cache(256)(parse_labels)
+
+
+class _Part(
+    msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True, omit_defaults=True
+):
+    """A part of a file of rules."""
+
+
+class Match(_Part, frozen=True, kw_only=True):
+    """The containers that a rule is for; all given fields must match.
+
+    `labels` is a selector as kubectl's `-l`, or a mapping. The others are patterns with `*` and `?`;
+    `owner` is `KIND` or `KIND/NAME`.
+    """
+
+    namespace: str = "*"
+    name: str = "*"
+    labels: str | dict[str, str] = ""
+    image: str = "*"
+    owner: str = ""
+
+    def __post_init__(self) -> None:
+        """Refuse a selector that cannot be read, and an owner that no pod can have."""
+        try:
+            _selector(self.labels if isinstance(self.labels, str) else "")
+        except InvalidSelectorError as error:
+            raise ValueError(f"labels: {error}") from error
+        if self.owner and not re.fullmatch(r"[A-Z*?][^/]*(/[^/]+)?", self.owner):
+            raise ValueError(
+                f'owner: expected KIND or KIND/NAME, as Job or Deployment/web, got "{self.owner}"'
+            )
+
+    def matches(self, pod: Pod, container: Container) -> bool:
+        """Tell whether the container of this pod is meant."""
+        meta, labels = pod.metadata, self.labels
+        owner = self.owner if "/" in self.owner else f"{self.owner}/*"
+        return (
+            fnmatchcase(meta.namespace, self.namespace)
+            and fnmatchcase(meta.name, self.name)
+            and fnmatchcase(container.image, self.image)
+            and (not self.owner or any(fnmatchcase(each, owner) for each in _owners(pod)))
+            and (
+                _selector(labels).matches(meta.labels)
+                if isinstance(labels, str)
+                else labels.items() <= meta.labels.items()
+            )
+        )
+
+
+class Creation(_Part, frozen=True, kw_only=True):
+    """A Secret or ConfigMap that a real container would create; by default in its pod's namespace.
+
+    Values of `data` are plain text, also for a Secret.
+    """
+
+    kind: Literal["Secret", "ConfigMap"]
+    name: _Name
+    namespace: _Name | None = None
+    type: str = ""
+    data: dict[_Key, str] = {}
+
+    def __post_init__(self) -> None:
+        """Refuse a type that would be dropped."""
+        if self.type and self.kind != "Secret":
+            raise ValueError("type: only a Secret has a type")
+
+
+class Rule(_Part, frozen=True, kw_only=True):
+    """How the matching containers behave; None leaves a field to the earlier rules."""
+
+    match: Match = Match()
+    run_seconds: _Seconds | None = None
+    exit_code: Annotated[int, msgspec.Meta(ge=0, le=255)] | None = None
+    oom: bool | None = None
+    ready_after: _Seconds | None = None
+    load: str | None = None
+    check_references: bool | None = None
+    creates: tuple[Creation, ...] = ()
+
+    def __post_init__(self) -> None:
+        """Refuse a load that is no quantity."""
+        try:
+            load_of({} if self.load is None else {LOAD: self.load})
+        except RuntimeRefusedError as error:
+            raise ValueError(f'load: "{self.load}" is not a number of CPUs') from error
+
+
+class _File(_Part, frozen=True):
+    rules: tuple[Rule, ...] = ()
+
+
+COMPLETE_JOBS: Final = Rule(match=Match(owner="Job"), run_seconds=1)
+CHECK_REFERENCES: Final = Rule(check_references=True)
+KIT_RULES: Final = (COMPLETE_JOBS, CHECK_REFERENCES)
+"""The rules that the test kit puts before those of a test."""
+
+
+def parse_rules(given: str | Path | Sequence[Rule | Mapping[str, Any]]) -> tuple[Rule, ...]:
+    """Return the rules of a YAML text, of a file, or of a list.
+
+    Raises:
+        ConfigError: they cannot be read; the message names the line or the field.
+    """
+    try:
+        if isinstance(given, str | Path):
+            text = read_text(given) if isinstance(given, Path) else given
+            return parse_config(text.encode(), _File).rules
+        return convert({"rules": msgspec.json.decode(msgspec.json.encode(given))}, _File).rules
+    except (ValueError, TypeError) as error:
+        what = given if isinstance(given, Path) else "the rules of hollow nodes"
+        raise ConfigError(f"cannot use {what}: {error}") from error
+
+
+def encode_rules(rules: Sequence[Rule]) -> str:
+    """Return a text that `parse_rules` reads."""
+    return msgspec.json.encode(_File(tuple(rules))).decode()
+
+
+def settings_of(rules: Sequence[Rule], pod: Pod, container: Container) -> dict[str, str]:
+    """Return how a container behaves, in the words of the annotations.
+
+    Rules are only for the pod's app containers: a sidecar outlasts the container of its Job.
+    """
+    found: dict[str, str] = {}
+    is_app = any(each.name == container.name for each in pod.spec.containers)
+    for rule in rules if is_app else ():
+        if rule.match.matches(pod, container):
+            if rule.exit_code is not None or rule.oom is False:
+                found.pop(OOM, None)
+            oom = "true" if rule.oom else None
+            values = (rule.run_seconds, rule.exit_code, oom, rule.ready_after, rule.load)
+            found |= {k: str(v) for k, v in zip(_ANNOTATIONS, values, strict=True) if v is not None}
+    annotations = pod.metadata.annotations
+    if EXIT_CODE in annotations:
+        found.pop(OOM, None)
+    return found | {name: annotations[name] for name in _ANNOTATIONS if name in annotations}
+
+
+def checks_references(rules: Sequence[Rule], pod: Pod) -> bool:
+    """Tell whether the pod waits for its ConfigMaps and Secrets; one matching container is enough."""
+    containers = (*pod.spec.init_containers, *pod.spec.containers)
+    for rule in reversed(rules):
+        if rule.check_references is not None and any(
+            rule.match.matches(pod, c) for c in containers
+        ):
+            return rule.check_references
+    return False
+
+
+def creations_of(rules: Sequence[Rule], pod: Pod, container: Container) -> list[Creation]:
+    """Return the objects that a container creates, those of later rules first."""
+    return [
+        each
+        for rule in reversed(rules)
+        if rule.creates and rule.match.matches(pod, container)
+        for each in rule.creates
+    ]
+
+
+def _owners(pod: Pod) -> list[str]:
+    """Return the pod's owners as KIND/NAME, and the Deployment that its ReplicaSet is named after."""
+    owners = [f"{each.kind}/{each.name}" for each in pod.metadata.owner_references]
+    suffix = f"-{pod.metadata.labels.get('pod-template-hash')}"
+    return owners + [
+        f"Deployment/{each.name.removesuffix(suffix)}"
+        for each in pod.metadata.owner_references
+        if each.kind == "ReplicaSet" and each.name.endswith(suffix)
+    ]

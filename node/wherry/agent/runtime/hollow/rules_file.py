@@ -1,0 +1,45 @@
+"""Reads the file of `--hollow-rules` again while the nodes run."""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from wherry.agent.runtime.hollow.rules import Rule
+from wherry.api.errors import ConfigError
+
+log = logging.getLogger(__name__)
+READ_S: Final = 1.0
+Rules = tuple[Rule, ...]
+
+
+class RulesFile:
+    """Passes what `read` returns to `use` whenever it differs from the rules `in_use`."""
+
+    def __init__(
+        self, read: Callable[[], Rules], in_use: Rules, use: Callable[[Rules], None]
+    ) -> None:
+        self._read = read
+        self._in_use = in_use
+        self._use = use
+        self._problem: str | None = None
+
+    def problem(self) -> str | None:
+        """Return why the file is not used, while it has a mistake."""
+        return self._problem
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        while True:
+            await asyncio.sleep(READ_S)
+            try:
+                rules, self._problem = self._read(), None
+            except ConfigError as error:
+                said, self._problem = self._problem, f"{error}; the earlier rules stay in use"
+                if said != self._problem:
+                    log.warning("%s", self._problem)
+                continue
+            if rules != self._in_use:
+                log.info("the rules have changed", extra={"rules": len(rules)})
+                self._in_use = rules
+                self._use(rules)
