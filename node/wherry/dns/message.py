@@ -30,7 +30,7 @@ from dnslib import (
 from dnslib.bimap import BimapError
 from dnslib.buffer import BufferError
 from dnslib.dns import DNSError
-from dnslib.label import DNSLabelError
+from dnslib.label import DNSBuffer, DNSLabelError
 
 from wherry.dns.answer import Answer, Name, Rcode, Record, Soa, Srv
 
@@ -336,14 +336,26 @@ def split_addresses(query: Query, reply: bytes) -> tuple[bytes, bytes, bytes] | 
 
 
 def same_question(query: bytes, reply: bytes) -> bool:
-    """Tell whether `reply` has the identifier and the question of `query`."""
+    """Tell whether `reply` has the identifier and the question of `query`.
+
+    Records are not read: a truncated reply may end inside one (RFC 2181, 9). A server that cannot
+    read a query, or refuses it, may leave the question out (RFC 6891, 7).
+    """
+    if len(reply) < HEADER_BYTES or reply[:2] != query[:2]:
+        return False
+    flags, questions = struct.unpack_from("!HH", reply, 2)
+    if not flags & _RESPONSE:
+        return False
+    if not questions:
+        return is_truncated(reply) or flags & 0xF not in (Rcode.NOERROR, Rcode.NXDOMAIN)
     try:
-        asked, answered = DNSRecord.parse(query), DNSRecord.parse(reply)
+        return questions == 1 and _question(query) == _question(reply)
     except _MALFORMED:
         return False
-    return bool(
-        answered.header.qr
-        and asked.header.id == answered.header.id
-        and [(q.qname, q.qtype) for q in asked.questions]
-        == [(q.qname, q.qtype) for q in answered.questions]
-    )
+
+
+def _question(message: bytes) -> tuple[Name, int, int]:
+    buffer = DNSBuffer(message)
+    buffer.offset = HEADER_BYTES
+    question = DNSQuestion.parse(buffer)
+    return _name(question.qname), question.qtype, question.qclass

@@ -6,7 +6,7 @@ from ipaddress import IPv4Address
 from random import Random
 
 import pytest
-from dnslib import EDNS0, DNSHeader, DNSQuestion, DNSRecord
+from dnslib import EDNS0, RR, DNSHeader, DNSQuestion, DNSRecord
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -164,6 +164,19 @@ def test_a_reply_must_be_to_the_question() -> None:
     assert not same_question(asked, asked), "a query is no reply"
     assert not same_question(asked, b"nonsense")
     assert parse_reply(b"nonsense", most_ttl_s=30).rcode is Rcode.SERVFAIL
+
+
+def test_a_reply_counts_without_its_records_and_an_error_without_the_question() -> None:
+    asked = asking(*NAME)
+    whole = DNSRecord.parse(asked).reply()
+    whole.add_answer(*RR.fromZone("a. 5 A 192.0.2.1"))
+    whole.header.tc = 1
+    assert same_question(asked, bytes(whole.pack())[:-3])
+    assert not same_question(asked, bytes(whole.pack())[:15])
+    for rcode in Rcode:
+        bare = asked[:2] + bytes([0x81, rcode]) + bytes(8)
+        assert same_question(asked, bare) == (rcode not in (Rcode.NOERROR, Rcode.NXDOMAIN))
+        assert parse_reply(bare, most_ttl_s=30).rcode is rcode
 
 
 def test_upstream_servers_are_the_hosts_as_they_are_now() -> None:
