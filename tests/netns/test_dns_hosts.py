@@ -21,7 +21,7 @@ from wherry.dns.dns import Dns, DnsConfig
 from wherry.dns.listener import SocketListener
 from wherry.dns.upstream import SocketUpstream
 from wherry.host.file import DiskFile, File, MemoryFile
-from wherry.host.iptables import IptablesCommand
+from wherry.host.iptables import FakeIptables, IptablesCommand
 
 pytestmark = [pytest.mark.netns, pytest.mark.needs("dig")]
 ADDRESS = "10.96.0.10"
@@ -191,6 +191,50 @@ def test_a_firewall_that_drops_what_it_does_not_know_lets_queries_in(tmp_path: P
 
 async def resolves(client: Place) -> bool:
     return (await dig(client, "+short", WEB)).split() == ["10.96.0.5"]
+
+
+def test_port_53_of_the_host_is_left_to_a_server_and_to_a_host_port(tmp_path: Path) -> None:
+    async def main() -> None:
+        api = FakeApi(SystemClock())
+        await web_service(api)
+        async with lab(tmp_path, 2) as made, asyncio.TaskGroup() as tasks:
+            host, client = made.hosts
+            await client.sh("ip", "route", "add", ADDRESS, "via", "192.168.77.1")
+            await host.sh("ip", "address", "add", ADDRESS, "dev", "lo")
+            # As portmap writes it: appended, and for every local address.
+            host_port = "-p udp --dport 53 -m addrtype --dst-type LOCAL -j DNAT --to 192.168.77.1"
+            await host.sh("iptables", "-t", "nat", "-A", "PREROUTING", *host_port.split())
+            own = SocketListener(host.thread, [("0.0.0.0", 53)])  # noqa: S104
+            serving = tasks.create_task(own.serve(example_org))
+            await eventually(lambda: is_serving(own))
+            one_socket = ("+short", "-b", "192.168.77.2#40000", WEB)
+            assert (await dig(client, *one_socket)).split() == ["192.0.2.80"]
+            async with running(host, api, MemoryFile()) as dns:
+                await eventually(lambda: known(dns))
+                assert (await dig(client, *one_socket)).split() == ["10.96.0.5"]
+                for place in (host, client):
+                    for transport in ("+notcp", "+tcp"):
+                        assert (await dig(place, "+short", transport, WEB)).split() == ["10.96.0.5"]
+                outside = await client.sh("dig", "@192.168.77.1", "+short", "+timeout=30", WEB)
+                assert outside.split() == ["192.0.2.80"]
+            assert "WHERRY" not in await host.sh("iptables-save", "-t", "nat")
+            serving.cancel()
+
+    asyncio.run(main())
+
+
+def test_without_iptables_the_sockets_take_port_53(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with lab(tmp_path, 1) as made, asyncio.TaskGroup() as tasks:
+            host, iptables = made.hosts[0], FakeIptables()
+            iptables.broken = True
+            listener = SocketListener(host.thread, [(ADDRESS, 53)], iptables=iptables)
+            serving = tasks.create_task(listener.serve(example_org))
+            await eventually(lambda: is_serving(listener))
+            assert (await dig(host, "+short", WEB)).split() == ["192.0.2.80"]
+            serving.cancel()
+
+    asyncio.run(main())
 
 
 def test_a_busy_address_is_named(tmp_path: Path) -> None:

@@ -3,6 +3,9 @@
 Every node answers on the same address, which is therefore on the loopback interface of each
 (the scheme of NodeLocal DNSCache): packets of pods and of the host itself to it never leave
 the node, and a name resolves as long as the node stands.
+
+The sockets leave port 53 to the host's own programs, and a redirect leads to them. A process that is
+stopped removes the redirect, because a successor may be an older release, or CoreDNS.
 """
 
 import asyncio
@@ -11,17 +14,19 @@ import logging
 import socket
 import struct
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from ipaddress import IPv4Address
 from typing import Any, Final, Protocol
 
-from pyroute2 import IPRoute
+from pyroute2 import Conntrack, IPRoute
 from pyroute2.netlink.exceptions import NetlinkError
+from pyroute2.netlink.nfnetlink.nfctsocket import NFCTAttrTuple
 
 from wherry.api.errors import ConfigError
 from wherry.dns.address import Server
-from wherry.dns.firewall import OWNED_CHAINS, input_rules
-from wherry.host.iptables import Iptables
-from wherry.host.ruleset import diff
+from wherry.dns.firewall import OWNED_CHAINS, render
+from wherry.host.dns_port import DNS_PORT, REDIRECTED_PORT
+from wherry.host.iptables import Iptables, ensure
 from wherry.host.thread import HostError, HostThread
 
 log = logging.getLogger(__name__)
@@ -54,7 +59,8 @@ class Listener(Protocol):
 class SocketListener:
     """UDP and TCP on each address; an address that the host lacks is added to `interface`.
 
-    With `iptables`, the host's firewall gets rules that accept queries to them.
+    With `iptables`, the host's firewall gets rules that accept queries to them, and port 53 is
+    redirected. If iptables fails at the start, the sockets take port 53 itself.
     """
 
     def __init__(
@@ -70,6 +76,7 @@ class SocketListener:
         self._clusters = [server for server in self._addresses if _is_clusters(server[0])]
         self._interface = interface
         self._iptables = iptables
+        self._redirected: list[str] = []
         self._filter_error = ""
         self._connections = 0
         self.serving = False
@@ -83,7 +90,10 @@ class SocketListener:
         await self._add_addresses()
         sockets: list[tuple[socket.socket, socket.socket]] = []
         try:
-            for address in self._addresses:
+            self._redirected = [address for address, port in self._clusters if port == DNS_PORT]
+            if not await self._write_rules():
+                self._redirected = []
+            for address in map(self._socket_address, self._addresses):
                 sockets.append(await self._bind(address))  # noqa: PERF401  closed if the next fails
             async with asyncio.TaskGroup() as tasks:
                 for udp, tcp in sockets:
@@ -91,14 +101,22 @@ class SocketListener:
                     tasks.create_task(self._serve_tcp(tcp, handler), name="dns-tcp")
                 self.serving = True
                 while True:
-                    await self._let_in()
                     await asyncio.sleep(_REFRESH_S)
                     await self._refresh()
+                    await self._write_rules()
         finally:
             self.serving = False
             for pair in sockets:
                 for one in pair:
                     one.close()
+            if self._redirected:
+                self._redirected = []
+                await self._write_rules()
+
+    def _socket_address(self, server: Server) -> Server:
+        address, port = server
+        redirected = port == DNS_PORT and address in self._redirected
+        return address, REDIRECTED_PORT if redirected else port
 
     async def _refresh(self) -> None:
         """Add the addresses again if another program removed them; the sockets keep working."""
@@ -111,27 +129,29 @@ class SocketListener:
         for address, _ in self._clusters:
             await self._host.call(_add_address, address, self._interface)
 
-    async def _let_in(self) -> None:
-        """Add firewall rules that accept queries, again after another program flushed them."""
+    async def _write_rules(self) -> bool:
+        """Write the rules, again after another program flushed them; tell whether they stand."""
         if self._iptables is None or not self._clusters:
-            return
+            return False
+        rules = render(map(self._socket_address, self._clusters), self._redirected)
         error = ""
         try:
-            saved = await self._iptables.save(["filter"])
-            for text in diff(input_rules(self._clusters), saved, owned=OWNED_CHAINS):
-                await self._iptables.restore(text)
+            if await ensure(self._iptables, rules, owned=OWNED_CHAINS):
+                for address in self._redirected:
+                    await self._host.call(_forget_bypassing_flows, address)
         except HostError as refused:
             error = str(refused)
         if error and error != self._filter_error:
-            log.warning("a firewall of this host may drop queries of pods: %s", error)
+            log.warning("queries of pods may not arrive without the iptables rules: %s", error)
         self._filter_error = error
+        return not error
 
     async def _bind(self, address: Server) -> tuple[socket.socket, socket.socket]:
         try:
             return await self._host.call(_bind, address)
         except OSError as error:
             remedy = (
-                f"another DNS server has the port ('ss -lnup sport = :{address[1]}' names it): make "
+                f"another program has the port ('ss -lntup sport = :{address[1]}' names it): make "
                 "it listen on its own addresses instead of 0.0.0.0 (dnsmasq: bind-interfaces, "
                 "listen-address), or stop it"
                 if error.errno == errno.EADDRINUSE
@@ -235,6 +255,23 @@ def _bind(address: Server) -> tuple[socket.socket, socket.socket]:
         raise
     tcp.settimeout(0)
     return udp, tcp
+
+
+def _forget_bypassing_flows(address: str) -> None:
+    """Delete the conntrack entries of clients that asked while the redirect was missing.
+
+    A flow's first packet decides its translation, and nginx asks from one socket for ever.
+    """
+    asked = NFCTAttrTuple(daddr=address, proto=socket.IPPROTO_UDP, dport=DNS_PORT)
+    try:
+        with Conntrack() as table:
+            for entry in list(table.dump_entries(tuple_orig=asked)):
+                ours = (entry.tuple_orig.daddr, entry.tuple_orig.dport) == (address, DNS_PORT)
+                if ours and entry.tuple_reply.sport != REDIRECTED_PORT:
+                    with suppress(NetlinkError):  # it has expired
+                        table.delete(entry)
+    except (NetlinkError, OSError) as error:
+        log.warning("clients that keep their socket may get no answers: conntrack: %s", error)
 
 
 def _add_address(address: str, interface: str) -> None:
