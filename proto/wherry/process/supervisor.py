@@ -14,14 +14,11 @@ they have ended: clients, API server, store. Nothing is started from then on, al
 ends by itself (by default systemd sends SIGTERM to all processes of a unit). Whatever children
 do, all of them have ended after `STOP_ALL_S`.
 
-If the supervisor is killed, the kernel sends its children SIGTERM (parent-death signal), so that
-nothing is left behind.
+If the supervisor is killed, its children get SIGTERM (`parent.py`), so that nothing is left behind.
 """
 
 import asyncio
-import ctypes
 import logging
-import signal
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field
@@ -34,6 +31,7 @@ from typing import Any, Final
 from wherry.api.errors import ConfigError
 from wherry.client.backoff import Backoff
 from wherry.process.log_file import LogFile
+from wherry.process.parent import child_environment, die_with_parent
 
 log = logging.getLogger(__name__)
 HEALTHY_S: Final = 10.0
@@ -49,7 +47,6 @@ CONFIG_CODE: Final = 2
 """Exit code of a process whose configuration cannot work (`wherry.process.run`)."""
 _FAILING: Final = 3
 """So many short lives in a row make a child a failing one; with `CONFIG_CODE` one does."""
-_PR_SET_PDEATHSIG: Final = 1
 
 
 class State(StrEnum):
@@ -227,9 +224,9 @@ class Supervisor:
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
-                env=child.env,
+                env=child_environment(child.env),
                 pass_fds=child.inherits,
-                preexec_fn=_die_with_parent,
+                preexec_fn=die_with_parent,
                 start_new_session=True,  # Ctrl-C is for the supervisor alone
             )
             return await self._wait(child, life, process)
@@ -299,7 +296,3 @@ async def _first(task: "asyncio.Task[Any]", other: Coroutine[Any, Any, object]) 
         await asyncio.wait([task, beside], return_when=asyncio.FIRST_COMPLETED)
     finally:
         beside.cancel()
-
-
-def _die_with_parent() -> None:
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
