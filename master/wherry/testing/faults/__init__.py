@@ -1,0 +1,11 @@
+"""Faults on demand, and the sweep that tries one at each write of an operator (ADR 117).
+
+    the test's process                          the cluster's process
+    plugin.py    pytest's options               schedule.py  which request gets which fault
+    sweep.py     the runs of one test           verbs.py     what happens to that request
+    controls.py  `cluster.faults` --channel-->  injector.py  what a test can ask for
+    plan.py      which faults are tried         watch.py     watches that are held or ended
+    state.py     how end states differ
+
+No route of the API server leads to these controls, and no other program of Wherry imports them.
+"""

@@ -1,0 +1,151 @@
+"""`cluster.faults`: what a test calls to make the API fail for one user."""
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import astuple
+from typing import Any, Protocol
+
+from wherry.api.errors import ConfigError
+from wherry.testing.faults.fault import Effect, Fault, parse_effect
+
+
+class Channel(Protocol):
+    """A cluster of the kit."""
+
+    def call(self, call: str, /, **arguments: Any) -> Any:
+        """Call the cluster's process."""
+        ...
+
+
+def ask(cluster: Channel, operation: str, **arguments: Any) -> Any:
+    """Perform an operation of `injector.py`."""
+    return cluster.call("faults", message={"do": operation, **arguments})["result"]
+
+
+class Injection:
+    """A fault that waits for its requests."""
+
+    def __init__(self, cluster: Channel, user: str, fault: Fault, times: int) -> None:
+        self._cluster = cluster
+        self._fault = fault
+        self._times = times
+        self.number: int = ask(cluster, "inject", user=user, fault=astuple(fault), times=times)
+
+    @property
+    def count(self) -> int:
+        """How many requests have had the fault."""
+        return int(ask(self._cluster, "given", number=self.number))
+
+    def wait(self, timeout: float = 60) -> None:
+        """Wait until the fault has happened as often as it was asked for.
+
+        Raises:
+            AssertionError: it has not within `timeout` seconds.
+        """
+        least = self._times
+        count = ask(self._cluster, "given", number=self.number, least=least, timeout_s=timeout)
+        if count < least:
+            raise AssertionError(
+                f"'{self._fault}' happened {count} of {least} times within {timeout:g} s"
+            )
+
+    def cancel(self) -> None:
+        """Let further requests pass."""
+        ask(self._cluster, "cancel", number=self.number)
+
+
+class Faults:
+    """Faults for one user; without a user, for every operator that `cluster.run` starts.
+
+    A `resource` is named as for kubectl (`deploy`, `apps.example.com`), and "" means all. Every
+    method raises `ConfigError` for a resource that the cluster does not serve.
+    """
+
+    def __init__(self, cluster: Channel, user: str = "") -> None:
+        self._cluster = cluster
+        self._user = user
+
+    def of(self, user: str) -> "Faults":
+        """Return the faults for a user with this name."""
+        return Faults(self._cluster, user)
+
+    def inject(
+        self,
+        fault: str,
+        verb: str = "",
+        resource: str = "",
+        name: str = "",
+        *,
+        namespace: str = "",
+        nth: int = 1,
+        times: int = 1,
+    ) -> Injection:
+        """Give a fault to `times` matching requests, beginning with the `nth` from now.
+
+        Args:
+            fault: `conflict`, `throttle`, `timeout`, `lost-reply`, `crash`, `late-watch` or
+                `expired-watch`.
+            verb: As RBAC names it; by default every write.
+            resource: A subresource must be named: `deployments/status`.
+            name: Of the object.
+            namespace: Of the object.
+            nth: The fault waits until one less than so many matching requests have succeeded.
+            times: How many requests get the fault.
+        """
+        effect = parse_effect(fault)
+        if effect is Effect.STALE_READ:
+            raise ConfigError("a stale read needs a revision: use faults.stale_reads(revision)")
+        if times < 1:
+            raise ConfigError(f"times must be at least 1, not {times}")
+        chosen = Fault(effect, verb, self._resolve(resource), namespace, name, nth)
+        return Injection(self._cluster, self._user, chosen, times)
+
+    def cut_watches(self, resource: str = "") -> int:
+        """End the open watches without an error, and return how many there were."""
+        return self._end_watches(resource, expired=False)
+
+    def expire_watches(self, resource: str = "") -> int:
+        """End the open watches with 410 Expired, and return how many there were."""
+        return self._end_watches(resource, expired=True)
+
+    def hold_watches(
+        self, resource: str = "", *, expire: bool = False
+    ) -> AbstractContextManager[None]:
+        """Deliver no events during the block; afterwards all of them, or with `expire` a 410."""
+        return self._hold(resource, expires=expire)
+
+    def revision(self) -> int:
+        """Return the cluster's resourceVersion, for `stale_reads`."""
+        return int(ask(self._cluster, "revision"))
+
+    def stale_reads(self, revision: int | str, resource: str = "") -> AbstractContextManager[None]:
+        """Act as an API server whose cache is at `revision`, and catches up after the block.
+
+        Reads that allow old data see that revision, and watches deliver nothing newer.
+        """
+        if not str(revision).isdecimal() or not int(revision):
+            raise ConfigError(f"{revision!r} is no resourceVersion: use faults.revision()")
+        return self._hold(resource, revision=int(revision))
+
+    @contextmanager
+    def _hold(self, resource: str, **fields: Any) -> Iterator[None]:
+        whole = self._watchable(resource)
+        number = ask(self._cluster, "hold", user=self._user, resource=whole, **fields)
+        try:
+            yield
+        finally:
+            ask(self._cluster, "release", number=number)
+
+    def _end_watches(self, resource: str, *, expired: bool) -> int:
+        whole = self._watchable(resource)
+        return int(
+            ask(self._cluster, "end_watches", user=self._user, resource=whole, expired=expired)
+        )
+
+    def _watchable(self, resource: str) -> str:
+        if "/" in resource:
+            raise ConfigError(f"name a whole resource here, not {resource!r}")
+        return self._resolve(resource)
+
+    def _resolve(self, resource: str) -> str:
+        return str(ask(self._cluster, "resolve", resource=resource)) if resource else ""

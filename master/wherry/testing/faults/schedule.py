@@ -1,0 +1,123 @@
+"""The faults that a test has asked for, and which request gets which. Pure."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from wherry.testing.faults.fault import BACKGROUND, WRITES, Call, Fault
+
+
+@dataclass(slots=True, eq=False)
+class Rule:
+    """A fault for one user ("" is every operator), to be given `times` times.
+
+    Attributes:
+        succeeded: Matching requests that have succeeded.
+        taken: Requests that have the fault, including those still under way.
+        given: Requests that have had it.
+        marked: For a stale read, the user of the request and the revision before it.
+    """
+
+    user: str
+    fault: Fault
+    times: int = 1
+    succeeded: int = 0
+    taken: int = 0
+    given: int = 0
+    marked: tuple[str, int] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Hold:
+    """A user's watches on a resource ("" is all) deliver nothing for a while.
+
+    Attributes:
+        expires: At the end the watches get 410, and not their events.
+        revision: Unless 0, reads that allow old data see this revision meanwhile.
+    """
+
+    user: str
+    resource: str = ""
+    expires: bool = False
+    revision: int = 0
+
+
+@dataclass(slots=True)
+class Record:
+    """What the operators did during one run of a sweep; see `plan.Outcome`."""
+
+    writes: list[Call] = field(default_factory=list)
+    reads_cache: bool = False
+    calls: set[tuple[str, int, Call]] = field(default_factory=set)
+    """Distinct requests, with user and process id. An operator that only repeats itself is idle."""
+
+    def is_starting(self, user: str, pid: int) -> bool:
+        """Tell whether a restarted process is not yet at work: watching, if its user ever did."""
+        ever = {call.verb == "watch" for by, _, call in self.calls if by == user}
+        since = {call.verb == "watch" for by, at, call in self.calls if (by, at) == (user, pid)}
+        return bool(ever) and max(ever) not in since
+
+
+class Schedule:
+    """The rules and holds of one cluster.
+
+    Args:
+        pid_of: Returns the id of the process that the test has started as a user, or 0.
+    """
+
+    def __init__(self, pid_of: Callable[[str], int]) -> None:
+        self._pid_of = pid_of
+        self.rules: list[Rule] = []
+        self.holds: dict[int, Hold] = {}
+        self.record: Record | None = None
+        self._last_hold = 0
+
+    def is_victim(self, chosen: str, user: str) -> bool:
+        """Tell whether a fault for the user `chosen` concerns a request of `user`."""
+        return user == chosen if chosen else bool(self._pid_of(user))
+
+    def take(self, user: str, call: Call) -> Rule | None:
+        """Return the first rule that hits a request, and count the request as one of its times."""
+        if self.record is not None and self._pid_of(user) and call.whole not in BACKGROUND:
+            self.record.calls.add((user, self._pid_of(user), call))
+        for rule in self.rules:
+            due = rule.taken < rule.times and rule.fault.hits(call, rule.succeeded)
+            if due and self.is_victim(rule.user, user):
+                rule.taken += 1
+                return rule
+        return None
+
+    def succeed(self, user: str, call: Call) -> None:
+        """Count a request that the registry has performed."""
+        for rule in self.rules:
+            if self.is_victim(rule.user, user) and rule.fault.matches(call):
+                rule.succeeded += 1
+        is_work = call.verb in WRITES and call.whole not in BACKGROUND
+        if self.record is not None and self._pid_of(user) and is_work:
+            self.record.writes.append(call)
+
+    def hold(self, hold: Hold) -> int:
+        """Begin a hold and return its number."""
+        self._last_hold += 1
+        self.holds[self._last_hold] = hold
+        return self._last_hold
+
+    def covers(self, hold: Hold, user: str, resource: str) -> bool:
+        """Tell whether a hold concerns the reads of a user on a resource."""
+        return self.is_victim(hold.user, user) and hold.resource in ("", resource)
+
+    def is_held(self, user: str, resource: str) -> bool:
+        """Tell whether a watch must keep its events back."""
+        return any(self.covers(hold, user, resource) for hold in self.holds.values())
+
+    def stale_revision(self, user: str, resource: str, not_older_than: str) -> int:
+        """Return the past revision that answers a read, or 0 for the present.
+
+        `not_older_than` is the read's resourceVersion. Without one the read is consistent; with
+        one it must not see an older revision (Kubernetes' "API concepts", "Resource versions").
+        """
+        if not (not_older_than.isascii() and not_older_than.isdigit()) or len(not_older_than) > 18:
+            return 0
+        if self.record is not None and self._pid_of(user) and not_older_than == "0":
+            self.record.reads_cache = True
+        past = (hold.revision for hold in self.holds.values() if self.covers(hold, user, resource))
+        return min((each for each in past if each >= max(1, int(not_older_than))), default=0)

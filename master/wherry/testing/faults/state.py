@@ -1,0 +1,229 @@
+"""The end state of a test, and how it differs from that of runs without a fault. Pure.
+
+Two right runs never leave the same bytes. Three steps remove what may differ:
+
+1. `end_state` leaves out what Kubernetes makes or counts by itself (the pods of a Deployment,
+   `generation`, a cluster IP), and replaces uids, dates and generated names by placeholders.
+2. A field that still differs between the clean runs, such as a random password, must only exist.
+   If it exists in only some of them, its siblings are not compared either: its key may be random.
+3. Objects whose names differ between the clean runs are only counted, for each resource.
+"""
+
+import json
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from fnmatch import fnmatchcase
+from typing import Any, Final
+
+from wherry.testing.faults.fault import BACKGROUND, Call
+
+Object = dict[str, Any]
+Path = tuple[str, ...]
+Fields = dict[Path, str]
+"""The leaves of an object, each as JSON."""
+State = dict[str, Fields]
+"""Objects by `RESOURCE [NAMESPACE/]NAME`."""
+
+NOT_COMPARED: Final = BACKGROUND | {
+    "controllerrevisions.apps",
+    "ipaddresses.networking.k8s.io",
+}
+_DERIVING: Final = ("apps/v1", "batch/v1")
+"""An object with a controller in these groups follows from its owner, which is compared."""
+_ENDPOINT_MANAGERS: Final = {
+    "endpointslice.kubernetes.io/managed-by": ".k8s.io",
+    "endpoints.kubernetes.io/managed-by": "endpoint-controller",
+}
+_IGNORED: Final = (
+    "* metadata.resourceVersion",
+    "* metadata.generation",
+    "* *.observedGeneration",
+    "* metadata.annotations.deployment.kubernetes.io/revision",
+    "* metadata.annotations.deprecated.daemonset.template.generation",
+    "*.apps status.*",
+    "*.batch status.*",
+    "*.autoscaling status.*",
+    "*.policy status.*",
+    "nodes status.*",
+    "pods status.*",
+    "pods spec.nodeName",
+    "services spec.clusterIP*",
+    "services spec.*odePort",
+    "services status.*",
+    "persistentvolumeclaims metadata.annotations.volume.kubernetes.io/selected-node",
+    "persistentvolumes spec.nodeAffinity.*",
+    "persistentvolumes spec.claimRef.resourceVersion",
+)
+_RANDOM: Final = {
+    "<uid>": re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"),
+    "<time>": re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)?"),
+    "kube-api-access-*": re.compile(r"kube-api-access-[a-z0-9]{5}"),
+}
+_SHOWN_CHARACTERS: Final = 60
+
+
+def key_of(resource: str, obj: Object) -> str:
+    """Return `configmaps default/web`."""
+    meta = obj["metadata"]
+    namespace = meta.get("namespace")
+    return f"{resource} {namespace}/{meta['name']}" if namespace else f"{resource} {meta['name']}"
+
+
+def end_state(objects: Iterable[tuple[str, Object]], ignored: Sequence[str] = ()) -> State:
+    """Return what is compared of objects, each given with its resource.
+
+    `ignored` has more patterns `RESOURCE PATH`, in which `*` stands for any text. The path `*`
+    leaves out the objects altogether.
+    """
+    patterns = [each.split(maxsplit=1) for each in (*_IGNORED, *ignored)]
+    kept = [(resource, obj) for resource, obj in objects if not _is_derived(resource, obj)]
+    generated = {
+        meta["name"]: f"{meta['generateName']}*"
+        for meta in (obj["metadata"] for _, obj in kept)
+        if meta.get("generateName") and meta["name"].startswith(meta["generateName"][:58])
+    }
+    alike: dict[str, list[Fields]] = defaultdict(list)
+    for resource, obj in kept:
+        paths = [path for pattern, path in patterns if fnmatchcase(resource, pattern)]
+        if "*" in paths:
+            continue
+        meta = obj["metadata"] | {"managedFields": None}
+        meta["finalizers"] = sorted(meta.get("finalizers", ()))
+        plain = json.loads(_without_chance(json.dumps(obj | {"metadata": meta}), generated))
+        alike[key_of(resource, plain)].append(
+            {
+                path: value
+                for path, value in _leaves((), plain)
+                if not any(fnmatchcase(".".join(path), pattern) for pattern in paths)
+            }
+        )
+    return {
+        f"{key} ({number})" if number > 1 else key: fields
+        for key, group in alike.items()
+        for number, fields in enumerate(sorted(group, key=lambda f: sorted(f.items())), 1)
+    }
+
+
+def _is_derived(resource: str, obj: Object) -> bool:
+    meta = obj["metadata"]
+    labels = meta.get("labels", {})
+    return (
+        resource in NOT_COMPARED
+        or any(labels.get(label, "").endswith(end) for label, end in _ENDPOINT_MANAGERS.items())
+        or any(
+            owner.get("controller") and owner.get("apiVersion") in _DERIVING
+            for owner in meta.get("ownerReferences", ())
+            if resource in ("pods", "replicasets.apps", "jobs.batch")
+        )
+    )
+
+
+def _without_chance(text: str, generated: dict[str, str]) -> str:
+    for name, placeholder in generated.items():
+        text = text.replace(name, placeholder)
+    for placeholder, pattern in _RANDOM.items():
+        text = pattern.sub(placeholder, text)
+    return text
+
+
+def _leaves(path: Path, value: Any) -> Iterator[tuple[Path, str]]:
+    if isinstance(value, list):
+        value = _by_key(value)
+    if isinstance(value, dict):
+        for key, below in value.items():
+            yield from _leaves((*path, key), below)
+    elif value is not None:
+        yield path, json.dumps(value, ensure_ascii=False)
+
+
+def _by_key(items: list[Any]) -> dict[str, Any]:
+    """Key containers by name and conditions by type: their order may depend on timing."""
+    for field in ("name", "type"):
+        keyed = {
+            str(item[field]): item for item in items if isinstance(item, dict) and field in item
+        }
+        if len(keyed) == len(items):
+            return keyed
+    return {str(index): item for index, item in enumerate(items)}
+
+
+def differences(clean: Sequence[State], actual: State) -> list[str]:
+    """Return a line for each way in which `actual` is unlike all the clean runs."""
+    stable = [key for key in clean[0] if all(key in state for state in clean)]
+    found = []
+    for key in sorted(stable):
+        if key not in actual:
+            found.append(f"{key} is missing")
+        else:
+            found += [f"{key}: {each}" for each in _changes([s[key] for s in clean], actual[key])]
+    counts = [Counter(map(_resource, state.keys() - stable)) for state in clean]
+    others = sorted(actual.keys() - stable)
+    count = Counter(map(_resource, others))
+    for resource in sorted(set(count).union(*counts)):
+        least, most = min(c[resource] for c in counts), max(c[resource] for c in counts)
+        if not most:
+            found += [f"{key} is extra" for key in others if _resource(key) == resource]
+        elif not least <= count[resource] <= most:
+            found.append(f"{resource}: {count[resource]} with varying names, expected {most}")
+    return found
+
+
+def _resource(key: str) -> str:
+    return key.partition(" ")[0]
+
+
+def _changes(clean: Sequence[Fields], actual: Fields) -> Iterator[str]:
+    if all(fields == actual for fields in clean):
+        return
+    known = {path for fields in clean for path in fields}
+    unsteady = {p[:-1] or p for p in known if any(p not in fields for fields in clean)}
+    for path in sorted(known | actual.keys()):
+        if any(path[: len(parent)] == parent for parent in unsteady):
+            continue
+        expected, value = {fields.get(path) for fields in clean}, actual.get(path)
+        if len(expected) > 1 and value is None:
+            yield f"{'.'.join(path)} is not set"
+        elif len(expected) == 1 and value not in expected:
+            yield f"{'.'.join(path)} is {_shown(value)}, expected {_shown(expected.pop())}"
+
+
+def _shown(value: str | None) -> str:
+    if value is None:
+        return "not set"
+    return value if len(value) <= _SHOWN_CHARACTERS else f"{value[:_SHOWN_CHARACTERS]}..."
+
+
+def destroyed(
+    before: Iterable[tuple[str, Object]],
+    after: Iterable[tuple[str, Object]],
+    writes: Sequence[Call],
+    ignored: Sequence[str] = (),
+) -> list[str]:
+    """Return the objects that `writes` have deleted, even if others now have their names.
+
+    A new PersistentVolumeClaim looks like the old one, and has none of its data.
+    """
+    alive = {o["metadata"]["uid"] for _, o in after if "deletionTimestamp" not in o["metadata"]}
+    deletes = {(w.resource, w.namespace, w.name) for w in writes if w.verb.startswith("delete")}
+    left_out = [pattern for pattern, *path in map(str.split, ignored) if path == ["*"]]
+    return [
+        key_of(resource, obj)
+        for resource, obj in before
+        if (meta := obj["metadata"])["uid"] not in alive
+        and "deletionTimestamp" not in meta
+        and any((resource, meta.get("namespace", ""), n) in deletes for n in ("", meta["name"]))
+        and not any(fnmatchcase(resource, pattern) for pattern in left_out)
+    ]
+
+
+def varying(clean: Sequence[State]) -> list[str]:
+    """Return the objects and fields that differ between the clean runs, and are not compared."""
+    found = []
+    for key, fields in sorted(clean[0].items()):
+        if any(key not in state for state in clean):
+            found.append(key)
+            continue
+        paths = {path for state in clean for path, _ in state[key].items() ^ fields.items()}
+        found += [f"{key}: {'.'.join(path)}" for path in sorted(paths)]
+    return found

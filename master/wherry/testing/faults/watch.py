@@ -1,0 +1,82 @@
+"""A watch that can be held back, cut or expired. It never drops or reorders an event."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import aclosing
+from typing import Any, cast
+
+import orjson
+
+from wherry.api.errors import ExpiredError
+from wherry.api.exchange import EventType, WatchEvent
+from wherry.api.kinds import Kind
+from wherry.apiserver.verbs import Page
+
+Batches = AsyncIterator[Sequence[WatchEvent]]
+
+
+class Watch:
+    """One open watch. While it is held, its events wait in the watch cache's queue."""
+
+    def __init__(self, user: str, resource: str) -> None:
+        self.user = user
+        self.resource = resource
+        self._flowing = asyncio.Event()
+        self._waiting: asyncio.Timeout | None = None
+        self._ended = self._expired = False
+
+    def hold(self, *, held: bool) -> None:
+        """Hold events back, or deliver them."""
+        if held:
+            self._flowing.clear()
+        else:
+            self._flowing.set()
+
+    def end(self, *, expired: bool) -> None:
+        """End the stream before its next event, with 410 or without a word."""
+        if self._ended:
+            return
+        self._ended, self._expired = True, expired
+        if self._waiting is not None:
+            self._waiting.reschedule(0)
+
+    async def batches(self, source: Batches) -> AsyncGenerator[Sequence[WatchEvent], None]:
+        """Yield the batches of `source`.
+
+        Raises:
+            ExpiredError: the watch was expired.
+        """
+        async with aclosing(cast("Any", source)):
+            while not self._ended:
+                batch = await self._next(source)
+                if batch is None or self._ended:
+                    break
+                yield batch
+        if self._expired:
+            raise ExpiredError("The resourceVersion for the provided watch is too old.")
+
+    async def _next(self, source: Batches) -> Sequence[WatchEvent] | None:
+        try:
+            async with asyncio.timeout(None) as self._waiting:
+                batch = await anext(source, None)
+                await self._flowing.wait()
+        except TimeoutError:
+            return None
+        finally:
+            self._waiting = None
+        return batch
+
+
+def initial_events(kind: Kind, page: Page, *, mark_end: bool) -> list[WatchEvent]:
+    """Return a list as the first events of a watch, like `WatchCache.watch_state`."""
+    events = [
+        WatchEvent(EventType.ADDED, raw, int(orjson.loads(raw)["metadata"]["resourceVersion"]))
+        for raw in page.items
+    ]
+    events.sort(key=lambda event: event.revision)
+    if mark_end:
+        annotations = {"k8s.io/initial-events-end": "true"}
+        meta = {"resourceVersion": str(page.revision), "annotations": annotations}
+        mark = orjson.dumps({"metadata": meta, "apiVersion": kind.api_version, "kind": kind.kind})
+        events.append(WatchEvent(EventType.BOOKMARK, mark, page.revision))
+    return events
