@@ -13,7 +13,9 @@ a full garbage collection after some 500 connections, which probes would cause i
 import asyncio
 import json
 import logging
+import socket
 from collections.abc import Callable
+from functools import cache
 from typing import Final
 
 from prometheus_client import REGISTRY, generate_latest
@@ -120,11 +122,22 @@ async def problems(port: int) -> dict[str, str] | None:
     return found if isinstance(found, dict) else None
 
 
+@cache
+def _source() -> tuple[str, int] | None:
+    """Return `_FROM`, or None where loopback has only one address, as on macOS."""
+    with socket.socket() as attempt:
+        try:
+            attempt.bind(_FROM)
+        except OSError:
+            return None
+    return _FROM
+
+
 async def fetch(port: int, path: str) -> tuple[bool, str] | None:
     """GET a path on a loopback port; return whether it was 200 and the body, None without answer."""
     try:
         async with asyncio.timeout(PROBE_S):
-            reader, writer = await asyncio.open_connection(_LOOPBACK, port, local_addr=_FROM)
+            reader, writer = await asyncio.open_connection(_LOOPBACK, port, local_addr=_source())
             try:
                 writer.write(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
                 await writer.drain()

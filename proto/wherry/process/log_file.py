@@ -41,8 +41,9 @@ class LogFile:
         """Give a descriptor for a child's output, and copy from it on the running loop."""
         reading, writing = os.pipe()
         os.set_blocking(reading, False)
-        with suppress(OSError):  # the user's pipes are at their limit: the default size will do
-            fcntl.fcntl(reading, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
+        if hasattr(fcntl, "F_SETPIPE_SZ"):
+            with suppress(OSError):  # the user's pipes are at their limit: the default size will do
+                fcntl.fcntl(reading, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
 
         def copy() -> None:
             with suppress(BlockingIOError):

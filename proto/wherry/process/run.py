@@ -30,6 +30,7 @@ from wherry.api.errors import ConfigError
 from wherry.api.times import format_micro_time
 from wherry.client.clock import SystemClock
 from wherry.process.health import Health
+from wherry.process.parent import watch_parent
 
 log = logging.getLogger(__name__)
 DRAIN_S: Final = 15.0
@@ -96,6 +97,7 @@ async def _supervise(main: Callable[[Runtime], Awaitable[None]], options: Proces
 
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop, number)
+    watch_parent()
     try:
         await task
     except asyncio.CancelledError:

@@ -29,6 +29,7 @@ from wherry.api.errors import ConfigError
 from wherry.machine.backup.contents import FORMAT, Contents
 from wherry.process.files import sync_directory
 from wherry.store.raft import snapshot
+from wherry.system.files import sync_data
 
 SNAPSHOT: Final = "store.snap"
 LOG: Final = "store.log"
@@ -104,7 +105,7 @@ async def _add_stream(
     async for piece in pieces:
         file.write(piece)
         if file.tell() - synced > _SYNC_BYTES:  # a log on the same disk would wait for all of it
-            os.fdatasync(file.fileno())
+            sync_data(file.fileno())
             synced = file.tell()
     length = file.tell() - start
     file.write(bytes(-length % _BLOCK))

@@ -15,6 +15,7 @@ from typing import Final, Protocol, TypeVar
 
 from wherry.api.errors import ConfigError
 from wherry.process.files import sync_directory
+from wherry.system.files import drop_cached, reserve, sync_data
 
 T = TypeVar("T")
 _AHEAD_BYTES: Final = 256 << 10
@@ -144,7 +145,7 @@ class _File:
 
     def sync(self) -> None:
         with _final("fdatasync", self._path):
-            os.fdatasync(self._fd)
+            sync_data(self._fd)
 
     def close(self) -> None:
         if self._fd >= 0:
@@ -178,7 +179,7 @@ class Directory:
         with (self.path / name).open("rb") as file:
             if size < 0:
                 # After a failed fsync the page cache holds, as clean, what the disk does not.
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+                drop_cached(file.fileno())
             file.seek(offset)
             return file.read(size)
 
@@ -220,7 +221,7 @@ class Directory:
     @staticmethod
     def _reserve(fd: int, size: int) -> None:
         if size:
-            os.posix_fallocate(fd, 0, size)
+            reserve(fd, size)
 
     def replace(self, name: str, new_name: str) -> None:
         """See `Disk`."""

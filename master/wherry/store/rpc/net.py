@@ -150,7 +150,8 @@ class _Stream(asyncio.Protocol):
         stream.set_write_buffer_limits(high=_HIGH_WATER_BYTES)
         self.identity = _identity(transport.get_extra_info("peercert"))
         sock = transport.get_extra_info("socket")
-        if sock is not None and sock.family != socket.AF_UNIX:
+        is_tcp = sock is not None and sock.family != socket.AF_UNIX
+        if is_tcp and hasattr(socket, "TCP_USER_TIMEOUT"):
             with contextlib.suppress(OSError):
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _USER_TIMEOUT_MS)
         tls = transport.get_extra_info("ssl_object")

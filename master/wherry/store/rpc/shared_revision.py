@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
+from wherry.system.files import reserve
 
 _SIZE: Final = mmap.PAGESIZE
 _WRITER, _REVISION = 0, 1  # words of eight bytes, each read and written at once
@@ -49,7 +50,7 @@ class SharedRevision:
             path.unlink(missing_ok=True)  # who has mapped an old one keeps it
             fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
             try:
-                os.posix_fallocate(fd, 0, _SIZE)  # or a full disk would kill the process later
+                reserve(fd, _SIZE)  # or a full disk would kill the process later
                 self._map = mmap.mmap(fd, _SIZE)
             finally:
                 os.close(fd)
@@ -98,6 +99,8 @@ class RevisionView:
 
 def map_revision(path: Path, fd: int) -> RevisionView | None:
     """Map the shared revision of the store behind a connected Unix socket; None if it has none."""
+    if not hasattr(socket, "SO_PEERCRED") or not hasattr(select, "POLLRDHUP"):
+        return None  # only Linux says who the peer is and that it is gone; others ask the store
     with contextlib.ExitStack() as stack:
         try:
             file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

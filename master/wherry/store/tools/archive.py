@@ -21,6 +21,7 @@ from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Network
 from wherry.store.tools.files import ReadOnly
 from wherry.store.tools.inspection import load
+from wherry.system.files import sync_data
 
 _PIECE_S: Final = 30.0  # a member that sends nothing for so long is given up
 _QUORUM_S: Final = 5.0
@@ -140,7 +141,7 @@ async def save(path: Path, pieces: AsyncIterator[bytes]) -> None:
                 await asyncio.to_thread(_write, file, piece)
                 unsynced += len(piece)
                 if unsynced > _SYNC_BYTES:
-                    await asyncio.to_thread(os.fdatasync, file.fileno())
+                    await asyncio.to_thread(sync_data, file.fileno())
                     unsynced = 0
             await asyncio.to_thread(os.fsync, file.fileno())
         await asyncio.to_thread(verify, *locate(temporary))
