@@ -6,6 +6,7 @@ real time, and a machine that pauses makes a tick longer instead of using up the
 
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
 from dataclasses import astuple
 from typing import Any, Final, Protocol
 
@@ -24,6 +25,7 @@ from wherry.testing.processes import Process
 
 Message = dict[str, Any]
 _TICK_S: Final = 0.05
+_RESTART_S: Final = 0.5
 _LONGEST_HOLD: Final = 10
 """In units of the settling time; a busy cluster must not hold a watch for ever."""
 
@@ -60,6 +62,8 @@ class Injector:
         self._host = host
         self._schedule = Schedule(self._pid_of)
         self._settle_s = 1.0
+        self.restarts = False
+        """An operator that exits is started again, as by a kubelet: exiting on an error is right."""
         self._ending: set[int] = set()
         """The holds that end by themselves."""
 
@@ -89,7 +93,8 @@ class Injector:
         for process in self._host.processes.values():
             if process.user == user and process.wanted:
                 process.kill()
-                process.start()
+                with suppress(ConfigError):  # the test has removed the program, and will notice
+                    process.start()
 
     def hold_until_quiet(self, hold: Hold) -> None:
         """Begin a hold that ends when nothing happens any more."""
@@ -173,13 +178,23 @@ class Injector:
 
     # -- the sweep --------------------------------------------------------------------------
 
-    def do_record(self, settle_s: float) -> bool:
+    def do_record(self, settle_s: float, *, restarts: bool) -> bool:
         """Begin to record what the operators do; return False if that has begun already."""
         if self._schedule.record is not None:
             return False
         self._schedule.record = Record()
-        self._settle_s = settle_s
+        self._settle_s, self.restarts = settle_s, restarts
+        if restarts:
+            self._host.spawn(self._restart_exited())
         return True
+
+    async def _restart_exited(self) -> None:
+        while True:
+            await asyncio.sleep(_RESTART_S)
+            for process in self._host.processes.values():
+                if process.wanted and process.returncode is not None:
+                    with suppress(ConfigError):  # the test has removed the program
+                        process.start()
 
     async def do_settle(self, timeout_s: float) -> Message:
         """Wait until holds have ended, operators are at work and all is quiet; return the run."""

@@ -101,7 +101,9 @@ class Sweep:
         cluster = yield
         if fixturedef.argname == _FIXTURE and self._test is not None:
             run = self._test.current
-            is_first = ask(cluster, "record", settle_s=self._settle_s)  # fixtures can be overridden
+            restarts = run.fault is not None
+            # A fixture that overrides this one has the same name and the same cluster.
+            is_first = ask(cluster, "record", settle_s=self._settle_s, restarts=restarts)
             if is_first and run.fault is not None:
                 run.injection = Injection(cluster, "", run.fault, 1)
         return cluster
@@ -117,7 +119,7 @@ class Sweep:
         if test.rehearsing:
             return
         if test.unsteady:
-            pytest.fail(f"the test does not always pass without a fault:\n{test.unsteady}", False)
+            pytest.fail(f"the test does not always pass without a fault: {test.unsteady}")
         if run.fault is None:
             test.clean.append(run.outcome)
         else:
