@@ -20,6 +20,7 @@ from typing import Annotated, Literal
 
 import click
 
+from wherry.agent.runtime.hollow.flags import HollowFlags
 from wherry.api.errors import ConfigError
 from wherry.client.kubeconfig import user_files
 from wherry.machine import addons, preflight
@@ -89,6 +90,7 @@ class Flags:
     ] = ("master", "node")
     runtime: Literal["hollow", "cri"] = "hollow"
     nodes: Annotated[int, click.IntRange(1, 5000), "Hollow nodes to run."] = 1
+    hollow: HollowFlags
     ephemeral: Annotated[
         bool,
         "Keep all state in memory; one master only.",
@@ -209,6 +211,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
     if enabled and "master" not in flags.role:
         flag = "--ingress" if flags.ingress else "--enable"
         raise ConfigError(f"{flag} is a flag of the masters; they start its pods on all nodes")
+    hollow = flags.hollow.arguments(has_hollow_nodes="node" in flags.role and not has_pods)
     scratch = flags.ephemeral and flags.data_dir is None
     if flags.ephemeral and len(masters) > 1:
         raise ConfigError("--ephemeral keeps state in one process: it cannot have several masters")
@@ -234,7 +237,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         apiserver_flags=_dashed(flags.kube_apiserver_arg),
         scheduler_flags=_dashed(flags.kube_scheduler_arg),
         manager_flags=_dashed(flags.kube_controller_manager_arg),
-        agent_flags=_dashed(flags.kubelet_arg),
+        agent_flags=(*hollow, *_dashed(flags.kubelet_arg)),
         proxy_flags=(f"--proxy-mode={flags.proxy_mode}", *_dashed(flags.kube_proxy_arg)),
         overlay_flags=_dashed(flags.overlay_arg),
         dns_flags=_dashed(flags.dns_arg),
