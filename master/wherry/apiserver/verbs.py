@@ -38,6 +38,13 @@ class User:
     uid: str = ""
     extra: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
+    @property
+    def component(self) -> str:
+        """The field manager of a component that has no User-Agent: `kube-scheduler`, `kubelet`."""
+        if self.name.startswith("system:node:"):
+            return "kubelet"
+        return self.name.rpartition(":")[2][:_MAX_MANAGER_BYTES]
+
 
 ANONYMOUS = User("system:anonymous", ("system:unauthenticated",))
 

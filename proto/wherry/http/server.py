@@ -25,9 +25,11 @@ _CONNECTION_BYTES = 64 * 1024
 """Memory of a connection in bytes, also of one that was only accepted."""
 _KEEP_ALIVE = (
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 60),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 15),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 4),
+    *(
+        (socket.IPPROTO_TCP, getattr(socket, name), value)
+        for name, value in {"TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 4}.items()
+        if hasattr(socket, name)  # macOS has no TCP_KEEPIDLE
+    ),
 )
 """Accepted sockets have these from the listening one: a watcher whose machine lost its power says
 nothing, and is sent nothing where nothing changes; it is given up after two minutes."""
@@ -87,7 +89,9 @@ class HttpServer:
         self._empty.set()
 
     async def run(self) -> None:
-        """Serve until cancelled."""
+        """Serve until cancelled; a server that has drained can be run again."""
+        self.draining = False
+        self._tick()
         async with asyncio.TaskGroup() as tasks:
             self._tasks = tasks
             handshake_s = self.limits.handshake_s if self._tls else None
@@ -113,6 +117,7 @@ class HttpServer:
             try:
                 await self._sweep()
             finally:
+                self.listening.clear()
                 server.close()
                 await self._drain()
 

@@ -113,9 +113,7 @@ def manager(user: User, message: Any) -> str:
     """
     if isinstance(message, pb.PatchRequest) and message.patch_type == PatchType.APPLY:
         return ""
-    if user.name.startswith("system:node:"):
-        return "kubelet"
-    return user.name.rpartition(":")[2][:128]
+    return user.component
 
 
 def patch_type(text: str) -> PatchType:

@@ -9,7 +9,7 @@ from wherry.api.errors import BadRequestError
 from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.registry import Registry
-from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, User, WatchOptions
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, Page, User, WatchOptions
 from wherry.client.api import ObjectList, PatchType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -54,8 +54,11 @@ class LocalApi:
             continue_token=continue_token,
             revision="0" if cached and not continue_token else "",
         )
-        page = await self._verbs.list(self._request("list", kind, namespace), options)
+        page = await self._page(kind, namespace, options)
         return ObjectList(page.items, page.revision, page.continue_token)
+
+    async def _page(self, kind: Kind, namespace: str, options: ListOptions) -> Page:
+        return await self._verbs.list(self._request("list", kind, namespace), options)
 
     def watch(
         self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = "", revision: int

@@ -5,7 +5,7 @@ Each verb is performed by one of the classes beside this file; here they are put
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any
 
 import orjson
@@ -52,7 +52,11 @@ Object = dict[str, Any]
 
 
 class Registry:
-    """Implements `Verbs`. `run()` keeps the caches; until it has synced, reads wait."""
+    """Implements `Verbs`. `run()` keeps the caches; until it has synced, reads wait.
+
+    `outbound` makes the client of webhooks. `token_clock` dates ServiceAccount tokens where `clock`
+    is not the clients' time.
+    """
 
     def __init__(
         self,
@@ -62,6 +66,8 @@ class Registry:
         rng: random.Random,
         config: RegistryConfig | None = None,
         catalogue: Catalogue | None = None,
+        outbound: Callable[["Registry", random.Random], Outbound] = Outbound,
+        token_clock: Clock | None = None,
     ) -> None:
         self._rng = rng
         self.catalogue = catalogue or Catalogue()
@@ -78,7 +84,7 @@ class Registry:
         compacted, changes = Compacted(), Changes()
         followers += [services.ips, services.ports, compacted, changes]
         self.feed = Feed(store, followers, rng=rng)
-        self.outbound = Outbound(self, rng)
+        self.outbound = outbound(self, rng)
         converter = Converter(self.outbound, rng)
         self._definitions = Definitions(
             self.feed, changes, self.caches, self.catalogue, converter, self._cache_of
@@ -104,7 +110,7 @@ class Registry:
             admission=build_chain(self.config.admission, clock, rng, self.outbound),
             addresses=ServiceAddresses(services, self._reader),
             event_lease=EventLease(store, clock, self.config.event_ttl_s),
-            tokens=TokenRequests(self.config.tokens, clock=clock, rng=rng),
+            tokens=TokenRequests(self.config.tokens, clock=token_clock or clock, rng=rng),
             root_ca=self.config.root_ca,
             catalogue=self.catalogue,
             authorizer=self.authorizer,

@@ -11,23 +11,23 @@ import logging
 import re
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from random import Random
 from ssl import SSLContext, TLSVersion
-from typing import Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, WherryError
 from wherry.apiserver.access.authentication.tokens import TokenIssuer
 from wherry.apiserver.access.gate import Gate
+from wherry.apiserver.access.reviews import Reviews
 from wherry.apiserver.aggregation.aggregator import Aggregator
 from wherry.apiserver.aggregation.discovery import MergedDiscovery, MergedOpenApi
 from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.filters import Filters
 from wherry.apiserver.flowcontrol.control import FlowControl
-from wherry.apiserver.grpc import ClusterService, GrpcServer
 from wherry.apiserver.metrics import Levels, Metrics
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.registry.versions import Versions
@@ -35,13 +35,17 @@ from wherry.apiserver.rest.cors import Cors
 from wherry.apiserver.rest.documents import Documents
 from wherry.apiserver.rest.handler import RestHandler
 from wherry.apiserver.rest.info import is_long_running
+from wherry.apiserver.serving.in_process import InProcessApi
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
 from wherry.apiserver.tunnel.usage import NodeUsage
-from wherry.apiserver.verbs import Verbs
+from wherry.apiserver.verbs import User, Verbs
 from wherry.http import HttpServer, Limits
 from wherry.pki.tls import TlsFiles, client_context, server_context
 from wherry.process.reload import CertificateReload
 from wherry.store.kv import Range, Store
+
+if TYPE_CHECKING:
+    from wherry.apiserver.grpc import GrpcServer
 
 log = logging.getLogger(__name__)
 
@@ -131,7 +135,7 @@ class ApiServer:
             names requests (`Audit-Id`); without one, watches last as long as their clients.
         audit: Gets every request of both listeners.
         warning: Why writes fail, for `/readyz`; None if they do not.
-        intercept: Wraps the verbs that the listeners call; the test kit injects faults there.
+        intercept: Wraps the verbs that the REST listener performs, after authorization.
     """
 
     def __init__(
@@ -150,6 +154,7 @@ class ApiServer:
         warning: Callable[[], str | None] = lambda: None,
         intercept: Callable[[Verbs], Verbs] = lambda verbs: verbs,
     ) -> None:
+        self._clock = clock
         self._config = config
         self._store = store
         self._registry = registry
@@ -171,15 +176,15 @@ class ApiServer:
             address=f"{config.advertise_address or config.bind_address}:{config.secure_port}",
         )
         agents = config.agent_tls
-        verbs = intercept(Versions(registry, clock=clock))
+        self._verbs = verbs = Versions(registry, clock=clock)
         dialer = dialer or TlsDialer(
             Rotating(_files(agents), lambda: client_context(agents, check_hostname=False))
         )
         registry.outbound.use_agents(dialer)
         self._flows, limits = _flow_control(config, registry, clock)
-        filters = Filters(gate, audit, self._flows)
+        self._filters = filters = Filters(gate, audit, self._flows)
         handler = RestHandler(
-            verbs,
+            intercept(verbs),
             gate,
             documents,
             catalogue=catalogue,
@@ -208,24 +213,37 @@ class ApiServer:
             levels = Levels(self.http.flight, registry.caches)
             for collector in filter(None, (levels, audit, self._flows)):
                 metrics.registry.register(collector)
+        self._usage = NodeUsage(verbs, gate, dialer, answer_s=_MEASURED_S, keep_s=_KEPT_S)
+
+    @cached_property
+    def grpc(self) -> "GrpcServer":
+        """The gRPC listener. The library is loaded at first use: the test kit starts without it."""
+        from wherry.apiserver.grpc import ClusterService, GrpcServer
+
+        config = self._config
         service = ClusterService(
-            verbs,
-            gate,
-            catalogue=catalogue,
-            clock=clock,
-            metrics=metrics,
-            usage=NodeUsage(verbs, gate, dialer, answer_s=_MEASURED_S, keep_s=_KEPT_S),
+            self._verbs,
+            self._gate,
+            catalogue=self._registry.catalogue,
+            clock=self._clock,
+            metrics=self._metrics,
+            usage=self._usage,
             aggregator=self._aggregator,
-            filters=filters,
+            filters=self._filters,
         )
-        self.grpc = GrpcServer(
+        return GrpcServer(
             service,
             host=config.bind_address,
             port=config.grpc_port,
             tls=config.tls,
             reuse_port=config.reuse_port,
-            accepted=filters.pace.call_accepted,
+            accepted=self._filters.pace.call_accepted,
         )
+
+    def in_process(self, user: User) -> InProcessApi:
+        """Return the client of a component that runs in this process."""
+        reviews = Reviews(self._gate, self._clock)
+        return InProcessApi(self._registry, user, self._usage, self._aggregator, reviews)
 
     def checks(self) -> dict[str, str]:
         """Return the failure of each readiness check by name, "" if the check passes."""
@@ -240,12 +258,13 @@ class ApiServer:
         """Tell whether requests make sense here."""
         return not any(self.checks().values())
 
-    async def run(self) -> None:
-        """Serve until cancelled, then drain."""
+    async def run(self, *, listen: bool = True) -> None:
+        """Serve until cancelled, then drain. Without `listen` the caller runs `http` when it likes."""
+        rpc = self.grpc if listen else None
         async with asyncio.TaskGroup() as background:
             tasks = [
                 background.create_task(self._registry.run()),
-                background.create_task(self._probe()),
+                background.create_task(self._probe(rpc)),
                 background.create_task(self._forget_deleted()),
                 background.create_task(self._aggregator.run()),
                 background.create_task(CertificateReload(self._tls, self._config.tls).run()),
@@ -255,9 +274,12 @@ class ApiServer:
             if self._bootstrap is not None:
                 tasks.append(background.create_task(self._bootstrap(self._was_ready)))
             try:
-                async with asyncio.TaskGroup() as listeners:
-                    listeners.create_task(self.http.run())
-                    listeners.create_task(self.grpc.run())
+                if rpc is None:
+                    await asyncio.Event().wait()
+                else:
+                    async with asyncio.TaskGroup() as listeners:
+                        listeners.create_task(self.http.run())
+                        listeners.create_task(rpc.run())
             finally:
                 for task in tasks:
                     task.cancel()
@@ -273,7 +295,7 @@ class ApiServer:
             kinds = (row.kind for row in catalogue.rows)
             self._metrics.keep_only({(kind.group, kind.version, kind.plural) for kind in kinds})
 
-    async def _probe(self) -> None:
+    async def _probe(self, rpc: "GrpcServer | None") -> None:
         """Ask the store again and again; tell by gRPC health when we are ready."""
         serving: bool | None = None
         while True:
@@ -290,7 +312,8 @@ class ApiServer:
                 self._was_ready.set()
             if ready != serving:
                 serving = ready
-                await self.grpc.set_serving(serving=ready)
+                if rpc is not None:
+                    await rpc.set_serving(serving=ready)
                 log.info("ready" if ready else "not ready: %s", *([] if ready else [self.checks()]))
             await asyncio.sleep(_PROBE_S if ready else _PROBE_S / 20)
 

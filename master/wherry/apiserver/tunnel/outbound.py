@@ -108,9 +108,13 @@ class Outbound:
             try:
                 await asyncio.sleep(_IDLE_S)
             finally:
-                while self._idle:
-                    for connection in self._idle.popitem()[1]:
-                        connection.writer.transport.abort()
+                self.close_idle()
+
+    def close_idle(self) -> None:
+        """Close the connections that no call is using."""
+        while self._idle:
+            for connection in self._idle.popitem()[1]:
+                connection.writer.transport.abort()
 
     async def post(self, client_config: Mapping[str, Any], body: bytes, *, timeout_s: int) -> bytes:
         """Send JSON to a webhook and return the body of its successful answer."""
@@ -139,7 +143,7 @@ class Outbound:
         headers = [("Host", backend.authority), ("User-Agent", "kube-apiserver"), *headers]
         try:
             async with asyncio.timeout(timeout_s):
-                way, tls = await self._way(backend), _tls(backend)
+                way, tls = await self.locate(backend)
                 key, answer = (way, backend.host, tls), None
                 if (idle := self._take(key)) is not None:
                     with suppress(UnavailableError):  # the server has just closed it
@@ -155,7 +159,11 @@ class Outbound:
 
     async def connect(self, backend: Backend) -> Connection:
         """Open a connection that belongs to the caller."""
-        return await self._routes.open(await self._way(backend), _tls(backend), backend.host)
+        return await self._routes.open(*await self.locate(backend), backend.host)
+
+    async def locate(self, backend: Backend) -> tuple[Way, ssl.SSLContext]:
+        """Return the way to a server, and the context that verifies it."""
+        return await self._way(backend), tls_of(backend)
 
     async def _way(self, backend: Backend) -> Way:
         if backend.service is None:
@@ -190,7 +198,8 @@ def pem_certificates(text: str) -> list[str]:
     return [f"{block}\n" for block in _PEM.findall(text)]
 
 
-def _tls(backend: Backend) -> ssl.SSLContext:
+def tls_of(backend: Backend) -> ssl.SSLContext:
+    """Return the context that verifies a server and has our certificate."""
     try:
         written = tuple(path.stat().st_mtime_ns for path in backend.identity or ())
         return _context(backend.ca_bundle, backend.identity, written, insecure=backend.insecure)

@@ -1,0 +1,60 @@
+"""`InProcessApi`: what the gRPC listener gives a component, for one in the API server's process.
+
+Beyond `LocalApi` it has field managers, the metrics APIs and reviews. It does not authorize.
+"""
+
+import orjson
+
+from wherry.api.kinds import Kind
+from wherry.apiserver.access.reviews import Reviews
+from wherry.apiserver.aggregation.adapters import adapter_request, list_metric
+from wherry.apiserver.aggregation.aggregator import Aggregator
+from wherry.apiserver.registry.local_api import LocalApi
+from wherry.apiserver.registry.registry import Registry
+from wherry.apiserver.tunnel.usage import NodeUsage
+from wherry.apiserver.verbs import ApiRequest, ListOptions, Page, User
+from wherry.kinds.schema import normalize
+
+
+class InProcessApi(LocalApi):
+    """Implements `wherry.client.api.Api`; `ApiServer.in_process` makes one."""
+
+    def __init__(
+        self,
+        registry: Registry,
+        user: User,
+        usage: NodeUsage,
+        aggregator: Aggregator,
+        reviews: Reviews,
+    ) -> None:
+        super().__init__(registry, user)
+        self._usage = usage
+        self._aggregator = aggregator
+        self._reviews = reviews
+        self._manager = user.component
+
+    def _request(
+        self, verb: str, kind: Kind, namespace: str, name: str = "", subresource: str = ""
+    ) -> ApiRequest:
+        request = super()._request(
+            verb, kind, namespace if kind.namespaced else "", name, subresource
+        )
+        request.field_manager = self._manager
+        return request
+
+    async def _page(self, kind: Kind, namespace: str, options: ListOptions) -> Page:
+        if self._verbs.catalogue.at(kind.group, kind.version, kind.plural, by="metrics"):
+            return await self._usage.list(self._request("list", kind, namespace), options)
+        if (metric := adapter_request(kind.group, kind.plural, namespace)) is not None:
+            metric.user = self._user
+            return await list_metric(self._aggregator, metric, options)
+        return await super()._page(kind, namespace, options)
+
+    async def create(
+        self, kind: Kind, body: bytes, namespace: str = "", *, name: str = "", subresource: str = ""
+    ) -> bytes:
+        """See `Api.create`."""
+        if not self._verbs.catalogue.at(kind.group, kind.version, kind.plural, by="reviews"):
+            return await super().create(kind, body, namespace, name=name, subresource=subresource)
+        review, _ = normalize(kind, orjson.loads(body), "Ignore")
+        return orjson.dumps(await self._reviews.answer(kind.kind, review, self._user, namespace))
