@@ -15,6 +15,7 @@ Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 TASKS_WITHOUT_GROUP = {
     "process._supervise": "the root task of a process, which a signal cancels; awaited at once",
+    "testing.main": "the root task of a cluster, which is forked between two runs of its loop",
     "process._keep": "waits for an Event and cannot fail; cancelled in `finally`",
     "process._wait": "the child's exit is awaited after a cancellation too, which a group forbids",
     "process._first": "a wait that cannot fail, raced with a task; cancelled in `finally`",

@@ -1,1 +1,32 @@
-"""The test kit: a whole cluster for each test."""
+"""The test kit: a whole cluster for each test (ADR 116).
+
+    the test's process                      the cluster's process
+    plugin.py    fixtures                   main.py         lives, forks, cleans up
+    cluster.py   Cluster  --- channel --->  inside.py       what a test can ask for
+    client.py    Client   --- HTTPS ----->  components.py   API server, controllers, nodes
+                                            processes.py    the operators, its children
+
+Every pytest run imports this package, so its names are loaded at their first use.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from wherry.testing.client import Client, WaitError
+    from wherry.testing.cluster import Cluster, Operator, Webhook
+
+__all__ = ["Client", "Cluster", "Operator", "WaitError", "Webhook"]
+_MODULES = {
+    "Client": "wherry.testing.client",
+    "WaitError": "wherry.testing.client",
+    "Cluster": "wherry.testing.cluster",
+    "Operator": "wherry.testing.cluster",
+    "Webhook": "wherry.testing.cluster",
+}
+
+
+def __getattr__(name: str) -> Any:
+    if name not in _MODULES:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(_MODULES[name]), name)

@@ -1,0 +1,366 @@
+"""`Cluster`: a test's handle on a cluster's process, and on the operators that it runs."""
+
+import math
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Final, Self, TypeVar
+from urllib.parse import quote
+
+from wherry.api.errors import ConfigError, UnavailableError
+from wherry.client.rest import RestApi
+from wherry.testing import channel
+from wherry.testing.client import Client
+
+T = TypeVar("T")
+Argument = str | os.PathLike[str]
+SETTLE_S: Final = 0.05
+_END_S: Final = 60.0
+_TOKEN_S: Final = 7 * 86_400
+_QUALIFIED: Final = re.compile(r"(?:([a-z0-9-]{1,63})/)?([a-z0-9][a-z0-9.-]*)")
+
+
+@dataclass(frozen=True, slots=True)
+class Webhook:
+    """Where a forwarded Service's server listens; `cert_dir` has tls.crt, tls.key and ca.crt."""
+
+    port: int
+    cert_dir: Path
+    host: str = "127.0.0.1"
+
+
+class Operator:
+    """A process that `Cluster.run` started. It ends with its cluster.
+
+    Attributes:
+        name: Its name in the cluster and in reports.
+        user: The user of its requests.
+        kubeconfig: Its `$KUBECONFIG`.
+    """
+
+    def __init__(
+        self, cluster: "Cluster", name: str, user: str, kubeconfig: Path, output: Path
+    ) -> None:
+        self.name = name
+        self.user = user
+        self.kubeconfig = kubeconfig
+        self._cluster = cluster
+        self._output = output
+
+    @property
+    def pid(self) -> int:
+        """The id of the process and of its process group."""
+        return int(self._cluster.call("states")[self.name]["pid"])
+
+    @property
+    def returncode(self) -> int | None:
+        """The exit code, negative for a signal; None while it runs."""
+        code: int | None = self._cluster.call("states")[self.name]["returncode"]
+        return code
+
+    @property
+    def output(self) -> str:
+        """Standard output and standard error of all its runs."""
+        return self._output.read_text("utf-8", errors="replace")
+
+    def stop(self) -> None:
+        """Send SIGTERM, and SIGKILL after five seconds; return when it has ended."""
+        self._cluster.call("signal", name=self.name, action="stop")
+
+    def kill(self) -> None:
+        """Send SIGKILL; return when it has ended."""
+        self._cluster.call("signal", name=self.name, action="kill")
+
+    def start(self) -> None:
+        """Start it again, unless it runs."""
+        self._cluster.call("signal", name=self.name, action="start")
+
+    def restart(self) -> None:
+        """Kill it, and start it again."""
+        self.kill()
+        self.start()
+
+
+class Cluster(Client):
+    """API server, scheduler, controllers and hollow nodes in a process of their own.
+
+    The cluster runs when the constructor returns, and until `close()`, the end of a `with` block
+    or the end of this process.
+
+    Args:
+        nodes: How many hollow nodes; they are called node-0, node-1 and so on.
+
+    Attributes:
+        kubeconfig: An administrator's.
+        server: The URL of the API server.
+        pid: The id of the cluster's process.
+        operators: What `run` has started.
+    """
+
+    def __init__(self, *, nodes: int = 3) -> None:
+        if not isinstance(nodes, int) or nodes < 0:  # type: ignore[redundant-expr]  # users' input
+            raise ConfigError(f"nodes={nodes!r}: expected a whole number, 0 or more")
+        control, theirs = socket.socketpair()
+        with theirs:
+            # -P: a test's own modules, such as an `operator`, must not hide Python's.
+            process = subprocess.Popen(  # noqa: S603
+                [sys.executable, "-P", "-m", "wherry.testing.main", str(theirs.fileno())],
+                pass_fds=[theirs.fileno()],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                start_new_session=True,  # a signal to pytest's group must leave it time to clean up
+            )
+        self._open(control, process.pid, process, nodes=nodes)
+
+    def _open(
+        self,
+        control: socket.socket,
+        pid: int,
+        process: subprocess.Popen[bytes] | None,
+        **settings: object,
+    ) -> None:
+        super().__init__("")
+        control.settimeout(None)
+        self.pid = pid
+        self.operators: list[Operator] = []
+        self._control = control
+        self._process = process
+        self._forks: list[Cluster] = []
+        self._unusable = ""
+        self._last_words = ""
+        try:
+            opened = self.call("open", **settings)
+        except BaseException:
+            self.close()
+            raise
+        self.kubeconfig = Path(opened["kubeconfig"])
+        self.server = f"https://127.0.0.1:{opened['port']}"
+
+    def fork(self) -> Self:
+        """Return a running copy of this cluster, with its objects, pods and date.
+
+        The first fork stops this cluster's operators and freezes it: from then on it only forks.
+        """
+        if self.closed:
+            raise ConfigError(self._unusable)
+        if not self._unusable:
+            self.served()  # once, for all forks
+            self._disconnect()
+            self._unusable = channel.FROZEN
+            self.operators.clear()
+        control = self._send("fork", {})
+        try:
+            pid = self._result(control)
+        except BaseException:
+            control.close()
+            raise
+        copy = object.__new__(type(self))
+        copy._open(control, pid, None)  # of this class
+        copy._served = self._served
+        self._forks = [*(each for each in self._forks if not each.closed), copy]
+        return copy
+
+    @property
+    def closed(self) -> bool:
+        """Whether `close` has been called."""
+        return self._control.fileno() < 0
+
+    def close(self) -> None:
+        """End forks, operators and the cluster, and return when their files are removed."""
+        if self.closed:
+            return
+        for fork in self._forks:
+            fork.close()
+        self._disconnect()
+        self._unusable = "this cluster is closed"
+        with self._control:
+            self._control.settimeout(_END_S)
+            try:
+                with suppress(ConnectionError), channel.send_call(self._control, "close", {}):
+                    while self._control.recv(4096):
+                        pass
+            except TimeoutError:
+                os.kill(self.pid, signal.SIGKILL)
+        if self._process is not None:
+            self._process.wait()
+
+    def __exit__(
+        self, _type: object, error: BaseException | None, _traceback: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def call(self, call: str, /, **arguments: object) -> Any:
+        """Call a method of `wherry.testing.inside.Inside`; for the parts of the kit."""
+        if self._unusable:
+            raise ConfigError(self._unusable)
+        with self._send(call, arguments) as answering:
+            return self._result(answering)
+
+    def _send(self, call: str, arguments: dict[str, Any]) -> socket.socket:
+        try:
+            return channel.send_call(self._control, call, arguments)
+        except ConnectionError:
+            raise self._ended() from None
+
+    def _result(self, answering: socket.socket) -> Any:
+        try:
+            return channel.result(answering)
+        except UnavailableError:
+            raise self._ended() from None
+
+    def _ended(self) -> UnavailableError:
+        with suppress(OSError):
+            self._control.settimeout(_END_S)
+            self._last_words += self._control.recv(8192).decode(errors="replace")
+        return UnavailableError(f"the cluster's process has ended\n{self._last_words}".strip())
+
+    def _ask(self, call: Callable[[RestApi], Coroutine[Any, Any, T]]) -> T:
+        try:
+            return super()._ask(call)
+        except UnavailableError:
+            self.call("time")  # says more, if the process has ended
+            raise
+
+    def _connect(self) -> Any:
+        if self._unusable:
+            raise ConfigError(self._unusable)
+        return super()._connect()
+
+    # Time
+
+    def advance(self, seconds: float, *, settle: float = SETTLE_S) -> None:
+        """Move the cluster's clock forward; every timer on the way fires, in order.
+
+        Whenever an operator gets a watch event or makes a request, the clock waits until all have
+        been quiet for `settle` real seconds. Their own clocks do not move, and tokens and
+        certificates expire by real time.
+        """
+        self.call("advance", seconds=_seconds(seconds), settle_s=_seconds(settle))
+
+    def jump(self, seconds: float) -> None:
+        """Move the clock in one step, as after a suspend: each timer that is due fires once."""
+        self.call("jump", seconds=_seconds(seconds))
+
+    @property
+    def now(self) -> float:
+        """The cluster's date, in seconds since the epoch."""
+        return float(self.call("time")["now"])
+
+    @property
+    def offset(self) -> float:
+        """By how many seconds the cluster's date is ahead of this machine's."""
+        return float(self.call("time")["ahead_s"])
+
+    # Operators
+
+    def kubeconfig_for(
+        self, user: str, groups: Sequence[str] = (), *, namespace: str = "default"
+    ) -> Path:
+        """Return a kubeconfig of another user, who has the rights that roles give."""
+        groups = [groups] if isinstance(groups, str) else [*groups]
+        return Path(
+            self.call("kubeconfig", user=user, groups=groups, token="", namespace=namespace)
+        )
+
+    def run(
+        self,
+        command: Sequence[Argument],
+        *,
+        name: str = "",
+        service_account: str = "",
+        env: Mapping[str, Argument | int] | None = None,
+        cwd: Argument = ".",
+    ) -> Operator:
+        """Start an operator, in any language, with `$KUBECONFIG` set.
+
+        Args:
+            command: The program and its arguments.
+            name: Default: operator, operator-2 and so on. Without a ServiceAccount this is also its
+                user, who may do everything.
+            service_account: `NAMESPACE/NAME`; the operator then has this account's rights.
+            env: Added to this process's environment.
+            cwd: Its working directory.
+        """
+        if isinstance(command, str | os.PathLike) or not command:
+            raise ConfigError(f"cannot run {command!r}: expected a list, such as ['./manager']")
+        taken = {each.name for each in self.operators}
+        name = name or (f"operator-{len(taken) + 1}" if "operator" in taken else "operator")
+        if name in taken:
+            raise ConfigError(
+                f"an operator named {name!r} exists: restart it, or choose another name"
+            )
+        if service_account:
+            user, kubeconfig = self._account(*_qualified(service_account))
+        else:
+            user, kubeconfig = name, self.kubeconfig_for(name, ["system:masters"])
+        # In a pod, as in many CI systems, clients would prefer that pod's cluster.
+        inherited = {k: v for k, v in os.environ.items() if not k.startswith("KUBERNETES_SERVICE_")}
+        given = {"KUBECONFIG": kubeconfig, "PYTHONUNBUFFERED": 1, **(env or {})}
+        output = self.call(
+            "run",
+            name=name,
+            argv=[str(each) for each in command],
+            env=inherited | {key: str(value) for key, value in given.items()},
+            cwd=str(Path(cwd).absolute()),
+            user=user,
+        )
+        self.operators.append(Operator(self, name, user, kubeconfig, Path(output)))
+        return self.operators[-1]
+
+    def _account(self, namespace: str, name: str) -> tuple[str, Path]:
+        path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{quote(name)}/token"
+        issued = self.request("POST", path, {"spec": {"expirationSeconds": _TOKEN_S}})
+        user, token = f"system:serviceaccount:{namespace}:{name}", issued["status"]["token"]
+        return user, Path(
+            self.call("kubeconfig", user=user, groups=[], token=token, namespace=namespace)
+        )
+
+    def _hopeless(self) -> str:
+        states = self.call("states") if self.operators else {}
+        for operator in self.operators:
+            state = states[operator.name]
+            if state["wanted"] and state["returncode"] is not None:
+                return f"{operator.name} has ended with code {state['returncode']}"
+        return ""
+
+    def forward(self, service: str, port: int = 0) -> Webhook:
+        """Lead the API server's calls of the Service `NAMESPACE/NAME` to a port on loopback.
+
+        That concerns webhooks, conversions and APIServices. Without `port`, a free one is chosen.
+        The server there may use the returned certificate, or one that the `caBundle` accepts.
+        """
+        namespace, name = _qualified(service)
+        if not 0 <= port < 65536:
+            raise ConfigError(f"port={port!r}: expected 1 to 65535, or 0 for a free one")
+        if not port:
+            with socket.create_server(("127.0.0.1", 0)) as probe:
+                port = probe.getsockname()[1]
+        directory = self.call("forward", namespace=namespace, service=name, port=port)
+        return Webhook(port, Path(directory))
+
+    def report(self) -> str:
+        """Return what the plugin prints for a failed test."""
+        from wherry.testing.report import sections  # loads the controllers, so only when needed
+
+        return "".join(f"--- {title}\n{text}\n" for title, text in sections(self))
+
+
+def _seconds(value: float) -> float:
+    if not (math.isfinite(value) and 0 <= value <= 100 * 365 * 86_400):
+        raise ConfigError(f"{value!r} seconds: expected 0 or more, and less than a century")
+    return float(value)
+
+
+def _qualified(text: str) -> tuple[str, str]:
+    found = _QUALIFIED.fullmatch(text)
+    if found is None:
+        raise ConfigError(f"cannot read {text!r}: expected NAMESPACE/NAME")
+    return found[1] or "default", found[2]

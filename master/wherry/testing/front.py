@@ -1,0 +1,110 @@
+"""What stands between the cluster and its REST clients, who live in real time.
+
+While a request is under way no time is skipped, and a watch lasts as many real seconds as its client
+asked for. The requests of all users but the test's own are kept for the report of a failed test.
+"""
+
+import re
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, replace
+from typing import Any, Final, cast
+
+from wherry.api.errors import StatusError
+from wherry.api.exchange import EventType, WatchEvent
+from wherry.apiserver.access.gate import Gate, bearer
+from wherry.apiserver.verbs import ApiRequest, Push, Verbs, WatchOptions
+from wherry.http.message import Handler, Reply, Request, Response, Upgrade
+from wherry.testing.credentials import ADMIN
+from wherry.testing.loop import REAL, ClusterLoop
+
+_KEPT: Final = 1000
+_MESSAGE: Final = re.compile(rb'"message":\s*"((?:[^"\\]|\\.){0,500})')
+
+
+@dataclass(frozen=True, slots=True)
+class Logged:
+    """An answered request; `message` is that of a refusal."""
+
+    time: float
+    user: str
+    method: str
+    target: str
+    code: int
+    message: str
+
+
+class Front:
+    """The `Handler` before the API server's."""
+
+    def __init__(self, inner: Handler, gate: Gate, loop: ClusterLoop) -> None:
+        self._inner = inner
+        self._gate = gate
+        self._loop = loop
+        self.requests: deque[Logged] = deque(maxlen=_KEPT)
+        self.warnings: deque[str] = deque(maxlen=_KEPT)
+        """The Warning headers that any user was sent."""
+
+    async def __call__(self, request: Request) -> Reply:
+        """Answer a request."""
+        with self._loop.real_time():
+            user = await self._user(request)
+            reply = await self._inner(request)
+        if not isinstance(reply, Upgrade):
+            for name, value in reply.headers:
+                if name == "Warning":
+                    path = request.target.partition("?")[0]
+                    self.warnings.append(f"{request.method} {path}: {value.removeprefix('299 - ')}")
+        if user != ADMIN:
+            self._loop.touch()
+            code = 101 if isinstance(reply, Upgrade) else reply.status
+            self.requests.append(
+                Logged(self._loop.now(), user, request.method, request.target, code, _why(reply))
+            )
+        return reply
+
+    async def _user(self, request: Request) -> str:
+        token = bearer(request.headers.get("authorization", ""))
+        try:
+            return (await self._gate.authenticate(request.peer.certificate, token)).name
+        except StatusError:
+            return "system:anonymous"
+
+
+def _why(reply: Reply) -> str:
+    if not isinstance(reply, Response) or reply.status < 400:
+        return ""
+    found = _MESSAGE.search(bytes(reply.body))
+    return found[1].decode(errors="replace").replace('\\"', '"') if found else ""
+
+
+class RealTimeWatches:
+    """`Verbs` whose watches end by real time, and tell the loop when an operator has news."""
+
+    def __init__(self, verbs: Verbs, loop: ClusterLoop) -> None:
+        self._verbs = verbs
+        self._loop = loop
+
+    def __getattr__(self, verb: str) -> Any:
+        return getattr(self._verbs, verb)
+
+    def watch(
+        self, request: ApiRequest, options: WatchOptions, _push: Push | None = None
+    ) -> AsyncIterator[Sequence[WatchEvent]]:
+        """See `Verbs.watch`; every batch is yielded."""
+        batches = self._verbs.watch(request, replace(options, timeout_s=None))
+        deadline = REAL.monotonic() + (options.timeout_s or 365 * 86_400)
+        return self._until(deadline, cast("AsyncGenerator[Sequence[WatchEvent], None]", batches))
+
+    async def _until(
+        self, deadline: float, batches: AsyncGenerator[Sequence[WatchEvent], None]
+    ) -> AsyncIterator[Sequence[WatchEvent]]:
+        with suppress(TimeoutError, StopAsyncIteration):
+            async with aclosing(batches):
+                while True:
+                    async with self._loop.real_timeout(deadline):
+                        batch = await anext(batches)
+                    if any(event.type is not EventType.BOOKMARK for event in batch):
+                        self._loop.touch()
+                    yield batch

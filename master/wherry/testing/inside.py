@@ -1,0 +1,201 @@
+"""What a test can ask of its cluster's process: the methods of `Inside` that `CALLS` names."""
+
+import asyncio
+import socket
+from collections.abc import Coroutine, Sequence
+from contextlib import suppress
+from dataclasses import asdict
+from itertools import count
+from pathlib import Path
+from typing import Any, Final
+
+from wherry.api.errors import ConfigError, WherryError
+from wherry.apiserver.registry.registry import Registry
+from wherry.testing import channel
+from wherry.testing.components import Components
+from wherry.testing.credentials import ADMIN, write_private
+from wherry.testing.loop import REAL, ClusterLoop
+from wherry.testing.processes import GRACE_S, Process
+
+Json = dict[str, Any]
+Call = tuple[socket.socket, str, Json]
+CALLS: Final = frozenset(
+    {"open", "advance", "jump", "time", "kubeconfig", "forward", "run", "signal", "states", "log"}
+)
+_POLL_S: Final = 0.01
+
+
+class Inside:
+    """A cluster, from the start of its loop to its end.
+
+    Attributes:
+        directory: Gets the files that tests are given; a fork has its own.
+    """
+
+    components: Components
+
+    def __init__(self, loop: ClusterLoop, directory: Path) -> None:
+        self.directory = directory
+        self.processes: dict[str, Process] = {}
+        self.loop = loop
+        self._tasks = asyncio.TaskGroup()
+        self._listening: list[asyncio.Task[None]] = []
+        self._serial = count()
+        self._admin: dict[str, str] = {}
+
+    @property
+    def registry(self) -> Registry:
+        """The API server's registry."""
+        return self.components.registry
+
+    def spawn(self, main: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+        """Run a task beside the components; if it fails, the cluster ends."""
+        return self._tasks.create_task(main)
+
+    async def run_components(self) -> None:
+        """Be the parent of all tasks; ends only when one of them fails."""
+        async with self._tasks:
+            await asyncio.Event().wait()
+
+    async def serve(self, control: socket.socket) -> Call | None:
+        """Answer calls up to the first `fork`, which is returned; None: the test has ended."""
+        readable = asyncio.Event()
+        while True:
+            self.loop.add_reader(control, readable.set)
+            await readable.wait()
+            self.loop.remove_reader(control)
+            readable.clear()
+            call = channel.accept_call(control)
+            if call is None:
+                return None
+            if call[1] in ("fork", "close"):
+                await self._stop_processes()
+                if call[1] == "close":
+                    return None
+                await self._stop_listening()
+                return call
+            self.spawn(self._answer(*call))
+
+    async def _answer(self, caller: socket.socket, name: str, arguments: Json) -> None:
+        with caller:
+            try:
+                if name not in CALLS:
+                    raise ConfigError(f"a cluster has no call {name!r}")
+                answer = {"result": await getattr(self, name)(**arguments)}
+            except WherryError as error:
+                answer = channel.refusal(error)
+            with suppress(ConnectionError):  # the caller was interrupted
+                caller.sendall(channel.line(answer))
+
+    async def open(self, nodes: int | None = None) -> Json:
+        """Listen; with `nodes`, start the components first. Return where the cluster is."""
+        if nodes is not None:
+            pki = self.directory / "pki"
+            self.components = Components(self.loop, pki, nodes, lambda verbs: verbs)
+            await self.components.start(self.spawn)
+            self._admin = self.components.pki.user(ADMIN, ("system:masters",))
+            self.loop.ahead_s = 0.0
+            self.loop.resume()
+        for listener in self.components.listeners:
+            listener.port = 0
+            self._listening.append(self.spawn(listener.run()))
+            await listener.listening.wait()
+        kubeconfig = self._write_kubeconfig("admin", self._admin, "default")
+        return {"kubeconfig": kubeconfig, "port": self.components.rest.port}
+
+    async def _stop_listening(self) -> None:
+        """Close every socket, and forget what belongs to this cluster and not to its forks."""
+        for task in self._listening:
+            task.cancel()
+        await asyncio.wait(self._listening)
+        self._listening.clear()
+        self.processes.clear()
+        components = self.components
+        components.outbound.close_idle()
+        components.outbound.ports.clear()
+        components.front.requests.clear()
+        components.front.warnings.clear()
+        await asyncio.sleep(_POLL_S)  # a transport closes its socket in a later turn
+
+    async def advance(self, seconds: float, settle_s: float) -> None:
+        """See `Cluster.advance`."""
+        await self.loop.advance(seconds, settle_s)
+        await self.loop.advance(1e-6, settle_s)  # ends only when the last timers' work is done
+
+    async def jump(self, seconds: float) -> None:
+        """See `Cluster.jump`."""
+        self.loop.jump(seconds)
+        await self.loop.advance(1e-6)
+
+    async def time(self) -> Json:
+        """Return the cluster's date, and how far it is ahead."""
+        return {"now": self.loop.now(), "ahead_s": self.loop.ahead_s}
+
+    async def kubeconfig(self, user: str, groups: Sequence[str], token: str, namespace: str) -> str:
+        """Write a kubeconfig with the token, or else with a certificate; return its path."""
+        try:
+            entry = {"token": token} if token else self.components.pki.user(user, tuple(groups))
+        except ValueError as error:
+            raise ConfigError(f"no certificate can name the user {user!r}: {error}") from error
+        return self._write_kubeconfig(f"user-{next(self._serial)}", entry, namespace)
+
+    def _write_kubeconfig(self, name: str, user: dict[str, str], namespace: str) -> str:
+        path, components = self.directory / f"{name}.kubeconfig", self.components
+        text = components.pki.kubeconfig(components.rest.port, user, namespace)
+        write_private(path, text.encode())
+        return str(path)
+
+    async def forward(self, namespace: str, service: str, port: int) -> str:
+        """Lead a Service to a local port; return the directory with its certificate."""
+        directory = self.directory / f"serving-certs-{next(self._serial)}"
+        self.components.pki.serving(directory, namespace, service)
+        self.components.outbound.ports[namespace, service] = port
+        return str(directory)
+
+    async def run(
+        self, name: str, argv: list[str], env: dict[str, str], cwd: str, user: str
+    ) -> str:
+        """Start an operator; return the file that gets its output."""
+        output = self.directory / f"output-{next(self._serial)}.log"
+        process = Process(argv, env, cwd, output, user)
+        process.start()
+        self.processes[name] = process
+        return str(output)
+
+    async def signal(self, name: str, action: str) -> None:
+        """Start, stop or kill an operator."""
+        process = self.processes[name]
+        if action == "stop":
+            await self._stop([process])
+        elif action == "kill":
+            process.kill()
+        else:
+            process.start()
+
+    async def states(self) -> Json:
+        """Return the state of each operator."""
+        return {
+            name: {"pid": each.pid, "returncode": each.returncode, "wanted": each.wanted}
+            for name, each in self.processes.items()
+        }
+
+    async def log(self) -> Json:
+        """Return the last requests of other users than the test, and the last warnings."""
+        front = self.components.front
+        return {"requests": [*map(asdict, front.requests)], "warnings": [*front.warnings]}
+
+    async def _stop_processes(self) -> None:
+        await self._stop([*self.processes.values()])
+
+    async def _stop(self, processes: Sequence[Process]) -> None:
+        """Ask processes to end, while the API still answers them; kill those that do not."""
+        deadline = REAL.monotonic() + GRACE_S
+        for process in processes:
+            process.terminate()
+        with self.loop.real_time():
+            while REAL.monotonic() < deadline:
+                if all(each.returncode is not None for each in processes):
+                    break
+                await asyncio.sleep(_POLL_S)
+        for process in processes:
+            process.kill()

@@ -1,0 +1,160 @@
+"""An event loop with real sockets whose clock can be moved forward, and which can be forked.
+
+The loop's time passes as real time does. While seconds are *owed*, the loop does not sleep until
+its next timer but moves its clock there, so every timer fires, in order. Sockets are served between
+any two timers, and nothing is skipped while somebody outside is being waited for:
+
+    owed 3600 s   heartbeat at +10 s   skip 10 s, run it
+    owed 3590 s   a webhook is called  `real_time`: its 10 s time-out are ten real seconds
+    owed 3590 s   it has answered      skipping goes on
+
+A fork copies no thread and would share an epoll set with its parent. The loop therefore polls, and
+does the work for executors itself.
+"""
+
+import asyncio
+import selectors
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import Any, Final, TypeVar
+
+from wherry.client.clock import SystemClock
+
+T = TypeVar("T")
+REAL: Final = SystemClock()
+
+
+class _Selector(selectors.PollSelector):
+    def __init__(self, loop: "ClusterLoop") -> None:
+        super().__init__()
+        self._loop = loop
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        held_s = self._loop.held_s()
+        if timeout == 0 or held_s is None:
+            return super().select(timeout)
+        if held_s > 0:
+            return super().select(held_s if timeout is None else min(timeout, held_s))
+        ready = super().select(0)
+        if not ready:
+            self._loop.skip(timeout)
+        return ready
+
+
+class ClusterLoop(asyncio.SelectorEventLoop):
+    """See the module. The loop is also the components' `Clock`.
+
+    Args:
+        behind_s: How far in the past the date begins. A start may skip that much, and no object is
+            dated in the future when `resume` sets the date right.
+    """
+
+    def __init__(self, behind_s: float = 0.0) -> None:
+        self.ahead_s = 0.0
+        """How far tests have moved the date."""
+        self._offset_s = 0.0
+        self._epoch_s = REAL.now() - REAL.monotonic() - behind_s
+        self._owed_s = 0.0
+        self._paid: list[asyncio.Future[None]] = []
+        self._holds = 0
+        self._settle_s = 0.0
+        self._active_at = 0.0
+        self._paused_at: float | None = None
+        super().__init__(_Selector(self))
+
+    def time(self) -> float:
+        """Return the time of the loop's timers."""
+        return REAL.monotonic() + self._offset_s
+
+    monotonic = time
+
+    def now(self) -> float:
+        """Return the cluster's date."""
+        return self._epoch_s + self.time()
+
+    def run_in_executor(  # type: ignore[override]  # the arguments are not typed one by one
+        self, _executor: Any, function: Callable[..., T], *args: Any
+    ) -> "asyncio.Future[T]":
+        """Call the function at once; what it raises, the caller sees at once."""
+        future: asyncio.Future[T] = self.create_future()
+        future.set_result(function(*args))
+        return future
+
+    async def advance(self, seconds: float, settle_s: float = 0.0) -> None:
+        """Skip `seconds`, timer by timer; after each `touch`, first wait `settle_s` of real time."""
+        self._owed_s += seconds
+        self._settle_s = settle_s
+        if self._owed_s > 0:
+            self._paid.append(paid := self.create_future())
+            await paid
+
+    def jump(self, seconds: float) -> None:
+        """Skip `seconds` in one step: each timer that is due fires once."""
+        self._offset_s += seconds
+        self.ahead_s += seconds
+
+    def touch(self) -> None:
+        """Note that an operator was told something, or asked something."""
+        self._active_at = REAL.monotonic()
+
+    @contextmanager
+    def real_time(self) -> Iterator[None]:
+        """Skip nothing during the block."""
+        self._holds += 1
+        try:
+            yield
+        finally:
+            self._holds -= 1
+
+    @asynccontextmanager
+    async def real_timeout(self, deadline: float) -> AsyncIterator[None]:
+        """As `asyncio.timeout_at`, with a deadline on the real monotonic clock."""
+
+        def check() -> None:
+            nonlocal timer
+            left_s = deadline - REAL.monotonic()
+            if left_s > 0:
+                timer = self.call_later(left_s, check)
+            else:
+                timeout.reschedule(self.time())
+
+        async with asyncio.timeout(None) as timeout:
+            timer: asyncio.Handle = self.call_soon(check)
+            try:
+                yield
+            finally:
+                timer.cancel()
+
+    def held_s(self) -> float | None:
+        """Return how much real time must pass before the next skip; None: there is none to come."""
+        if self._owed_s <= 0 or self._holds:
+            return None
+        return max(0.0, self._active_at + self._settle_s - REAL.monotonic())
+
+    def skip(self, timer_s: float | None) -> None:
+        """Move the clock to the next timer, or as far as is owed."""
+        step_s = self._owed_s if timer_s is None else min(timer_s, self._owed_s)
+        self._owed_s -= step_s
+        self.jump(step_s)
+        while self._owed_s <= 0 and self._paid:
+            if not (paid := self._paid.pop()).done():
+                paid.set_result(None)
+
+    def pause(self) -> None:
+        """Stop the timers' time, before the loop rests."""
+        self._paused_at = REAL.monotonic()
+
+    def resume(self) -> None:
+        """Let timers go on where they stood, and make the date today's plus `ahead_s`."""
+        if self._paused_at is not None:
+            self._offset_s -= REAL.monotonic() - self._paused_at
+            self._paused_at = None
+        self._epoch_s = max(self._epoch_s, REAL.now() + self.ahead_s - self.time())
+
+
+class ListenerClock:
+    """The `Clock` of an HTTP server: the cluster's date, and real time for its clients' deadlines."""
+
+    def __init__(self, loop: ClusterLoop) -> None:
+        self.now = loop.now
+        self.monotonic = REAL.monotonic

@@ -1,0 +1,79 @@
+"""Reads what `Client.apply` is given: YAML text, files, directories, or objects."""
+
+import os
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from wherry.api.errors import ConfigError
+from wherry.process.config_file import documents, is_json, name_repeats
+from wherry.system.text import read_text
+
+Object = dict[str, Any]
+Source = str | os.PathLike[str] | Mapping[str, Any] | Iterable[Mapping[str, Any]]
+_SUFFIXES: Final = (".yaml", ".yml", ".json")
+_FIRST: Final = ("Namespace", "CustomResourceDefinition")
+_LAST: Final = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
+"""Their servers do not run yet, and would refuse the objects that come with them."""
+
+
+def read(sources: Iterable[Source]) -> list[Object]:
+    """Return the objects in the order in which they can be applied.
+
+    Raises:
+        ConfigError: a source cannot be read, has no object, or has something that is none.
+    """
+    found = []
+    for source in sources:
+        objects = [obj for where, value in _values(source) for obj in _objects(where, value)]
+        if not objects:
+            raise ConfigError(f"no objects passed to apply: {str(source)[:200]!r}")
+        found += objects
+    return sorted(found, key=lambda obj: (obj["kind"] in _LAST) - (obj["kind"] in _FIRST))
+
+
+def _values(source: Source) -> Iterator[tuple[str, Any]]:
+    if isinstance(source, str) and ("\n" in source or source.lstrip().startswith("{")):
+        yield from _parse("the text", source.removeprefix("\ufeff"))
+    elif isinstance(source, str | os.PathLike):
+        path = Path(source)
+        files = [path]
+        if path.is_dir():
+            files = sorted(each for each in path.iterdir() if each.suffix.lower() in _SUFFIXES)
+        for file in files:
+            if file.stem == "kustomization":
+                raise ConfigError(f"{file}: apply the output of 'kubectl kustomize {file.parent}'")
+            yield from _parse(str(file), read_text(file))
+    else:
+        for number, value in enumerate([source] if isinstance(source, Mapping) else source, 1):
+            yield f"object {number}", value
+
+
+def _parse(name: str, text: str) -> list[tuple[str, Any]]:
+    try:
+        found = documents(text)
+        for document in found:
+            name_repeats(document, (lambda _: None) if is_json(text) else None)
+    except ValueError as error:
+        raise ConfigError(f"cannot read {name}: {error}") from error
+    return [(f"{name}, line {each.line}", each.value) for each in found]
+
+
+def _objects(where: str, value: Any) -> Iterator[Object]:
+    if not isinstance(value, Mapping):
+        raise ConfigError(f"{where}: expected an object with apiVersion, kind and metadata")
+    if str(value.get("kind")).endswith("List") and isinstance(value.get("items"), list):
+        for item in value["items"]:
+            yield from _objects(where, item)
+        return
+    metadata = value.get("metadata")
+    metadata = metadata if isinstance(metadata, Mapping) else {}
+    needed = {
+        "apiVersion": value.get("apiVersion"),
+        "kind": value.get("kind"),
+        "metadata.name": metadata.get("name") or metadata.get("generateName"),
+    }
+    for field, given in needed.items():
+        if not (given and isinstance(given, str)):
+            raise ConfigError(f"{where}: {field} must be set, to a string")
+    yield dict(value)

@@ -1,0 +1,48 @@
+"""The pytest plugin: the fixtures `wherry_cluster` and `wherry_template`, and reports of failures.
+
+Every pytest run of an environment with Wherry loads this module, so it imports only pytest.
+"""
+
+from collections.abc import Generator, Iterator
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from wherry.testing.cluster import Cluster
+
+_CLUSTER = pytest.StashKey["Cluster"]()
+
+
+@pytest.fixture(scope="session")
+def wherry_template() -> Iterator["Cluster"]:
+    """The cluster that each `wherry_cluster` is forked from. Override it to prepare your own."""
+    from wherry.testing.cluster import Cluster
+
+    with Cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def wherry_cluster(
+    request: pytest.FixtureRequest, wherry_template: "Cluster"
+) -> Iterator["Cluster"]:
+    """A Kubernetes cluster of this test's own: a `wherry.testing.Cluster`."""
+    with wherry_template.fork() as cluster:
+        request.node.stash[_CLUSTER] = cluster
+        yield cluster
+        del request.node.stash[_CLUSTER]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item,
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Add the cluster's state to the report of a test or a fixture that failed."""
+    report = yield
+    cluster = item.stash.get(_CLUSTER, None)
+    if report.failed and cluster is not None and not cluster.closed:
+        from wherry.testing.report import sections
+
+        report.sections += [(f"wherry: {title}", text) for title, text in sections(cluster)]
+    return report

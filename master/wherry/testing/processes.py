@@ -1,0 +1,86 @@
+"""Operators, as children of the cluster's process: it outlives a killed pytest, and ends them."""
+
+import os
+import signal
+import subprocess
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from wherry.api.errors import ConfigError
+
+GRACE_S: Final = 5.0
+"""Between SIGTERM and SIGKILL."""
+
+
+class Process:
+    """A command that runs in a process group of its own, so that `go run` ends with its child."""
+
+    def __init__(
+        self, argv: Sequence[str], env: Mapping[str, str], cwd: str, output: Path, user: str
+    ) -> None:
+        self.user = user
+        self.wanted = False
+        """It was started, and neither stopped nor killed since."""
+        self._argv = argv
+        self._env = env
+        self._cwd = cwd
+        self._output = output
+        self._popen: subprocess.Popen[bytes] | None = None
+
+    @property
+    def pid(self) -> int:
+        """The process id of the last start."""
+        return self._popen.pid if self._popen else 0
+
+    @property
+    def returncode(self) -> int | None:
+        """The exit code, negative for a signal; None while it runs."""
+        if self._popen is None:
+            return None
+        if self._popen.returncode is None and self._popen.poll() is not None:
+            self._signal(signal.SIGKILL)  # its children, at once: later the id may be another's
+        return self._popen.returncode
+
+    def start(self) -> None:
+        """Start it, unless it runs.
+
+        Raises:
+            ConfigError: there is no such program or directory.
+        """
+        if self._popen is not None and self.returncode is None:
+            return
+        try:
+            with self._output.open("ab") as output:
+                self._popen = subprocess.Popen(  # noqa: S603  # the test's own command
+                    self._argv,
+                    env=self._env,
+                    cwd=self._cwd,
+                    stdin=subprocess.DEVNULL,
+                    stdout=output,
+                    stderr=output,
+                    start_new_session=True,
+                )
+        except OSError as error:
+            what = error.filename or self._argv[0]
+            raise ConfigError(f"cannot run the operator: {what}: {error.strerror}") from error
+        self.wanted = True
+
+    def terminate(self) -> None:
+        """Send SIGTERM."""
+        self.wanted = False
+        if self.returncode is None:
+            self._signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        """Send SIGKILL, and return when it is dead."""
+        self.wanted = False
+        if self._popen is not None and self.returncode is None:
+            self._signal(signal.SIGKILL)
+            self._popen.wait()
+
+    def _signal(self, number: signal.Signals) -> None:
+        if self._popen is not None:
+            with suppress(ProcessLookupError, PermissionError):  # macOS: only zombies are left
+                os.killpg(self._popen.pid, number)

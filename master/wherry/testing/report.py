@@ -1,0 +1,126 @@
+"""What a failed test prints about its cluster."""
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from typing import Any, Final
+
+from wherry.api import kinds
+from wherry.api.errors import NotFoundError, StatusError, WherryError
+from wherry.api.kinds import Kind
+from wherry.api.times import format_micro_time
+from wherry.client.clock import SystemClock
+from wherry.client.kubeconfig import load
+from wherry.explain.answer import format_text, plain
+from wherry.explain.ask import ask
+from wherry.explain.reader import CachedReader
+from wherry.explain.rest_reader import RestReader
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.testing.cluster import Cluster
+
+Object = dict[str, Any]
+_LINES: Final = 30
+_EXPLAINED: Final = 10
+_WORKLOADS: Final = (kinds.DEPLOYMENT, kinds.STATEFUL_SET, kinds.REPLICA_SET)
+_LOOKED_AT: Final = (
+    *(kinds.NODE, kinds.NAMESPACE, *_WORKLOADS, kinds.DAEMON_SET, kinds.JOB, kinds.POD),
+    kinds.PERSISTENT_VOLUME_CLAIM,
+)
+"""Owners before what they own; custom kinds come before all of them."""
+
+
+def sections(cluster: Cluster) -> list[tuple[str, str]]:
+    """Return title and text of each section that has something to say."""
+    found: list[tuple[str, str]] = []
+    try:
+        for title, lines in _sections(cluster):
+            if lines:
+                found.append((title, "\n".join(lines)))
+    except (WherryError, OSError) as error:
+        found.append(("the cluster does not answer", str(error)))
+    return found
+
+
+def _sections(cluster: Cluster) -> Iterator[tuple[str, list[str]]]:
+    log = cluster.call("log")
+    for operator in cluster.operators:
+        code = operator.returncode
+        state = "running" if code is None else f"ended with code {code}"
+        yield (
+            f"output of {operator.name} ({state})",
+            _last(operator.output.splitlines()) or ["none"],
+        )
+    yield "last requests", _last([_request(**each) for each in log["requests"]])
+    events = cluster.get("events", all_namespaces=True)
+    events.sort(key=lambda event: event.get("lastTimestamp") or event.get("eventTime") or "")
+    warnings = [_event(each) for each in events if each.get("type") == "Warning"]
+    yield "warnings", _last([*dict.fromkeys(map(plain, (*log["warnings"], *warnings)))])
+    with ThreadPoolExecutor(1) as thread:  # `RestReader` runs a loop, and the test may have one
+        yield "not ready (wherry why)", thread.submit(_explain, cluster).result()
+    own = cluster.kubeconfig.with_name("cluster.log").read_text("utf-8", errors="replace")
+    yield "log of the cluster", _last(own.splitlines())
+
+
+def _last(lines: list[str]) -> list[str]:
+    left_out = len(lines) - _LINES
+    return [f"({left_out} earlier lines)", *lines[-_LINES:]] if left_out > 0 else lines
+
+
+def _request(time: float, user: str, method: str, target: str, code: int, message: str) -> str:
+    return plain(
+        f"{format_micro_time(time)[11:23]} {user} {method} {target[:200]} {code} {message}"
+    )
+
+
+def _event(event: Object) -> str:
+    about = event.get("involvedObject", {})
+    name = f"{about.get('kind', '').lower()}/{about.get('name', '')}"
+    return f"{event['metadata']['namespace']} {name}: {event.get('reason')}: {event.get('message')}"
+
+
+def is_ready(kind: Kind, obj: Object) -> bool:
+    """Tell whether an object is as it should be; a custom one by its conditions, if it has any."""
+    status = obj.get("status") if isinstance(obj.get("status"), dict) else {}
+    listed = status.get("conditions") if isinstance(status.get("conditions"), list) else []
+    conditions = {each.get("type"): each.get("status") for each in listed if isinstance(each, dict)}
+    if obj["metadata"].get("deletionTimestamp"):
+        return False
+    if kind in _WORKLOADS:
+        wanted = obj["spec"].get("replicas", 1)
+        return bool(wanted == status.get("readyReplicas", 0) == status.get("replicas", 0))
+    by_kind = {
+        kinds.POD: status.get("phase") == "Succeeded" or conditions.get("Ready") == "True",
+        kinds.JOB: conditions.get("Complete") == "True",
+        kinds.DAEMON_SET: status.get("numberReady") == status.get("desiredNumberScheduled"),
+        kinds.PERSISTENT_VOLUME_CLAIM: status.get("phase") == "Bound",
+    }
+    usual = all(conditions.get(name, "True") == "True" for name in ("Ready", "Available"))
+    return bool(by_kind.get(kind, usual))
+
+
+def _not_ready(cluster: Cluster) -> Iterator[tuple[Kind, Object]]:
+    """Yield what is not ready, but for objects whose built-in owner's answer names them."""
+    groups = {kind.group for kind in BUILT_IN}
+    custom = {k.qualified: k for k in reversed(cluster.served()) if k.group not in groups}
+    covered: set[str] = set()
+    for kind in (*custom.values(), *_LOOKED_AT):
+        with suppress(StatusError):  # a conversion webhook may be what is broken
+            for obj in cluster.get(kind.qualified, all_namespaces=True):
+                meta = obj["metadata"]
+                if not is_ready(kind, obj):
+                    if not any(each["uid"] in covered for each in meta.get("ownerReferences", ())):
+                        yield kind, obj
+                    covered.update([meta["uid"]] if kind in _LOOKED_AT else ())
+
+
+def _explain(cluster: Cluster) -> list[str]:
+    found, lines = list(_not_ready(cluster)), []
+    with closing(RestReader(load(cluster.kubeconfig), SystemClock())) as server:
+        reader = CachedReader(server, thorough=False)
+        for kind, obj in found[:_EXPLAINED]:
+            name, namespace = obj["metadata"]["name"], obj["metadata"].get("namespace", "")
+            with suppress(NotFoundError):
+                text = format_text(ask(kind, name, namespace, reader)).rstrip()
+                lines.append(f"{namespace}: {text}" if namespace else text)
+    more = [f"{kind.kind.lower()}/{obj['metadata']['name']}" for kind, obj in found[_EXPLAINED:]]
+    return [*lines, f"and {len(more)} more: {' '.join(more[:_LINES])}"] if more else lines

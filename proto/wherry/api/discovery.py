@@ -1,0 +1,55 @@
+"""Reads aggregated discovery, and finds the kind that a user means by a word. Pure."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from wherry.api.errors import ConfigError
+from wherry.api.kinds import Kind
+
+AGGREGATED: Final = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
+PATHS: Final = ("/api", "/apis")
+
+
+@dataclass(frozen=True, slots=True)
+class Served:
+    """A kind that the cluster serves, with the names by which users may call it."""
+
+    kind: Kind
+    names: frozenset[str]
+
+
+def parse_served(document: bytes) -> Iterator[Served]:
+    """Yield the kinds of one of `PATHS`, of each group the preferred version first."""
+    for group in msgspec.json.decode(document).get("items", ()):
+        name = group["metadata"].get("name") or ""
+        for version in group["versions"]:
+            for entry in version.get("resources", ()):
+                yield _served(name, version["version"], entry)
+
+
+def _served(group: str, version: str, entry: Mapping[str, Any]) -> Served:
+    plural, singular = entry["resource"], entry.get("singularResource") or ""
+    kind = Kind(
+        group, version, entry["responseKind"]["kind"], plural, entry["scope"] == "Namespaced"
+    )
+    names = {plural, singular, kind.kind.lower(), *entry.get("shortNames", ())} - {""}
+    if group:
+        suffixes = (group, f"{version}.{group}")
+        names |= {f"{name}.{suffix}" for name in (plural, singular) if name for suffix in suffixes}
+    return Served(kind, frozenset(names))
+
+
+def find_kind(word: str, served: Iterable[Served]) -> Kind:
+    """Return the kind that a user means by `pod`, `po`, `deployments.apps` or `deployments.v1.apps`.
+
+    Raises:
+        ConfigError: the cluster has none.
+    """
+    wanted = word.lower()
+    for each in served:
+        if wanted in each.names:
+            return each.kind
+    raise ConfigError(f"the server doesn't have a resource type {word!r}")
