@@ -152,7 +152,10 @@ _OWN_ROLES: Final = {
     ),
     "kube-system/wherry:dns-settings": (
         [_user(HELPERS["dns"].user)],
-        [_rule("list watch", "configmaps", "kube-dns"), _rule("create patch", "events")],
+        [
+            _rule("list watch", "configmaps", "kube-dns", "coredns-custom"),
+            _rule("create patch", "events"),
+        ],
     ),
     # The token controller runs as the manager itself, and patches where upstream's updates.
     "wherry:token-controller": ([_MANAGER], [_rule("patch", "secrets")]),
@@ -172,8 +175,22 @@ _OWN_ROLES: Final = {
     # As with kubeadm, a joining machine reads the authority, and checks that its name is free.
     "kube-public/wherry:cluster-info": (_EVERYBODY, [_rule("get", "configmaps", "cluster-info")]),
     "wherry:get-nodes": ([_group(BOOTSTRAPPERS)], [_rule("get", "nodes")]),
+    # For `creates` of hollow rules. As every node at once, the user can read all Secrets anyway.
+    "wherry:hollow-rules": (
+        [_user(HOLLOW_NODES)],
+        [_rule("create", "configmaps"), _rule("create", "secrets")],
+    ),
 }
 """Subjects and rules, by `name` or `namespace/name`."""
+
+_METRICS_READER: Final = {
+    "metadata": {
+        "name": "system:aggregated-metrics-reader",
+        "labels": {f"{GROUP}/aggregate-to-{role}": "true" for role in ("view", "edit", "admin")},
+    },
+    "rules": [_rule("get list watch", f"{each}.metrics.k8s.io") for each in ("pods", "nodes")],
+}
+"""metrics-server's role, by which `kubectl top` works for those who may view."""
 
 
 def default_objects() -> Iterator[Object]:
@@ -189,6 +206,7 @@ def default_objects() -> Iterator[Object]:
         yield from _bound(role, [_account(account)])
     for key, (subjects, rules) in _OWN_ROLES.items():
         yield from _bound({"metadata": _metadata(key), "rules": rules}, subjects)
+    yield from _bound(_METRICS_READER, None)
     for key, name, subjects in _OTHER_BINDINGS:
         yield _binding(_metadata(key), name, subjects)
 
