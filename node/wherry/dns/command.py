@@ -81,6 +81,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             DiskFile(flags.state_dir / "services.json"),
             runtime.rng,
             settings=DiskFile(flags.state_dir / "settings.json"),
+            custom=DiskFile(flags.state_dir / "coredns-custom.json"),
             clock=runtime.clock,
         )
         runtime.health.add_check("services", dns.not_ready)

@@ -1,9 +1,9 @@
-"""Follows the ConfigMap kube-system/kube-dns, and keeps its last valid content in a file."""
+"""Follows a ConfigMap of kube-system, and keeps its last valid content in a file."""
 
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from random import Random
 
 import msgspec
@@ -31,13 +31,14 @@ class _ConfigMap(View, frozen=True, kw_only=True):
 
 
 class ConfigMapWatch:
-    """Calls `configure` with the data; a ValueError of it becomes an Event on the ConfigMap."""
+    """Calls `configure` with the data; its remarks, or its ValueError, become Events."""
 
     def __init__(
         self,
         api: Api,
+        name: str,
         state: File,
-        configure: Callable[[Mapping[str, str]], None],
+        configure: Callable[[Mapping[str, str]], Iterable[str]],
         *,
         clock: Clock,
         rng: Random,
@@ -50,7 +51,7 @@ class ConfigMapWatch:
             kinds.CONFIG_MAP,
             _ConfigMap,
             namespace="kube-system",
-            fields="metadata.name=kube-dns",
+            fields=f"metadata.name={name}",
             rng=rng,
         )
         self._informer.add_listener(lambda _old, new: self._apply(new or _ConfigMap()))
@@ -74,9 +75,12 @@ class ConfigMapWatch:
     def _apply(self, config_map: _ConfigMap) -> None:
         data = config_map.data or {}
         try:
-            self._configure(data)
+            # One Event for all: the recorder drops what exceeds its rate for an object.
+            if remarks := list(dict.fromkeys(self._configure(data))):
+                self._warn(config_map, "; ".join(remarks), "NoEffect")
             for key, text in data.items():
-                self._name_repeats(config_map, key, text)
+                if text.lstrip("\ufeff \r\n").startswith("{"):
+                    self._name_repeats(config_map, key, text)
             if (encoded := msgspec.json.encode(data)) != (self._state.load() or b"{}"):
                 self._state.save(encoded)
         except ValueError as error:
@@ -90,7 +94,9 @@ class ConfigMapWatch:
             found = document(text.removeprefix("\ufeff"))
             name_repeats(found, lambda why: self._warn(config_map, f"{key}: {why}"))
 
-    def _warn(self, config_map: _ConfigMap, message: str) -> None:
-        log.warning("ConfigMap kube-system/kube-dns: %s", message)
+    def _warn(
+        self, config_map: _ConfigMap, message: str, reason: str = "InvalidConfiguration"
+    ) -> None:
+        log.warning("ConfigMap %s: %s", config_map.metadata.key, message)
         about = reference(msgspec.to_builtins(config_map))
-        self._events.event(about, "Warning", "InvalidConfiguration", message)
+        self._events.event(about, "Warning", reason, message)

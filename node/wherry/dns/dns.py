@@ -1,6 +1,6 @@
 """The DNS component: answers cluster names from memory and forwards all others.
 
-    services, slices --informers--> records --> resolver <-- settings <-- ConfigMap
+    services, slices --informers--> records --> resolver <-- settings <-- ConfigMaps
                                        `--every few seconds, if changed--> file
 
 Queries never wait for an API server. Until both informers have listed, the component answers from its
@@ -11,7 +11,7 @@ cache.
 import asyncio
 import logging
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Address
 from random import Random
 
@@ -26,12 +26,14 @@ from wherry.client.informer import Informer
 from wherry.dns.answer import Domain, name_of
 from wherry.dns.cache import Cache
 from wherry.dns.config_map import ConfigMapWatch
+from wherry.dns.corefile import parse_custom
 from wherry.dns.listener import Listener
 from wherry.dns.resolver import Resolver
-from wherry.dns.settings import parse_settings
+from wherry.dns.settings import Settings, parse_settings
 from wherry.dns.upstream import Upstream
 from wherry.dns.zone import ServiceRecord, service_record
-from wherry.host.file import File
+from wherry.host.dns_port import DNS_PORT
+from wherry.host.file import File, MemoryFile
 from wherry.host.thread import HostError
 from wherry.process.trouble import Trouble
 
@@ -60,7 +62,7 @@ class DnsConfig:
 
 
 class Dns:
-    """One per node; `state` and `settings` keep the last known Services and ConfigMap."""
+    """One per node; the files keep the last known Services, kube-dns and coredns-custom."""
 
     def __init__(
         self,
@@ -73,6 +75,7 @@ class Dns:
         *,
         settings: File,
         clock: Clock,
+        custom: File | None = None,
     ) -> None:
         self._config = config
         self._domain = Domain(
@@ -86,7 +89,15 @@ class Dns:
             upstream, size=config.cache_size, most_ttl_s=config.cache_ttl_s, clock=clock, rng=rng
         )
         self.resolver = Resolver(self._domain, upstream, self._cache, clock=clock, rng=rng)
-        self._config_map = ConfigMapWatch(api, settings, self._configure, clock=clock, rng=rng)
+        self._own = [(address, DNS_PORT) for address in config.servers]
+        self._settings = Settings()
+        self._config_maps = [
+            ConfigMapWatch(api, name, file, configure, clock=clock, rng=rng)
+            for name, file, configure in (
+                ("kube-dns", settings, self._configure),
+                ("coredns-custom", custom or MemoryFile(), self._customize),
+            )
+        ]
         self._live = False
         self._dirty = asyncio.Event()
         self._saving = Trouble(log, "the last known state is saved again")
@@ -103,23 +114,34 @@ class Dns:
     async def run(self) -> None:
         """Answer until cancelled."""
         self._recall()
-        self._config_map.recall()
+        for config_map in self._config_maps:
+            config_map.recall()
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._services.run(), name="dns-services")
                 tasks.create_task(self._slices.run(), name="dns-slices")
                 tasks.create_task(self._go_live(), name="dns-live")
                 tasks.create_task(self._save_changes(), name="dns-save")
-                tasks.create_task(self._config_map.run(), name="dns-settings")
+                for config_map in self._config_maps:
+                    tasks.create_task(config_map.run(), name="dns-settings")
                 tasks.create_task(self._cache.run(), name="dns-cache")
                 serving = self._listener.serve(self.resolver.handle, self.resolver.at_once)
                 tasks.create_task(serving, name="dns-listen")
         finally:
             self._save()
 
-    def _configure(self, data: Mapping[str, str]) -> None:
-        own = [(address, 53) for address in self._config.servers]
-        self.resolver.configure(parse_settings(data, self._domain.name, own))
+    def _configure(self, data: Mapping[str, str]) -> list[str]:
+        parsed = parse_settings(data, self._domain.name, self._own)
+        self._settings = replace(parsed, blocks=self._settings.blocks)
+        self.resolver.configure(self._settings)
+        return []
+
+    def _customize(self, data: Mapping[str, str]) -> list[str]:
+        remarks: list[str] = []
+        blocks = parse_custom(data, self._own, remarks.append)
+        self._settings = replace(self._settings, blocks=blocks)
+        self.resolver.configure(self._settings)
+        return remarks
 
     # -- the zone ----------------------------------------------------------------
 

@@ -1,7 +1,7 @@
 """From a query to its reply.
 
     query --> prepared reply?
-      `--> rewrite --> zone --not ours, or a CNAME that leads outside--> cache --> upstream servers
+      `--> rewrite --> hosts --> zone --not ours, or a CNAME that leads outside--> cache --> upstream
 
 Queries for DNSSEC and for rare types pass the cache by, and reach the upstream servers unchanged.
 """
@@ -15,11 +15,12 @@ from typing import Final
 from wherry.api.clock import Clock
 from wherry.api.errors import UnavailableError
 from wherry.dns import metrics
+from wherry.dns.address import Server
 from wherry.dns.answer import Answer, Domain, Name, Rcode, answer
 from wherry.dns.cache import Cache, Question
 from wherry.dns.message import Query, Refusal, build_reply, parse_query
 from wherry.dns.prepared import PreparedReplies
-from wherry.dns.settings import Settings
+from wherry.dns.settings import Route, Settings
 from wherry.dns.upstream import Upstream
 from wherry.dns.zone import Key, ServiceRecord, Zone
 
@@ -62,7 +63,7 @@ class Resolver:
         return self._zone.records()
 
     def configure(self, settings: Settings) -> None:
-        """Replace stub domains and rewrites."""
+        """Replace the settings of the ConfigMaps."""
         self._settings = settings
         self._prepared.clear()
 
@@ -91,17 +92,23 @@ class Resolver:
         return reply
 
     async def _reply(self, query: Query, message: bytes, *, tcp: bool) -> bytes:
-        if (name := self._settings.rewritten(query.name)) != query.name:
-            query = replace(query, name=name, verbatim=False)
-        found = self._ask_zone(name, query.type)
+        route = self._settings.route(query.name, query.type)
+        if route.name != query.name:
+            query = replace(query, name=route.name, verbatim=False)
+        found = self._answer_here(route, query.type)
         if found is None:
-            return await self._forward(query, message, tcp=tcp)
+            return await self._forward(query, message, route.servers or (), tcp=tcp)
         if found.chase is not None:
             return await self._follow(query, found, tcp=tcp)
         reply = build_reply(query, found)
         if not tcp:
             self._prepared.put(message, query, reply, len(found.records))
         return reply
+
+    def _answer_here(self, route: Route, wanted: int) -> Answer | None:
+        """Return the answer, None if upstream servers are to be asked."""
+        found = route.answer or self._ask_zone(route.name, wanted)
+        return Answer(Rcode.SERVFAIL) if found is None and route.servers is None else found
 
     def _ask_zone(self, name: Name, wanted: int) -> Answer | None:
         found = answer(name, wanted, self._zone, self._domain)
@@ -113,8 +120,9 @@ class Resolver:
         self._rng.shuffle(records)  # most clients use only the first address
         return replace(found, records=tuple(records))
 
-    async def _forward(self, query: Query, message: bytes, *, tcp: bool) -> bytes:
-        servers = self._settings.servers_of(query.name)
+    async def _forward(
+        self, query: Query, message: bytes, servers: tuple[Server, ...], *, tcp: bool
+    ) -> bytes:
         if not servers and not self._upstream.available:
             return build_reply(query, Answer(Rcode.REFUSED), authoritative=False)
         if not query.verbatim:
@@ -131,9 +139,13 @@ class Resolver:
         for _ in range(_CHAIN):
             if found.chase is None:
                 return build_reply(query, found)
-            step = self._ask_zone(found.chase, query.type)
+            route = self._settings.route(found.chase, query.type)
+            if route.name != found.chase:  # the alias must name the owner of the next records
+                *before, alias = found.records
+                found = replace(found, records=(*before, replace(alias, data=route.name)))
+            step = self._answer_here(route, query.type)
             if step is None:
-                question = Question(found.chase, query.type, self._settings.servers_of(found.chase))
+                question = Question(route.name, query.type, route.servers or ())
                 outside = await self._cache.resolve(question, tcp=tcp)
                 return build_reply(query, Answer(outside.rcode, found.records), extra=outside)
             found = replace(step, records=(*found.records, *step.records))

@@ -3,43 +3,81 @@
     stubDomains: '{"corp.example": ["192.0.2.53", "[fd00::53]:5353"]}'
     upstreamNameservers: '["192.0.2.1"]'
     rewrites: '{"db.example.com": "db.shop.svc.cluster.local", "*.test": "*.test.svc.cluster.local"}'
+    hosts: 192.0.2.10 nas.home.example nas
 
 The first two keys are those of kube-dns. Of several domains or rewrites, the longest match counts.
+These settings go before the blocks of the ConfigMap coredns-custom (`corefile.py`).
 """
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 import msgspec
 
-from wherry.dns.address import Server, format_server, parse_server
-from wherry.dns.answer import Name, name_of
+from wherry.api.families import IpAddress
+from wherry.dns.address import Server, format_server, parse_address, parse_server
+from wherry.dns.answer import Answer, Name, name_of
+from wherry.dns.block import HOSTS_TTL_S, Block, Hosts, address_answer, hosts_answer
 
 _DOMAIN: Final = re.compile(r"(?=.{1,254}$)[\w-]{1,63}(\.[\w-]{1,63})*\.?", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
+class Route:
+    """What becomes of a query.
+
+    Attributes:
+        name: The name whose records answer it.
+        answer: The answer, if the settings have one.
+        servers: Whom to ask for a name outside the cluster: none means the node's servers, None
+            that nobody may be asked.
+    """
+
+    name: Name
+    answer: Answer | None = None
+    servers: tuple[Server, ...] | None = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Settings:
-    """Servers by domain, where the root `()` stands for all other names, and rewrites."""
+    """`servers` and `blocks` are by domain, where the root `()` stands for all other names."""
 
     servers: Mapping[Name, tuple[Server, ...]] = field(default_factory=dict)
-    rewrites: Mapping[Name, Name] = field(default_factory=dict)
+    rewrites: Mapping[Name, Name | IpAddress] = field(default_factory=dict)
+    hosts: Hosts = field(default_factory=dict)
+    blocks: Mapping[Name, Block] = field(default_factory=dict)
 
-    def servers_of(self, name: Name) -> tuple[Server, ...]:
-        """Return the servers to ask for a name; none means those of the node."""
-        domains = (name[at:] for at in range(len(name) + 1))
-        return next((self.servers[each] for each in domains if each in self.servers), ())
+    def route(self, name: Name, wanted: int) -> Route:
+        """Decide how a query is answered."""
+        if found := hosts_answer(self.hosts, name, wanted):
+            return Route(name, found)
+        target = self._rewritten(name)
+        if not isinstance(target, tuple):
+            return Route(name, address_answer(name, wanted, [target], HOSTS_TTL_S))
+        block = next((self.blocks[d] for d in _domains(target) if d in self.blocks), None)
+        if block is not None:
+            target = block.rewritten(target)
+        found = hosts_answer(self.hosts, target, wanted) or (block and block.answer(target, wanted))
+        stub = next((self.servers[d] for d in _domains(target) if d and d in self.servers), ())
+        servers = stub or (block.servers_of(target) if block else ())
+        return Route(target, found, self.servers.get((), ()) if servers == () else servers)
 
-    def rewritten(self, name: Name) -> Name:
-        """Return the name whose records answer a query for `name`."""
+    def _rewritten(self, name: Name) -> Name | IpAddress:
         if name in self.rewrites:
             return self.rewrites[name]
         for at in range(1, len(name)):
             if target := self.rewrites.get(("*", *name[at:])):
-                return (*name[:at], *target[1:]) if target[0] == "*" else target
+                if isinstance(target, tuple) and target[0] == "*":
+                    return (*name[:at], *target[1:])
+                return target
         return name
+
+
+def _domains(name: Name) -> list[Name]:
+    """Return the name and all domains above it, the longest first."""
+    return [name[at:] for at in range(len(name) + 1)]
 
 
 def parse_settings(data: Mapping[str, str], zone: Name, own: Collection[Server]) -> Settings:
@@ -63,29 +101,54 @@ def _with_key(old: Settings, key: str, text: str, zone: Name, own: Collection[Se
     match key:
         case "stubDomains":
             for domain, given in msgspec.json.decode(text, type=dict[str, list[str]]).items():
-                if _name(domain)[-len(zone) :] == zone:
+                if parse_name(domain)[-len(zone) :] == zone:
                     raise ValueError(f"{domain!r} is in the cluster's own domain")
                 if not given:
                     raise ValueError(f"{domain!r} has no server")
-                servers[_name(domain)] = _servers(given, own)
+                servers[parse_name(domain)] = _servers(given, own)
         case "upstreamNameservers":
             servers[()] = _servers(msgspec.json.decode(text, type=list[str]), own)
         case "rewrites":
             pairs = msgspec.json.decode(text, type=dict[str, str]).items()
             return replace(old, rewrites=dict(_rewrite(*pair) for pair in pairs))
+        case "hosts":
+            hosts: Hosts = {}
+            for line in text.splitlines():
+                if words := line.partition("#")[0].split():
+                    add_hosts(hosts, words)
+            return replace(old, hosts=hosts)
         case _:
-            raise ValueError("the keys are stubDomains, upstreamNameservers and rewrites")
+            raise ValueError("the keys are stubDomains, upstreamNameservers, rewrites and hosts")
     return replace(old, servers=servers)
 
 
-def _name(text: str, *, wildcard: bool = False) -> Name:
+def add_hosts(hosts: Hosts, words: Sequence[str]) -> None:
+    """Add a line of a hosts file: an address, and its names.
+
+    Raises:
+        ValueError: it is something else.
+    """
+    address = parse_address(words[0])
+    if address is None or len(words) < 2:
+        raise ValueError(f"{' '.join(words)!r} is not ADDRESS NAME...")
+    for name in [parse_name(word) for word in words[1:]]:
+        hosts[name] = tuple(dict.fromkeys((*hosts.get(name, ()), address)))
+
+
+def parse_name(text: str, *, wildcard: bool = False) -> Name:
+    """Read a domain name, which with `wildcard` may begin with `*.`.
+
+    Raises:
+        ValueError: it is none.
+    """
     if not _DOMAIN.fullmatch(text.removeprefix("*.") if wildcard else text):
         raise ValueError(f"{text!r} is not a domain name")
     return name_of(text)
 
 
-def _rewrite(source: str, target: str) -> tuple[Name, Name]:
-    return _name(source, wildcard=True), _name(target, wildcard=source.startswith("*."))
+def _rewrite(source: str, target: str) -> tuple[Name, Name | IpAddress]:
+    to = parse_address(target) or parse_name(target, wildcard=source.startswith("*."))
+    return parse_name(source, wildcard=True), to
 
 
 def _servers(given: Iterable[str], own: Collection[Server]) -> tuple[Server, ...]:

@@ -72,6 +72,7 @@ def component(
     state: MemoryFile,
     upstream: Upstream | None = None,
     settings: MemoryFile | None = None,
+    custom: MemoryFile | None = None,
 ) -> Dns:
     config = DnsConfig(servers=("10.96.0.10",), cache_size=2)
     return Dns(
@@ -82,6 +83,7 @@ def component(
         state,
         Random(1),
         settings=settings or MemoryFile(),
+        custom=custom,
         clock=VirtualClock(),
     )
 
@@ -365,9 +367,9 @@ def test_the_cache_is_bounded_and_keeps_no_truncated_or_signed_answers() -> None
     run(main())
 
 
-async def configure(api: FakeApi, **data: str) -> None:
-    body = json.dumps({"metadata": {"name": "kube-dns"}, "data": data}).encode()
-    await api.apply(kinds.CONFIG_MAP, "kube-dns", body, "kube-system", manager="test")
+async def configure(api: FakeApi, name: str = "kube-dns", /, **data: str) -> None:
+    body = json.dumps({"metadata": {"name": name}, "data": data}).encode()
+    await api.apply(kinds.CONFIG_MAP, name, body, "kube-system", manager="test")
     await asyncio.sleep(1)
 
 
@@ -423,6 +425,7 @@ def test_the_config_map_chooses_servers_and_rewrites_names_also_without_masters(
         ("upstreamNameservers", '["10.96.0.10"]', "10.96.0.10:53 is the cluster's DNS itself"),
         ("upstreamNameservers", '["fe80::1%a..b"]', "'fe80::1%a..b' is not ADDRESS[:PORT]"),
         ("rewrites", '{"a": "*.b"}', "'*.b' is not a domain name"),
+        ("hosts", "nas 192.0.2.1", "'nas 192.0.2.1' is not ADDRESS NAME"),
         ("Corefile", ".:53 {}", "the keys are"),
     ],
 )
@@ -438,6 +441,52 @@ def test_an_invalid_config_map_gets_an_event_and_changes_nothing(key, value, sai
         (event,) = api.objects(kinds.EVENT, "kube-system")
         assert event["message"].startswith(f"{key}: {said}")
         assert not rights.lacking
+
+    run(main())
+
+
+def test_names_get_addresses_from_both_config_maps_also_without_masters() -> None:
+    home = "home.example:53 {\n hosts {\n 192.0.2.10 nas.home.example\n }\n log\n}"
+
+    async def check(dns: Dns) -> None:
+        assert await addresses(dns, "nas.home.example") == {"192.0.2.10"}
+        assert (await ask(dns, "other.home.example")).header.rcode == 2
+        assert await addresses(dns, "tv.home.example") == {"192.0.2.11"}
+        assert await addresses(dns, "printer") == {"192.0.2.12"}
+        assert await addresses(dns, "login.example") == {"10.96.0.5"}
+        assert await addresses(dns, "nas.ns.svc.cluster.local") == {
+            "nas.home.example.",
+            "192.0.2.10",
+        }
+        assert await addresses(dns, "sso.ns.svc.cluster.local") == {f"{WEB}.", "10.96.0.5"}
+
+    async def main() -> None:
+        api, upstream = FakeApi(VirtualClock()), OneAddress()
+        rights, files = Rights(api, "system:kube-dns", set()), [MemoryFile() for _ in range(3)]
+        await add_service(api)
+        await add_service(api, "nas", type="ExternalName", externalName="nas.home.example")
+        await add_service(api, "sso", type="ExternalName", externalName="login.example")
+        async with running(dns := component(rights, files[0], upstream, *files[1:])):
+            custom = {"a.server": home, "a.override": f"rewrite name login.example {WEB}"}
+            await configure(api, "coredns-custom", **custom)
+            await configure(
+                api, rewrites='{"tv.home.example": "192.0.2.11"}', hosts="192.0.2.12 printer"
+            )
+            await configure(api, "coredns-custom", **{"a.server": "home.example {"})
+            await check(dns)
+        assert [
+            e["message"].split(": the ")[0] for e in api.objects(kinds.EVENT, "kube-system")
+        ] == [
+            "a.server: line 5: log has no effect",
+            "a.server: line 1",
+        ]
+        async with running(
+            dns := component(DeadApi(VirtualClock()), files[0], upstream, *files[1:])
+        ):
+            await asyncio.sleep(1)
+            await check(dns)
+        assert not rights.lacking
+        assert not upstream.asked
 
     run(main())
 

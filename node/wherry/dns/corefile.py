@@ -1,0 +1,256 @@
+"""Reads k3s' ConfigMap kube-system/coredns-custom, whose values are parts of a Corefile. Pure.
+
+    home.server: |                   server blocks, each for its own domains
+      home.example:53 {
+        hosts {
+          192.0.2.10 nas.home.example
+        }
+      }
+    login.override: |                directives for all other names
+      rewrite name login.example.com login.auth.svc.cluster.local
+
+Only the syntax must be right. A directive that Wherry does not have is left out with a remark, and the
+others work. A `forward` that cannot be done as written, such as one over TLS, closes its domain: the
+queries must not go to another server, or in plain text.
+"""
+
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from wherry.dns.address import Server, parse_address, parse_server
+from wherry.dns.answer import Name, Rcode, Type
+from wherry.dns.block import Block, Forward, Rewrite, Template
+from wherry.dns.settings import add_hosts, parse_name
+
+_TOKEN: Final = re.compile(r'"((?:\\.|[^"\\])*)"|#.*|(\S+)')
+_ALWAYS_ON: Final = frozenset(
+    {
+        "cache",
+        "errors",
+        "health",
+        "kubernetes",
+        "loadbalance",
+        "loop",
+        "prometheus",
+        "ready",
+        "reload",
+    }
+)
+"""What Wherry's DNS does anyway, with its own settings."""
+_RECORD: Final = re.compile(r"(?:\{\{\s*\.Name\s*\}\}|[\w.-]+)(?: (\d{1,9}))?(?: IN)? (\w+) (\S+)")
+_PATTERNS: Final = {
+    "exact": ("^{}$", "{}"),
+    "suffix": ("^(.*){}$", "{{1}}{}"),
+    "prefix": ("^{}(.*)$", "{}{{1}}"),
+}
+"""For each kind of `rewrite name`, the forms of its pattern and of its target."""
+
+
+@dataclass(slots=True)
+class _Line:
+    """A line's words, and the lines between the braces that follow them."""
+
+    number: int
+    words: list[str]
+    inner: list["_Line"] = field(default_factory=list)
+
+    def options(self, name: str) -> list[list[str]]:
+        return [line.words[1:] for line in self.inner if line.words[:1] == [name]]
+
+
+def parse_custom(
+    data: Mapping[str, str], own: Collection[Server], remark: Callable[[str], None]
+) -> dict[Name, Block]:
+    """Return the blocks by domain; that of the root `()` has the overrides.
+
+    Args:
+        data: The ConfigMap's.
+        own: Where this server listens.
+        remark: Is told each part that has no effect.
+
+    Raises:
+        ValueError: a brace is missing; the message begins with the key.
+    """
+    blocks: dict[Name, Block] = {(): Block()}
+    for key, text in sorted(data.items()):
+        reader = _Reader(key, own, remark)
+        if key.endswith(".override"):
+            reader.read(_lines(key, text), (), blocks[()])
+        elif key.endswith(".server"):
+            for server in _lines(key, text):
+                for domain in reader.domains(server):
+                    reader.read(server.inner, domain, blocks.setdefault(domain, Block()))
+        else:
+            remark(f"{key}: has no effect: only keys that end in .server or .override are read")
+    blocks[()].forwards.append(Forward((), ()))
+    return blocks
+
+
+def _lines(key: str, text: str) -> list[_Line]:
+    """Return the outermost lines. Braces count only as words of their own, as in CoreDNS."""
+    open_lines = [_Line(0, [])]
+    for number, raw in enumerate(text.removeprefix("\ufeff").splitlines(), 1):
+        line = None
+        for token in _TOKEN.finditer(raw):
+            quoted, word = token.groups()
+            siblings = open_lines[-1].inner
+            if word == "{" and siblings:
+                open_lines.append(siblings[-1])
+                line = None
+            elif word == "}" and len(open_lines) > 1:
+                open_lines.pop()
+                line = None
+            elif word in ("{", "}"):
+                raise ValueError(f"{key}: line {number}: unexpected {word}")
+            elif word or quoted is not None:
+                if line is None:
+                    siblings.append(line := _Line(number, []))
+                line.words.append(word or quoted.replace('\\"', '"'))
+    if len(open_lines) > 1:
+        raise ValueError(f"{key}: line {open_lines[-1].number}: the {{ is never closed")
+    return open_lines[0].inner
+
+
+@dataclass(frozen=True, slots=True)
+class _Reader:
+    """Reads the lines of one key into blocks."""
+
+    key: str
+    own: Collection[Server]
+    remark: Callable[[str], None]
+
+    def _say(self, line: _Line, text: str) -> None:
+        self.remark(f"{self.key}: line {line.number}: {text}")
+
+    def domains(self, server: _Line) -> Iterator[Name]:
+        for word in " ".join(server.words).replace(",", " ").split():
+            try:
+                yield _domain(word.removeprefix("dns://").removesuffix(":53"))
+            except ValueError:
+                self._say(server, f"the block {word!r} has no effect: expected DOMAIN or DOMAIN:53")
+
+    def read(self, lines: Sequence[_Line], domain: Name, block: Block) -> None:
+        for line in lines:
+            try:
+                self._directive(line, domain, block)
+            except ValueError as error:
+                self._say(line, f"{line.words[0]} has no effect: {error}")
+
+    def _directive(self, line: _Line, domain: Name, block: Block) -> None:
+        match line.words:
+            case ["hosts", *arguments]:
+                self._hosts(line, arguments, domain, block)
+            case ["forward", source, *targets]:
+                block.forwards.append(self._forward(line, _domain(source), targets))
+            case ["rewrite", *arguments]:
+                block.rewrites.append(_rewrite(arguments + _flattened(line)))
+            case ["template", "IN" | "ANY", wanted, *domains] if wanted in Type.__members__:
+                within = [_domain(each) for each in domains] or [domain]
+                block.templates.append(_template(line, Template(Type[wanted], within)))
+            case ["template", *_]:
+                raise ValueError(
+                    f"expected class IN or ANY, and one of {', '.join(Type.__members__)}"
+                )
+            case [name, *_] if name not in _ALWAYS_ON:
+                raise ValueError("the directives are hosts, forward, rewrite and template")
+
+    def _hosts(self, line: _Line, arguments: list[str], domain: Name, block: Block) -> None:
+        if arguments and "/" in arguments[0]:
+            self._say(
+                line, f"the file {arguments[0]} is not read: write its entries into the block"
+            )
+        for entry in line.inner:
+            try:
+                if entry.words[0] not in ("fallthrough", "ttl", "reload", "no_reverse"):
+                    add_hosts(block.hosts, entry.words)
+            except ValueError as error:
+                self._say(entry, f"the entry has no effect: {error}")
+        # In an override this would end all other names; k3s' CoreDNS refuses a second `hosts` there.
+        if domain and not line.options("fallthrough"):
+            block.closed += [_domain(each) for each in arguments[1:]] or [domain]
+
+    def _forward(self, line: _Line, source: Name, targets: list[str]) -> Forward:
+        excepted = [_domain(each) for words in line.options("except") for each in words]
+        for option in line.inner:
+            if option.words[0] != "except":
+                self._say(option, f"the option {option.words[0]} of forward has no effect")
+        try:
+            named = [t.removeprefix("dns://") for t in targets if t != "/etc/resolv.conf"]
+            servers = tuple(each for each in map(parse_server, named) if each not in self.own)
+        except ValueError as error:
+            self._say(
+                line, f"forward: {error}, and only plain DNS is spoken: its names get SERVFAIL"
+            )
+            return Forward(source, None, excepted)
+        return Forward(source, servers, excepted)
+
+
+def _domain(text: str) -> Name:
+    return () if text == "." else parse_name(text)
+
+
+def _flattened(line: _Line) -> list[str]:
+    return [word for inner in line.inner for word in inner.words]
+
+
+def _rewrite(words: list[str]) -> Rewrite:
+    """Read `[continue|stop] name [KIND] FROM TO [answer ...]`; answers always have the name asked."""
+    stop = words[:1] != ["continue"]
+    match words[1:] if words[:1] in (["continue"], ["stop"]) else words:
+        case ["name", "regex", pattern, target, *_]:
+            return Rewrite(_compiled(pattern), target, stop)
+        case ["name", kind, source, target, *_] if kind in _PATTERNS:
+            pass
+        case ["name", source, target]:
+            kind = "exact"
+        case _:
+            raise ValueError("expected name [exact|prefix|suffix|regex] FROM TO")
+    if parse_address(target):
+        raise ValueError(f"{target} is an address: give the name an entry in hosts")
+    source, target = (each.lower().removesuffix(".") + "." for each in (source, target))
+    pattern, result = _PATTERNS[kind]
+    return Rewrite(_compiled(pattern.format(re.escape(source))), result.format(target), stop)
+
+
+def _template(line: _Line, template: Template) -> Template:
+    for inner in line.inner:
+        match inner.words:
+            case ["match", *patterns]:
+                template = replace(
+                    template, patterns=[*template.patterns, *map(_compiled, patterns)]
+                )
+            case ["answer", *records]:
+                for record in records:
+                    template = _with_record(template, record)
+            case ["rcode", code] if code in Rcode.__members__:
+                template = replace(template, rcode=Rcode[code])
+            case ["fallthrough", *_]:
+                template = replace(template, fallthrough=True)
+            case [word, *_] if word not in ("authority", "additional"):
+                raise ValueError(f"cannot read {' '.join(inner.words)!r}")
+    return template
+
+
+def _with_record(template: Template, text: str) -> Template:
+    found = _RECORD.fullmatch(" ".join(text.split()))
+    ttl, kind, data = found.groups() if found else (None, "", "")
+    template = replace(template, ttl_s=int(ttl or template.ttl_s))
+    if kind == "CNAME":
+        return replace(template, alias=parse_name(data))
+    if kind in ("A", "AAAA") and (address := parse_address(data)):
+        return replace(template, addresses=[*template.addresses, address])
+    raise ValueError(f"{text!r} is not '{{{{ .Name }}}} TTL IN A|AAAA|CNAME' with a constant value")
+
+
+def _compiled(pattern: str) -> Any:
+    """Compile with RE2, which has Go's syntax, and takes linear time whatever a pod asks for."""
+    import re2  # a cluster without such rules never loads it
+
+    options = re2.Options()
+    options.log_errors = False
+    try:
+        return re2.compile(pattern, options)
+    except re2.error as error:
+        raise ValueError(f"{pattern!r} is no regular expression") from error

@@ -1,0 +1,141 @@
+"""What the parts of a Corefile in the ConfigMap coredns-custom do to a query."""
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from wherry.dns.address import format_server
+from wherry.dns.answer import Type, name_of
+from wherry.dns.corefile import parse_custom
+from wherry.dns.settings import parse_settings
+
+OWN = [("10.96.0.10", 53)]
+SERVERS = r"""
+# the house
+home.example:53, dns://Lab.example. {
+    errors
+    cache 30
+    hosts {
+        192.0.2.10 nas.home.example nas.lab.example  # both
+        fd00::10 nas.home.example
+        fallthrough
+    }
+    forward . 192.0.2.1 192.0.2.2:5353 {
+        except guest.home.example
+    }
+}
+only.example { hosts { 192.0.2.20 a.only.example }
+    forward . 192.0.2.1
+}
+apps.example {
+    template IN A {
+        match "^(a|b)\.apps\.example\.$"
+        answer "{{ .Name }} 60 IN A 192.0.2.30"
+        fallthrough
+    }
+    template ANY ANY www.apps.example {
+        answer "{{.Name}} IN CNAME a.apps.example."
+    }
+    forward . /etc/resolv.conf
+}
+private.example {
+    forward . tls://192.0.2.53
+}
+"""
+OVERRIDES = r"""
+rewrite name login.example sso.auth.svc.cluster.local
+rewrite continue name suffix .old.example .new.example answer auto
+rewrite stop {
+    name regex (.*)\.new\.example {1}.shop.svc.cluster.local
+    answer name (.*)\.shop\.svc\.cluster\.local {1}.new.example
+}
+hosts {
+    192.0.2.40 printer
+}
+template ANY AAAA four.example {
+    rcode NOERROR
+}
+forward corp.example 192.0.2.3
+"""
+
+
+def outcome(name: str, wanted: Type, text: dict[str, str]) -> str:
+    data = {"upstreamNameservers": '["192.0.2.99"]', "stubDomains": '{"x.home.example": ["::1"]}'}
+    settings = parse_settings(data, name_of("cluster.local"), OWN)
+    settings = replace(settings, blocks=parse_custom(text, OWN, lambda _: None))
+    route = settings.route(name_of(name), wanted)
+    if route.answer is not None:
+        data_of = (record.data for record in route.answer.records)
+        return " ".join(".".join(d) if isinstance(d, tuple) else str(d) for d in data_of)
+    if route.servers is None:
+        return "nobody"
+    return f"{'.'.join(route.name)} at {' '.join(map(format_server, route.servers))}"
+
+
+@pytest.mark.parametrize(
+    ("name", "wanted", "result"),
+    [
+        ("nas.home.example", Type.A, "192.0.2.10"),
+        ("nas.home.example", Type.AAAA, "fd00::10"),
+        ("nas.lab.example", Type.A, "192.0.2.10"),
+        ("nas.lab.example", Type.AAAA, ""),
+        ("tv.home.example", Type.A, "tv.home.example at 192.0.2.1:53 192.0.2.2:5353"),
+        ("tv.guest.home.example", Type.A, "nobody"),
+        ("tv.x.home.example", Type.A, "tv.x.home.example at [::1]:53"),
+        ("a.only.example", Type.A, "192.0.2.20"),
+        ("b.only.example", Type.A, "nobody"),
+        ("b.apps.example", Type.A, "192.0.2.30"),
+        ("c.apps.example", Type.A, "c.apps.example at 192.0.2.99:53"),
+        ("www.apps.example", Type.A, "a.apps.example"),
+        ("a.private.example", Type.A, "nobody"),
+        ("login.example", Type.A, "sso.auth.svc.cluster.local at 192.0.2.99:53"),
+        ("xlogin.example", Type.A, "xlogin.example at 192.0.2.99:53"),
+        ("db.old.example", Type.A, "db.shop.svc.cluster.local at 192.0.2.99:53"),
+        ("printer", Type.A, "192.0.2.40"),
+        ("40.2.0.192.in-addr.arpa", Type.PTR, "printer"),
+        ("a.four.example", Type.AAAA, ""),
+        ("a.four.example", Type.A, "a.four.example at 192.0.2.99:53"),
+        ("a.corp.example", Type.A, "a.corp.example at 192.0.2.3:53"),
+    ],
+)
+def test_a_query(name: str, wanted: Type, result: str) -> None:
+    text = {"a.server": SERVERS, "a.override": OVERRIDES}
+    assert outcome(name, wanted, text) == result
+    from_windows = {key: "\ufeff" + each.replace("\n", "\r\n") for key, each in text.items()}
+    assert outcome(name, wanted, from_windows) == result
+
+
+@pytest.mark.parametrize(
+    ("key", "text", "said"),
+    [
+        ("Corefile", ". {\n}", "only keys that end in .server or .override"),
+        ("a.server", "a:5353 {\n}", "line 1: the block 'a:5353' has no effect"),
+        ("a.server", "a {\nfile /etc/db\n}", "line 2: file has no effect"),
+        ("a.override", "hosts /etc/hosts", "the file /etc/hosts is not read"),
+        ("a.override", "hosts {\n192.0.2.1 *.a\n}", "line 2: the entry has no effect"),
+        ("a.override", "forward . tls://192.0.2.1", "its names get SERVFAIL"),
+        ("a.override", "forward . 192.0.2.1 {\nforce_tcp\n}", "option force_tcp of forward"),
+        ("a.override", "rewrite name a 192.0.2.1", "192.0.2.1 is an address"),
+        ("a.override", "rewrite name regex ( b", "'(' is no regular expression"),
+        ("a.override", "rewrite type AAAA A", "rewrite has no effect"),
+        ("a.override", 'template IN A {\nanswer "a IN A {{ .Group.a }}"\n}', "a constant value"),
+    ],
+)
+def test_what_has_no_effect_gets_a_remark(key: str, text: str, said: str) -> None:
+    remarks: list[str] = []
+    parse_custom({key: text, "good.override": OVERRIDES}, OWN, remarks.append)
+    (remark,) = remarks
+    assert remark.startswith(f"{key}: ")
+    assert said in remark
+
+
+@given(st.lists(st.sampled_from([*(SERVERS + OVERRIDES).split(), '""', *"\n" * 30]), max_size=12))
+def test_only_braces_make_a_text_invalid(words: list[str]) -> None:
+    text, refusal = " ".join(words), ""
+    try:
+        outcome("a.example", Type.A, {"a.server": text, "a.override": text})
+    except ValueError as error:
+        refusal = str(error)
+    assert not refusal or refusal.endswith(("unexpected {", "unexpected }", "never closed"))
