@@ -66,7 +66,9 @@ class Flags:
     )
     cluster_dns: Annotated[
         tuple[str, ...],
-        ("Address that `wherry dns` answers on this node itself: no rules are made for it."),
+        (
+            "Address that `wherry dns` answers on this node itself: no rules are made for it. Empty: none."
+        ),
     ] = ("10.96.0.10",)
     iface: Annotated[str, "Interface to the other hosts; default: the first."] = ""
     iptables: Annotated[
@@ -149,7 +151,7 @@ def _config(flags: Flags) -> ProxyConfig:
         node=flags.node_name,
         cluster_cidrs=tuple(map(str, parse_ranges(flags.cluster_cidr, "--cluster-cidr"))),
         service_cidrs=tuple(map(str, parse_ranges(flags.service_cidr, "--service-cidr"))),
-        cluster_dns=frozenset(map(_dns_address, flags.cluster_dns)),
+        cluster_dns=frozenset(map(_dns_address, filter(None, flags.cluster_dns))),
         node_port_addresses=_node_port_addresses(flags) or (() if iptables else (PRIMARY,)),
         localnet=flags.route_localnet and iptables,
         resync_s=flags.resync,

@@ -12,6 +12,14 @@ CONDITION: Final = "wherry.io/LoadBalancer"
 POOL_ADDRESS: Final = "PoolAddress"
 NODE_ADDRESSES: Final = "NodeAddresses"
 EXCLUDE_LABEL: Final = "node.kubernetes.io/exclude-from-external-load-balancers"
+METALLB_PREFIXES: Final = ("metallb.io/", "metallb.universe.tf/")
+METALLB_ADDRESSES: Final = "loadBalancerIPs"
+METALLB_SHARING: Final = "allow-shared-ip"
+
+
+def is_metallb_class(name: str) -> bool:
+    """Tell whether a `loadBalancerClass` names MetalLB, whose users choose that name themselves."""
+    return name == "metallb" or name.startswith(METALLB_PREFIXES)
 
 
 def message_for(addresses: Iterable[str]) -> str:

@@ -10,7 +10,17 @@ import pytest
 
 from support.apiserver.registry_world import World, in_world
 from support.controllers.default_rights import Rights
-from wherry.api.kinds import CONFIG_MAP, ENDPOINT_SLICE, NAMESPACE, NODE, POD, SERVICE, Kind
+from wherry.api.kinds import (
+    CONFIG_MAP,
+    DEPLOYMENT,
+    ENDPOINT_SLICE,
+    EVENT,
+    NAMESPACE,
+    NODE,
+    POD,
+    SERVICE,
+    Kind,
+)
 from wherry.api.load_balancer import EXCLUDE_LABEL, addresses_of, condition_of
 from wherry.api.objects import Decoder, Service
 from wherry.client.events import EventRecorder
@@ -47,6 +57,21 @@ class Cluster:
         ports = [{"port": port, "protocol": protocol}]
         await self.create(SERVICE, name, spec={"type": "LoadBalancer", "ports": ports, **spec})
         return await self.shown(name)
+
+    async def ask(
+        self, name: str, notes: Any, *ports: int, protocol: str = "TCP", **spec: Any
+    ) -> str:
+        """Add a Service with annotations."""
+        listed = [{"name": f"p{port}", "port": port, "protocol": protocol} for port in ports]
+        spec |= {"type": "LoadBalancer", "ports": listed}
+        await self.create(SERVICE, name, metadata={"name": name, "annotations": notes}, spec=spec)
+        return await self.shown(name)
+
+    async def install(self, image: str, *args: str) -> None:
+        pod = {"containers": [{"name": "c", "image": image, "args": args}]}
+        template = {"metadata": {"labels": {"a": "b"}}, "spec": pod}
+        spec = {"selector": {"matchLabels": {"a": "b"}}, "template": template}
+        await self.create(DEPLOYMENT, "controller", spec=spec)
 
     async def get(self, name: str) -> Service:
         return Decoder(Service)(await self.api.get(SERVICE, name, SPACE))
@@ -193,3 +218,66 @@ def test_the_forms_of_a_pool() -> None:
 def test_invalid_settings(key: str, value: str, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         parse_settings({key: value})
+
+
+FIXED, SHARED = "metallb.io/loadBalancerIPs", "metallb.universe.tf/allow-shared-ip"
+
+
+@story
+async def test_metallbs_annotation_asks_for_an_address(c: Cluster) -> None:
+    assert "add it to the key addresses" in await c.ask("a", {FIXED: "192.0.2.12"}, 80)
+    assert await c.ask("node", {FIXED: "192.0.2.2"}, 81) == "192.0.2.2"
+    await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.10-192.0.2.13"})
+    assert await c.shown("a") == "192.0.2.12"
+    old = {"metallb.universe.tf/loadBalancerIPs": " fd00::1, 192.0.2.13"}
+    assert await c.ask("old", old, 80) == "192.0.2.13"
+    assert "Service kube-system/a has it" in await c.ask("b", {FIXED: "192.0.2.12"}, 81)
+    assert "'nonsense' is not free" in await c.ask("c", {FIXED: "nonsense"}, 81)
+    await c.patch(SERVICE, "a", metadata={"annotations": {FIXED: "192.0.2.99"}})
+    assert await c.shown("a") == "192.0.2.12", "it keeps what it has, and is told"
+    events = [orjson.loads(raw) for raw in (await c.api.list(EVENT, SPACE)).items]
+    told = {e["involvedObject"]["name"] for e in events if e["reason"] == "AllocationFailed"}
+    assert told == {"a", "old"}
+
+
+@story
+async def test_services_with_one_key_and_different_ports_share_an_address(c: Cluster) -> None:
+    await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.10-192.0.2.11"})
+    ours, key = "192.0.2.11", {SHARED: "dns"}
+    assert await c.ask("tcp", key, 53, loadBalancerIP=ours) == ours
+    assert await c.ask("udp", key, 53, protocol="UDP", loadBalancerIP=ours) == ours
+    assert await c.ask("web", key, 80) == ours
+    assert "port 53/TCP is taken" in await c.ask("same", key, 53, 54, loadBalancerIP=ours)
+    assert "allow-shared-ip" in await c.ask("stranger", {SHARED: "x"}, 1, loadBalancerIP=ours)
+    local = await c.ask("local", key, 2, loadBalancerIP=ours, externalTrafficPolicy="Local")
+    assert "externalTrafficPolicy" in local
+    ports = [{"name": f"p{port}", "port": port} for port in (53, 80)]
+    await c.patch(SERVICE, "tcp", spec={"ports": ports})
+    (ingress,) = (await c.get("tcp")).status.load_balancer.ingress
+    assert (ingress.ip, [p.port for p in ingress.ports if p.error]) == (ours, [80])
+    await c.patch(SERVICE, "web", metadata={"annotations": {SHARED: None}})
+    assert [await c.shown(name) for name in ("tcp", "udp", "web")] == [ours, ours, "192.0.2.10"]
+
+
+@story
+async def test_an_installed_metallb_gets_its_services(c: Cluster) -> None:
+    await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.10"})
+    assert await c.add("named", loadBalancerClass="metallb.io/metallb") == "192.0.2.10"
+    await c.install("quay.io/metallb/controller:v0.14.9", "--lb-class=metallb.io/metallb")
+    await c.api.delete(CONFIG_MAP, CONFIG, SPACE)
+    assert (await c.add("plain"), await c.shown("named")) == (BOTH, "")
+    await c.api.delete(DEPLOYMENT, "controller", SPACE)
+    await c.install("mirror:5000/metallb/controller@sha256:0")
+    assert await c.shown("plain") == ""
+
+
+@story
+async def test_servicelbs_labels_choose_the_nodes(c: Cluster) -> None:
+    enable, pool = "svccontroller.k3s.cattle.io/enablelb", "svccontroller.k3s.cattle.io/lbpool"
+    assert await c.add("a") == BOTH
+    await c.patch(NODE, "n2", metadata={"labels": {enable: "true"}})
+    assert await c.shown("a") == "192.0.2.2"
+    await c.patch(SERVICE, "a", metadata={"labels": {pool: "edge"}})
+    assert enable in await c.shown("a")
+    await c.patch(NODE, "n1", metadata={"labels": {enable: "true", pool: "edge"}})
+    assert await c.shown("a") == "192.0.2.1"

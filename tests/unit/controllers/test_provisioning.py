@@ -18,7 +18,7 @@ from support.objects.claims import volume as volume_manifest
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.node.objects import NodeIdentity
 from wherry.api import local_path
-from wherry.api.kinds import NODE, POD, SECRET, STORAGE_CLASS, VOLUME_ATTACHMENT
+from wherry.api.kinds import DEPLOYMENT, NODE, POD, SECRET, STORAGE_CLASS, VOLUME_ATTACHMENT
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import (
     IS_DEFAULT_CLASS,
@@ -230,3 +230,22 @@ def test_a_disk_is_deleted_also_without_its_secret(name: str, sent: dict[str, st
         assert (request.volume_id, dict(request.secrets)) == ("d1", sent)
 
     in_world(story)
+
+
+def test_classes_of_ranchers_provisioner_are_served_unless_it_is_installed() -> None:
+    async def story(m: Masters) -> None:
+        async with node(m):
+            pod = {"containers": [{"name": "c", "image": "rancher/local-path-provisioner:v0.0.31"}]}
+            template = {"metadata": {"labels": {"a": "b"}}, "spec": pod}
+            spec = {"selector": {"matchLabels": {"a": "b"}}, "template": template}
+            await m.create(DEPLOYMENT, "rancher", spec=spec)
+            mode = {"volumeBindingMode": "WaitForFirstConsumer"}
+            await m.create(STORAGE_CLASS, "kept", provisioner="rancher.io/local-path", **mode)
+            await selected_claim(m, storageClassName="kept")
+            await m.none(VOLUME)
+            await m.delete(DEPLOYMENT, "rancher")
+            await m.until(CLAIM, lambda found: found[0]["status"]["phase"] == "Bound")
+            await m.delete(CLAIM, "data")
+            await m.until(VOLUME, lambda found: not found)
+
+    play(story)

@@ -2,8 +2,12 @@
 
 The statuses are the only record. What one of them holds is taken until the status has given it up,
 so no two Services have the same address and port at any moment, whichever write fails.
+
+Services may share an address of the pool (`wishes.py`). If two that do so no longer fit, the younger
+one leaves. A port that one of them adds is refused while the other has it.
 """
 
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -18,6 +22,14 @@ from wherry.api.load_balancer import (
 )
 from wherry.api.objects import Node, Service
 from wherry.controllers.load_balancer.settings import CONFIG_MAP_KEY, Settings
+from wherry.controllers.load_balancer.wishes import (
+    ENABLE_LABEL,
+    annotated_addresses,
+    enabled_nodes,
+    sharing_key,
+    wanted_addresses,
+    why_not_shared,
+)
 
 MOST_NODES: Final = 16
 """The most node addresses in one status: each address costs rules on every node."""
@@ -26,6 +38,7 @@ HOST_PORTS: Final = {
     "UDP": frozenset({68, 546, 4789, 8472, 51820, 51821}),
 }
 """ssh, store, API server, the other processes; DHCP and the overlay."""
+_ADDRESSES: Final = f"the key addresses of ConfigMap {CONFIG_MAP_KEY}"
 _NODE_PORTS: Final = range(30000, 32768)
 Port = tuple[str, int]
 """Protocol and number."""
@@ -41,6 +54,8 @@ class Decision:
     obstacle: str = ""
     refused: Mapping[Port, str] = field(default_factory=dict)
     """The ports that the addresses cannot serve, each with the reason."""
+    unmet: str = ""
+    """What the Service asks for by an annotation, and does not get."""
 
 
 class Allocator:
@@ -57,34 +72,80 @@ class Allocator:
         self._nodes = sorted(nodes, key=lambda node: node.metadata.name)
         self._hosts = {*masters, *(a.address for node in nodes for a in node.status.addresses)}
         self._pool = [address for address in settings.pool if address not in self._hosts]
-        self._requested = {service.spec.load_balancer_ip for service in services}
-        self._holders: dict[str | Port, str] = {}  # by address, or protocol and port
+        self._requested = {address for each in services for address in wanted_addresses(each)}
+        self._holders: dict[Port, str] = {}  # of the nodes' ports
+        self._sharers = defaultdict[str, list[Service]](list)  # by address, the oldest first
+        self._pool_holders: dict[tuple[str, Port], str] = {}  # by address and port
         for service in services:
+            key = service.metadata.key
             for each in service.status.load_balancer.ingress:
                 granted = [port for port in each.ports if not port.error]
-                ports = (
-                    (granted if each.ports else service.spec.ports)
-                    if each.ip in self._hosts
-                    else ()
-                )
-                self._holders.setdefault(each.ip, service.metadata.key)
-                for port in ports:
-                    self._holders.setdefault((port.protocol, port.port), service.metadata.key)
+                self._sharers[each.ip].append(service)
+                for port in granted if each.ports else service.spec.ports:
+                    if each.ip in self._hosts:
+                        self._holders.setdefault((port.protocol, port.port), key)
+                    else:
+                        self._pool_holders.setdefault((each.ip, (port.protocol, port.port)), key)
 
     def from_pool(self, service: Service) -> Decision:
-        """Return the address that the Service asks for, else the one it has, else a free one."""
-        key, wanted = service.metadata.key, service.spec.load_balancer_ip
+        """Return the address that the Service asks for, else the one it has, else a free one.
+
+        Older releases ignored MetalLB's annotation. A Service therefore keeps the address that it
+        has while the annotated one cannot be had.
+        """
         if IPV4 not in families_of(service):
             return Decision("NoPoolAddress", obstacle="the pool has only IPv4 addresses")
-        candidates = [a for a in ([wanted] if wanted else addresses_of(service)) if a in self._pool]
+        wanted = wanted_addresses(service)
+        held = [address for address in addresses_of(service) if address in self._pool]
         if not wanted:
-            candidates += [address for address in self._pool if address not in self._requested]
-        for address in candidates:
-            if self._holders.setdefault(address, key) == key:
-                return Decision(POOL_ADDRESS, [address])
-        what = f"loadBalancerIP {wanted!r} is not" if wanted else "no address is"
-        obstacle = f"{what} free in the pool of ConfigMap {CONFIG_MAP_KEY}"
+            shared = [a for a in self._pool if self._sharers[a]] if sharing_key(service) else []
+            free = (address for address in self._pool if address not in self._requested)
+            for address in (*held, *shared, *free):
+                if not self._obstacle(service, address):
+                    return self._take(service, address)
+            obstacle = f"no address is free in the pool of ConfigMap {CONFIG_MAP_KEY}"
+            return Decision("NoPoolAddress", obstacle=obstacle)
+        if wanted[0] not in self._pool:
+            why = "it is a node's" if wanted[0] in self._hosts else "add it to the key addresses"
+        elif not (why := self._obstacle(service, wanted[0])):
+            rest = ", ".join(wanted[1:])
+            return self._take(service, wanted[0], rest and f"{rest}: one IPv4 address is the most")
+        obstacle = f"loadBalancerIP {wanted[0]!r} is not free in the pool of ConfigMap {CONFIG_MAP_KEY}: {why}"
+        for address in held if annotated_addresses(service) else ():
+            if not self._obstacle(service, address):
+                return self._take(service, address, obstacle)
         return Decision("NoPoolAddress", obstacle=obstacle)
+
+    def _obstacle(self, service: Service, address: str) -> str:
+        """Return why the Service cannot have an address of the pool, "" if it can."""
+        taken = self._taken_ports(service, address)
+        for other in self._sharers[address]:
+            if other is service:
+                # One more port must not take a working Service off the network.
+                taken = taken if len(taken) == len(service.spec.ports) else {}
+                break
+            if why := why_not_shared(service, other):
+                return f"Service {other.metadata.key} has it, and {why}"
+        return next(iter(taken.values()), "")
+
+    def _taken_ports(self, service: Service, address: str) -> dict[Port, str]:
+        key, taken = service.metadata.key, {}
+        for each in service.spec.ports:
+            port = each.protocol, each.port
+            if (holder := self._pool_holders.get((address, port), key)) != key:
+                taken[port] = f"port {each.port}/{each.protocol} is taken by Service {holder}"
+        return taken
+
+    def _take(self, service: Service, address: str, unmet: str = "") -> Decision:
+        if not any(other is service for other in self._sharers[address]):
+            self._sharers[address].append(service)
+        for each in service.spec.ports:
+            self._pool_holders.setdefault(
+                (address, (each.protocol, each.port)), service.metadata.key
+            )
+        return Decision(
+            POOL_ADDRESS, [address], refused=self._taken_ports(service, address), unmet=unmet
+        )
 
     def from_nodes(
         self, service: Service, *, host_ports: HostPorts, serving: Collection[str]
@@ -102,11 +163,18 @@ class Allocator:
         if refused and not (granted and origin_of(service) == NODE_ADDRESSES):
             return Decision("PortConflict", obstacle=next(iter(refused.values())))
         occupied = {node for port in granted for node in host_ports[port]}
+        wanted, unmet = wanted_addresses(service), ""
+        if annotated_addresses(service) and self._hosts.isdisjoint(wanted):
+            unmet = f"{wanted[0]!r} is no node's address: add it to {_ADDRESSES}"
+            if origin_of(service) != NODE_ADDRESSES:
+                return Decision("NoPoolAddress", obstacle=unmet)
+            wanted = []
+        enabled = enabled_nodes(service, self._nodes)
         offers = [
             (node, addresses)
-            for node in self._nodes
+            for node in enabled
             if EXCLUDE_LABEL not in node.metadata.labels and node.metadata.name not in occupied
-            if (addresses := _node_addresses(node, service))
+            if (addresses := _node_addresses(node, service, wanted))
         ]
         local = service.spec.external_traffic_policy == "Local"
         chosen = [a for n, a in offers if is_ready(n) and (not local or n.metadata.name in serving)]
@@ -114,14 +182,14 @@ class Allocator:
             # An outage must not hand the ports to a Service that waits for them.
             chosen = [a for _, a in offers if a[0] in addresses_of(service)]
         if not chosen:
-            wanted = service.spec.load_balancer_ip
             needs = ["is Ready", "is not excluded by label", "has no such hostPort"]
-            needs += ["has a ready endpoint"] * local + [f"has address {wanted!r}"] * bool(wanted)
+            needs += ["has a ready endpoint"] * local + [f"has address {a!r}" for a in wanted[:1]]
+            needs += [f"has the labels {ENABLE_LABEL} and lbpool"] * (enabled is not self._nodes)
             return Decision("NoNode", obstacle=f"there is no node that {' and '.join(needs)}")
         for port in granted:
             self._holders[port] = service.metadata.key
         unique = dict.fromkeys(address for each in chosen[:MOST_NODES] for address in each)
-        return Decision(NODE_ADDRESSES, list(unique), refused=refused)
+        return Decision(NODE_ADDRESSES, list(unique), refused=refused, unmet=unmet)
 
     def _port_conflicts(
         self, service: Service, host_ports: HostPorts
@@ -154,11 +222,11 @@ def is_ready(node: Node) -> bool:
     return any(c.type == "Ready" and c.status == "True" for c in node.status.conditions)
 
 
-def _node_addresses(node: Node, service: Service) -> list[str]:
+def _node_addresses(node: Node, service: Service, wanted: Collection[str]) -> list[str]:
     return [
         each.address
         for each in node.status.addresses
         if each.type in ("InternalIP", "ExternalIP")
         and family_of(each.address) in families_of(service)
-        and service.spec.load_balancer_ip in ("", each.address)
+        and (not wanted or each.address in wanted)
     ]

@@ -12,12 +12,13 @@ import msgspec
 
 from wherry.api import conditions
 from wherry.api.families import IPV4
-from wherry.api.kinds import CONFIG_MAP, ENDPOINT_SLICE, NODE, POD, SERVICE
+from wherry.api.kinds import CONFIG_MAP, DEPLOYMENT, ENDPOINT_SLICE, NODE, POD, SERVICE
 from wherry.api.load_balancer import (
     CONDITION,
     EXCLUDE_LABEL,
     addresses_of,
     condition_of,
+    is_metallb_class,
     message_for,
     origin_of,
 )
@@ -45,10 +46,12 @@ from wherry.controllers.load_balancer.settings import (
     Settings,
     parse_settings,
 )
-from wherry.controllers.views import ConfigMap, EndpointSlice, SliceEndpoint, to_dict
+from wherry.controllers.load_balancer.wishes import ENABLE_LABEL, POOL_LABEL, metallb_classes
+from wherry.controllers.views import ConfigMap, Deployment, EndpointSlice, SliceEndpoint, to_dict
 
 _ALL: Final = "load-balancers"
 _HOST_PORT: Final = "hostPort"
+_METALLB: Final = "metallb"
 _SERVICE: Final = "service"
 
 
@@ -67,7 +70,12 @@ def _service_of(piece: EndpointSlice) -> tuple[str]:
 
 
 def _node_facts(node: Node) -> object:
-    return is_ready(node), node.status.addresses, EXCLUDE_LABEL in node.metadata.labels
+    labels = [node.metadata.labels.get(each) for each in (EXCLUDE_LABEL, ENABLE_LABEL, POOL_LABEL)]
+    return is_ready(node), node.status.addresses, labels
+
+
+def _if_metallb(deployment: Deployment) -> tuple[str, ...]:
+    return (_ALL,) if metallb_classes([deployment]) else ()
 
 
 def _on_change(facts: Callable[[Any], object]) -> Keys:
@@ -95,11 +103,13 @@ class LoadBalancerController:
         Source(NODE, _on_change(_node_facts), delay_s=0.2),
         Source(POD, _on_change(_host_ports)),
         Source(ENDPOINT_SLICE, _slice_keys),
+        Source(DEPLOYMENT, _on_change(lambda deployment: metallb_classes([deployment]))),
     )
     indices = (
         Index(SERVICE, _ALL, _balanced),
         Index(POD, _HOST_PORT, _host_ports),
         Index(ENDPOINT_SLICE, _SERVICE, _service_of),
+        Index(DEPLOYMENT, _METALLB, _if_metallb),
     )
 
     def __init__(self, reserved_ports: Collection[int] = ()) -> None:
@@ -114,8 +124,9 @@ class LoadBalancerController:
             key=lambda each: (each.metadata.creation_timestamp or "", each.metadata.key),
         )
         config: ConfigMap = env.caches[CONFIG_MAP].get(CONFIG_MAP_KEY) or ConfigMap()
+        metallb = metallb_classes(env.caches[DEPLOYMENT].by_index(_METALLB, _ALL))
         try:
-            settings = parse_settings(config.data)
+            settings = parse_settings(config.data, "none" if "" in metallb else NODES)
         except ValueError as error:
             return Result(list(_misconfigured(config, str(error), services, env.now)))
         if not services:
@@ -125,7 +136,7 @@ class LoadBalancerController:
         allocator = Allocator(settings, services, env.caches[NODE].values(), masters)
         actions: list[Action] = []
         for service in services:
-            chosen = _class_of(service, settings)
+            chosen = _class_of(service, settings, metallb=bool(metallb))
             if chosen == POOL:
                 actions += _publish(service, allocator.from_pool(service), env.now)
             elif chosen == NODES:
@@ -136,10 +147,12 @@ class LoadBalancerController:
         return Result(actions)
 
 
-def _class_of(service: Service, settings: Settings) -> str:
+def _class_of(service: Service, settings: Settings, *, metallb: bool = True) -> str:
     """Return "" for a Service that needs no address, or has one from another controller."""
     if service.spec.type != "LoadBalancer" or (addresses_of(service) and not origin_of(service)):
         return ""
+    if not metallb and is_metallb_class(service.spec.load_balancer_class or ""):
+        return POOL
     unfit = settings.default_class == POOL and IPV4 not in families_of(service)
     return service.spec.load_balancer_class or (NODES if unfit else settings.default_class)
 
@@ -198,6 +211,9 @@ def _publish(service: Service, decision: Decision, now: float) -> Iterator[Actio
     old = condition_of(service) or Condition()
     listed = [each.ports for each in service.status.load_balancer.ingress]
     same = (old.reason, old.message) == (decision.reason, message)
+    ref = reference(SERVICE, service.metadata)
+    if decision.unmet:
+        yield Emit(ref, "Warning", "AllocationFailed", f"loadBalancerIPs: {decision.unmet}")
     if same and listed == [ports] * len(decision.addresses):
         return
     new = conditions.to_json(conditions.condition(CONDITION, status, decision.reason, message, now))
@@ -205,7 +221,6 @@ def _publish(service: Service, decision: Decision, now: float) -> Iterator[Actio
     written = null_free(msgspec.to_builtins(ports))
     ingress = [{"ip": each, "ipMode": "VIP", "ports": written} for each in decision.addresses]
     yield _patch(service, [new], {"loadBalancer": {"ingress": ingress or None}})
-    ref = reference(SERVICE, service.metadata)
     if problem := decision.obstacle or "; ".join(decision.refused.values()):
         text = f"Error syncing load balancer: {problem}"
         yield Emit(ref, "Warning", "SyncLoadBalancerFailed", text)

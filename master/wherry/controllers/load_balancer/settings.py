@@ -21,8 +21,10 @@ class Settings:
     reserved_ports: frozenset[int] = frozenset()
 
 
-def parse_settings(data: Mapping[str, str]) -> Settings:
+def parse_settings(data: Mapping[str, str], default_class: str = NODES) -> Settings:
     """Parse the `.data` of the load balancer's ConfigMap.
+
+    `default_class` counts if it has neither a pool nor a class.
 
     Raises:
         ValueError: it is invalid; the message names the key.
@@ -37,7 +39,7 @@ def parse_settings(data: Mapping[str, str]) -> Settings:
         pool.append(address)
         if len(pool) > _MOST_ADDRESSES:
             raise ValueError(f"addresses: more than {_MOST_ADDRESSES}")
-    default = " ".join(classes) or (POOL if pool else NODES)
+    default = " ".join(classes) or (POOL if pool else default_class)
     if default not in (NODES, POOL, "none"):
         raise ValueError(f"defaultClass: {default!r} is not {NODES}, {POOL} or none")
     for port in ports:

@@ -52,7 +52,7 @@ class Candidates:
         await self._proxy.synced.wait()
         while True:
             self._wake.clear()
-            if (addresses := sorted(self._addresses())) != current:
+            if (addresses := sorted(set(self._addresses()))) != current:
                 current = addresses
                 self._stand_for(current)
                 await asyncio.to_thread(self._save, current)

@@ -7,7 +7,7 @@ from typing import Protocol
 from wherry.api.errors import WherryError
 from wherry.api.objects import ObjectMeta
 from wherry.api.objects.storage import PersistentVolume, PersistentVolumeClaim, StorageClass
-from wherry.control.framework import Environment, Index, Json, Result, Source
+from wherry.control.framework import Caches, Environment, Index, Json, Result, Source
 
 
 class BackendError(WherryError):
@@ -54,6 +54,10 @@ class Backend(Protocol):
     @property
     def indices(self) -> Sequence[Index]:
         """The indices that the backend reads."""
+        ...
+
+    def serves(self, provisioner: str, caches: Caches) -> bool:
+        """Tell whether the backend creates the volumes of classes with this `provisioner`."""
         ...
 
     async def create(self, order: Order, env: Environment) -> Created:

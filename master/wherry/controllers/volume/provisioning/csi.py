@@ -73,6 +73,10 @@ class CSIBackend:
         self.name = name
         self._endpoint = endpoint
 
+    def serves(self, provisioner: str, caches: Caches) -> bool:  # noqa: ARG002
+        """Serve the classes that name the driver."""
+        return provisioner == self.name
+
     @asynccontextmanager
     async def _connect(self) -> AsyncIterator[_Connection]:
         """Connect and ask for the driver's capabilities each time: it may have been replaced."""

@@ -7,7 +7,7 @@ Source of annotations and messages: `external-provisioner` and `external-resizer
 from collections.abc import Iterable
 from typing import Any, Final
 
-from wherry.api.kinds import NODE, STORAGE_CLASS
+from wherry.api.kinds import DEPLOYMENT, NODE, STORAGE_CLASS
 from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
 from wherry.api.kinds import PERSISTENT_VOLUME_CLAIM as CLAIM
 from wherry.api.objects import Condition
@@ -22,6 +22,7 @@ from wherry.api.objects.storage import (
     expansion_status,
     storage_bytes,
 )
+from wherry.api.products import LOCAL_PATH
 from wherry.api.quantity import format_bytes
 from wherry.api.times import format_time
 from wherry.control.framework import (
@@ -63,6 +64,11 @@ def _unbound_claims(caches: Caches, _old: Any, _new: Any) -> Iterable[str]:
     return [claim.metadata.key for claim in caches[CLAIM].values() if not claim.spec.volume_name]
 
 
+def _after_uninstall(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    gone = new is None and LOCAL_PATH.runs_in(old.spec.template)
+    return _unbound_claims(caches, old, new) if gone else ()
+
+
 def _claim_of(_caches: Caches, old: Any, new: Any) -> Iterable[str]:
     return filter(None, [(new or old).claim_key])
 
@@ -74,7 +80,11 @@ class Provisioner:
     """Creates a volume for each claim that the binder hands to the backend."""
 
     indices = ()
-    sources = (*_OF_CLAIMS, Source(STORAGE_CLASS, _unbound_claims))
+    sources = (
+        *_OF_CLAIMS,
+        Source(STORAGE_CLASS, _unbound_claims),
+        Source(DEPLOYMENT, _after_uninstall),
+    )
 
     def __init__(self, name: str, backend: Backend) -> None:
         self.name = name
@@ -90,8 +100,8 @@ class Provisioner:
         selected = meta.annotations.get(SELECTED_NODE, "")
         if (
             chosen is None
-            or {chosen.provisioner, meta.annotations.get(STORAGE_PROVISIONER)}
-            != {self._backend.name}
+            or meta.annotations.get(STORAGE_PROVISIONER) != chosen.provisioner
+            or not self._backend.serves(chosen.provisioner, env.caches)
             or (chosen.waits_for_consumer and not selected)
             or env.caches[VOLUME].get(name) is not None
         ):

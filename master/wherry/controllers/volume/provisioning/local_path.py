@@ -8,9 +8,15 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from wherry.api import local_path
-from wherry.api.kinds import NAMESPACE, NODE, STORAGE_CLASS
+from wherry.api.kinds import DEPLOYMENT, NAMESPACE, NODE, STORAGE_CLASS
 from wherry.api.kinds import PERSISTENT_VOLUME as VOLUME
-from wherry.api.objects.storage import IS_DEFAULT_CLASS, PersistentVolume, default_class
+from wherry.api.objects.storage import (
+    IS_DEFAULT_CLASS,
+    PROVISIONED_BY,
+    PersistentVolume,
+    default_class,
+)
+from wherry.api.products import LOCAL_PATH
 from wherry.control.framework import (
     NOTHING,
     Caches,
@@ -60,6 +66,12 @@ class LocalPath:
     indices = ()
     sources = (Source(NODE, _answered),)
 
+    def serves(self, provisioner: str, caches: Caches) -> bool:
+        """Serve the classes of Rancher's provisioner too, unless that is installed."""
+        if provisioner != local_path.RANCHER_PROVISIONER:
+            return provisioner == self.name
+        return not any(LOCAL_PATH.runs_in(d.spec.template) for d in caches[DEPLOYMENT].values())
+
     async def create(self, order: Order, env: Environment) -> Created:
         """Name the directory; the agent makes it at the first mount."""
         spec, node = order.claim.spec, order.node
@@ -80,7 +92,7 @@ class LocalPath:
             {"local": {"path": f"{directory.rstrip('/')}/{order.name}"}},
             order.claim.requested_bytes,
             [{_HOSTNAME: node.labels[_HOSTNAME]}],
-            {local_path.OWNER: node.name},
+            {local_path.OWNER: node.name, PROVISIONED_BY: self.name},
         )
 
     async def delete(self, volume: PersistentVolume, env: Environment) -> Result | None:

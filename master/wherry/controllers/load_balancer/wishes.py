@@ -1,0 +1,74 @@
+"""What a Service asks for, in the words of Kubernetes, MetalLB and k3s' ServiceLB. Pure."""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from wherry.api.families import IPV4, family_of
+from wherry.api.load_balancer import METALLB_ADDRESSES, METALLB_PREFIXES, METALLB_SHARING
+from wherry.api.objects import Node, Service
+from wherry.api.products import METALLB
+from wherry.controllers.views import Deployment
+
+ENABLE_LABEL: Final = "svccontroller.k3s.cattle.io/enablelb"
+POOL_LABEL: Final = "svccontroller.k3s.cattle.io/lbpool"
+
+
+def _annotation(service: Service, name: str) -> str:
+    values = (service.metadata.annotations.get(p + name, "").strip() for p in METALLB_PREFIXES)
+    return next(filter(None, values), "")
+
+
+def annotated_addresses(service: Service) -> list[str]:
+    """Return the addresses of MetalLB's annotation, unless `loadBalancerIP` is set."""
+    if service.spec.load_balancer_ip:
+        return []
+    return _annotation(service, METALLB_ADDRESSES).replace(",", " ").split()
+
+
+def wanted_addresses(service: Service) -> list[str]:
+    """Return the addresses that the Service asks for, the IPv4 ones first."""
+    wanted = annotated_addresses(service) or filter(None, [service.spec.load_balancer_ip])
+    return sorted(wanted, key=lambda address: family_of(address) != IPV4)
+
+
+def sharing_key(service: Service) -> str:
+    """Return the key of MetalLB's `allow-shared-ip`, "" for none."""
+    return _annotation(service, METALLB_SHARING)
+
+
+def why_not_shared(service: Service, other: Service) -> str:
+    """Return why two Services cannot have one address, apart from their ports; "" if they can.
+
+    One node announces the address. With the policy Local it needs endpoints of both Services.
+    """
+    if not sharing_key(service) or sharing_key(service) != sharing_key(other):
+        return f"sharing needs the same annotation {METALLB_PREFIXES[0]}{METALLB_SHARING} on both"
+    if _backends(service) != _backends(other):
+        return "sharing needs externalTrafficPolicy Cluster on both, or Local with one selector"
+    return ""
+
+
+def _backends(service: Service) -> object:
+    local = service.spec.external_traffic_policy == "Local"
+    return local and (service.metadata.namespace, service.spec.selector)
+
+
+def enabled_nodes(service: Service, nodes: Sequence[Node]) -> Sequence[Node]:
+    """Apply ServiceLB's labels: as soon as one node has `enablelb`, only those with "true" count."""
+    if not any(ENABLE_LABEL in node.metadata.labels for node in nodes):
+        return nodes
+    needed = {ENABLE_LABEL: "true"}
+    if pool := service.metadata.labels.get(POOL_LABEL):
+        needed[POOL_LABEL] = pool
+    return [node for node in nodes if needed.items() <= node.metadata.labels.items()]
+
+
+def metallb_classes(deployments: Iterable[Deployment]) -> set[str]:
+    """Return the `--lb-class` of each installed MetalLB; "" stands for Services without a class."""
+    found = set()
+    for deployment in deployments:
+        for container in METALLB.containers(deployment.spec.template):
+            words = " ".join(container.get("args") or ()).replace("=", " ").split()
+            after = words[words.index("--lb-class") + 1 :] if "--lb-class" in words else []
+            found.add(after[0] if after and not after[0].startswith("-") else "")
+    return found
