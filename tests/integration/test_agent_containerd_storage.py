@@ -1,6 +1,7 @@
 """Claims from end to end: controllers, scheduler, the agent, containerd and the kernel's mounts."""
 
 import asyncio
+import os
 import runpy
 import subprocess
 from pathlib import Path
@@ -18,8 +19,10 @@ from support.objects.agent import phase
 from wherry.agent.storage import tree
 from wherry.agent.storage.drivers.built_in import discard
 from wherry.agent.storage.mounts import LinuxMounter
+from wherry.agent.storage.node_storage import StorageFlags
 from wherry.agent.storage.projection import MountError
 from wherry.api.kinds import (
+    CONFIG_MAP,
     CSI_DRIVER,
     CSI_NODE,
     NODE,
@@ -100,6 +103,94 @@ def test_a_removal_never_crosses_a_mount(containerd: ContainerdHost) -> None:
     discard(volume, mounter)
     assert not volume.exists()
     assert (host / "file").read_text() == "kept"
+
+
+def test_fs_group_on_a_read_only_file_system_is_skipped(containerd: ContainerdHost) -> None:
+    mounter, path = LinuxMounter(), containerd.directory / "read-only"
+    mounter.tmpfs(path)
+    try:
+        (path / "file").touch()
+        run("mount", "-o", "remount,ro", path)
+        tree.give_to_group(path, 2000, "Always")
+        assert (path / "file").stat().st_gid == 0
+    finally:
+        mounter.unmount(path)
+
+
+def test_a_tmpfs_stays_out_of_swap_where_the_kernel_can(containerd: ContainerdHost) -> None:
+    mounter, path = LinuxMounter(), containerd.directory / "memory"
+    path.mkdir()
+    can = not subprocess.run(
+        ["mount", "-t", "tmpfs", "-onoswap", "t", path], check=False
+    ).returncode
+    mounter.unmount(path)
+    mounter.tmpfs(path)
+    options = run("findmnt", "--noheadings", "-o", "OPTIONS", path)
+    mounter.unmount(path)
+    assert ("noswap" in options) == can
+
+
+def test_nested_and_unused_volumes_under_a_strict_umask(play: Play) -> None:
+    async def scenario(world: World) -> None:
+        await world.kill()
+        os.umask(0o077)
+        await world.start()
+        await world.put(CONFIG_MAP, "m", data={"conf": "c"})
+        await world.put(SECRET, "s", data={"key": "cw=="})
+        mounts = [
+            {"name": "secret", "mountPath": "app/tls"},
+            {"name": "map", "mountPath": "/app"},
+            {"name": "secret", "mountPath": "/app/one", "subPath": "key"},
+        ]
+        name = await world.run(
+            "cat /app/conf /app/tls/key /app/one",
+            container={"volumeMounts": mounts},
+            volumes=[
+                {"name": "map", "configMap": {"name": "m"}},
+                {"name": "secret", "secret": {"secretName": "s"}},
+                {"name": "unused", "secret": {"secretName": "missing"}},
+            ],
+            securityContext={"runAsUser": 1000},
+            restartPolicy="Never",
+        )
+        await world.until(name, lambda pod: phase(pod) in ("Succeeded", "Failed"))
+        assert (await world.log(name)).strip() == "css"
+
+    before = os.umask(0o022)
+    try:
+        play(scenario)
+    finally:
+        os.umask(before)
+
+
+def test_a_new_agent_shows_a_running_pods_data_at_the_kubelets_paths(play: Play) -> None:
+    async def story(world: World, m: Masters) -> None:
+        await m.create(CLAIM, "data", spec=claim_spec())
+        script = f"echo a > /v/file; echo b > /scratch/file; {FOREVER}"
+        await m.create(
+            POD, "db", spec=spec(script, {"v": claimed("data"), "scratch": {"emptyDir": {}}})
+        )
+        [volume] = await m.until(VOLUME)
+        [pod] = await m.until(POD, lambda pods: pods and phase(pods[0]) == "Running")
+        kubelet = world.host.directory / "kubelet"
+        shown = kubelet / "pods" / pod["metadata"]["uid"] / "volumes"
+
+        def backup() -> list[str]:
+            names = (volume["metadata"]["name"], "scratch")
+            return [file.read_text() for name in names for file in shown.glob(f"*/{name}/file")]
+
+        for _ in range(2):
+            await world.kill()
+            await world.start(storage=StorageFlags(kubelet_dir=kubelet))
+            await settled(lambda: backup() == ["a\n", "b\n"])
+        await m.delete(POD, "db")
+        await m.none(POD)
+        assert list((kubelet / "pods").iterdir()) == []
+        assert Path(volume["spec"]["local"]["path"], "file").read_text() == "a\n"
+        await m.delete(CLAIM, "data")
+        await m.none(VOLUME)
+
+    with_masters(play, story)
 
 
 @pytest.mark.skipif(Path("/sbin/mount.nfs").exists(), reason="this machine has an NFS client")

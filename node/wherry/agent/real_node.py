@@ -1,6 +1,7 @@
 """A real node: an `Agent` with containerd, files and cgroups, and the tasks beside it."""
 
 import asyncio
+import os
 import ssl
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -120,6 +121,7 @@ class NodeAgent:
         rng: Random,
         adapters: NodeAdapters | None = None,
     ) -> None:
+        os.umask(0o022)  # as the kubelet: containers of any user read the directories of volumes
         adapters = adapters or NodeAdapters(
             LinuxMachine(config.root, ResolvConf(config.resolv_conf))
         )

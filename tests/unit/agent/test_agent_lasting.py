@@ -260,7 +260,7 @@ def test_objects_of_pods_that_are_gone_are_pruned(tmp_path: Path) -> None:
         checkpoint = DiskCheckpoint(tmp_path, FakeMounter())
         for name in ("used", "left"):
             await checkpoint.save_object(config_map(name))
-        user = pod({"volumes": [{"name": "v", "configMap": {"name": "used"}}]})
+        user = pod({"containers": [{"envFrom": [{"configMapRef": {"name": "used"}}]}]})
         await checkpoint.prune(lambda: [user])
 
     run(main())

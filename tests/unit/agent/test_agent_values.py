@@ -99,6 +99,18 @@ def test_what_is_missing_is_named(source: dict[str, Any], message: str) -> None:
     assert str(caught.value) == message
 
 
+@pytest.mark.parametrize("encoded", ["gP8=", "YQBi"])
+def test_a_secret_that_is_not_text_never_becomes_a_variable(encoded: str) -> None:
+    references = References({}, {"s": Secret(data={"K": encoded, "TEXT": "w6Q="})})
+    whole = [{"secretRef": {"name": "s"}}]
+    key = {"name": "K", "valueFrom": {"secretKeyRef": {"name": "s", "key": "K"}}}
+    for fields in ({"env": [key]}, {"envFrom": whole}):
+        with pytest.raises(ContainerConfigError, match="variable K is not UTF-8 text"):
+            environment(*of_spec(**fields), references, NODE, ())
+    replaced = of_spec(envFrom=whole, env=[{"name": "K", "value": "x"}])
+    assert environment(*replaced, references, NODE, ()) == {"K": "x", "TEXT": "ä"}
+
+
 def test_env_from_and_order() -> None:
     made, container = of_spec(
         envFrom=[
@@ -176,7 +188,7 @@ def test_a_token_belongs_to_the_only_user(
     of_pod: dict[str, int], of_init: dict[str, int], mode: int, owner: int | None
 ) -> None:
     source = {"projected": {"defaultMode": 0o400, "sources": [{"serviceAccountToken": {}}]}}
-    init = {"name": "i", "securityContext": of_init}
+    init = {"name": "i", "securityContext": of_init, "volumeMounts": [{}]}
     made = pod({"securityContext": of_pod, "initContainers": [init], "volumes": [source]})
     sources = Sources(NONE, NODE, tokens={wanted_tokens(made)[0]: "t"})
     files = render_volume(made.spec.volumes[0], made, sources)
@@ -344,6 +356,7 @@ def test_all_that_a_pod_refers_to() -> None:
                 {
                     "name": "c",
                     "image": "i",
+                    "volumeMounts": [{"name": name} for name in "abc"],
                     "envFrom": [{"configMapRef": {"name": "m1"}}, {"secretRef": {"name": "s1"}}],
                     "env": [
                         {"name": "x", "valueFrom": {"configMapKeyRef": {"name": "m2", "key": "k"}}},
@@ -354,6 +367,7 @@ def test_all_that_a_pod_refers_to() -> None:
             "volumes": [
                 {"name": "a", "configMap": {"name": "m3"}},
                 {"name": "b", "secret": {"secretName": "s3"}},
+                {"name": "unused", "secret": {"secretName": "s5"}},
                 {
                     "name": "c",
                     "projected": {
@@ -579,3 +593,5 @@ def test_resolv_conf() -> None:
     text = "# x\nsearch a b\nnameserver 1.1.1.1\nnameserver 8.8.8.8\noptions edns0 trust-ad\nsearch c\n"
     wanted = DnsSettings(("1.1.1.1", "8.8.8.8"), ("c",), ("edns0", "trust-ad"))
     assert parse_resolv_conf(text) == wanted
+    assert parse_resolv_conf("search .\n").searches == ()
+    assert parse_resolv_conf("search lan. . home.arpa\n").searches == ("lan", "home.arpa")

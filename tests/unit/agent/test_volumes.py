@@ -107,6 +107,60 @@ def test_what_the_api_keeps_cannot_be_written_by_containers(tmp_path: Path, kind
     assert mounted(volumes(tmp_path), using({kind: {}})).readonly == (kind != "emptyDir")
 
 
+@pytest.mark.parametrize(
+    ("mounts", "made"),
+    [
+        ({"/m/a/b": "dir"}, {"a", "a/b"}),
+        ({"m//a/": "dir", "/m/a/b": "dir", "/more": "dir"}, {"a"}),
+        ({"/m/a": "file", "/m/key": "file"}, {"a"}),
+        ({"/m/../a": "dir", "/m/b/../c": "dir"}, {"c"}),
+    ],
+)
+def test_mount_points_inside_a_config_map(tmp_path: Path, mounts: Json, made: set[str]) -> None:
+    (tmp_path / "file").touch()
+    inner = [{"name": name, "mountPath": path} for path, name in mounts.items()]
+    hosts = [{"name": n, "hostPath": {"path": str(tmp_path / n)}} for n in ("dir", "file")]
+    nested = pod(
+        {
+            "volumes": [{"name": "v", "configMap": {"name": "m"}}, *hosts],
+            "containers": [
+                {"name": "c", "volumeMounts": [{"name": "v", "mountPath": "m"}, *inner]}
+            ],
+        }
+    )
+    of = volumes(tmp_path)
+    for volume in nested.spec.volumes[1:]:
+        asyncio.run(of.set_up(nested, volume, None))
+    outer = mounted(of, nested, [VolumeFile("key", b"1", 0o644)])
+    assert outer.container_path == "/m"
+    # The mount points outlast a version, even one with a key of the same name.
+    base = write(of, ("key", "2"), (min(made), "hidden"))
+    assert {str(path.relative_to(base)) for path in base.glob("[a-c]/*")} | {
+        path.name for path in base.glob("[a-c]") if not path.is_symlink()
+    } == made
+    assert (base / min(made)).is_file() == ("file" in mounts.values())
+    assert (base / "key").read_text() == "2"
+
+
+def test_a_volume_is_used_by_any_container_that_names_it() -> None:
+    from_file = {"name": "A", "valueFrom": {"fileKeyRef": {"volumeName": "c"}}}
+    made = pod(
+        {
+            "volumes": [{"name": name} for name in "abcde"],
+            "initContainers": [{"name": "i", "volumeMounts": [{"name": "a"}]}],
+            "containers": [{"name": "c", "volumeDevices": [{"name": "b"}], "env": [from_file]}],
+            "ephemeralContainers": [{"name": "e", "volumeMounts": [{"name": "d"}]}],
+        }
+    )
+    assert [volume.name for volume in made.spec.used_volumes] == list("abcd")
+
+
+def test_a_device_needs_an_absolute_path(tmp_path: Path) -> None:
+    made = pod({"containers": [{"name": "c", "volumeDevices": [{"devicePath": "dev/x"}]}]})
+    with pytest.raises(ContainerConfigError, match="must be an absolute path"):
+        volumes(tmp_path).devices(made, made.spec.containers[0])
+
+
 def test_sub_paths_stay_inside(tmp_path: Path) -> None:
     mounter = FakeMounter()
     of, made = volumes(tmp_path, mounter), using(EMPTY, {"subPathExpr": "$(P)"})

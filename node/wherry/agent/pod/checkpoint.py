@@ -6,8 +6,8 @@
     <root>/checkpoints/services.json                 all Services, for environment variables
     <root>/secrets/<ns>_<name>.json                  the Secrets that pods refer to, on a tmpfs
 
-A file is whole or absent (written aside, fsynced, renamed). Secrets never touch the disk, so
-they are lost when the machine restarts; pods then wait for a master.
+A file is whole or absent (written aside, fsynced, renamed). Secrets stay in memory (before
+Linux 6.4, also in swap), so they are lost when the machine restarts; pods then wait for a master.
 """
 
 import asyncio

@@ -223,7 +223,7 @@ class LinuxPodHost:
         # The call after the sandbox was made rewrites only volumes that have changed since.
         fresh, written = self._before_sandbox.pop(pod.metadata.uid, {}), {}
         failures = []  # a volume that fails must not keep the token in another from being renewed
-        for volume in pod.spec.volumes:
+        for volume in pod.spec.used_volumes:
             # While no master answers, the volume keeps its earlier files.
             keep = gathered.missing != "" and self._volumes.written(pod, volume)
             try:

@@ -66,7 +66,7 @@ class PodVolumes:
         Raises:
             MountError: another volume cannot be made.
         """
-        volumes = pod.spec.volumes
+        volumes = pod.spec.used_volumes
         if len(volumes) != 1 or not volumes[0].name.startswith(_TOKEN_VOLUME):
             await self.prepare(pod, before, pod_ips)
             yield

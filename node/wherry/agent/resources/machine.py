@@ -195,7 +195,10 @@ def cpu_ns_of_stat(text: str, ticks_per_s: int) -> int | None:
 
 
 def parse_resolv_conf(text: str) -> DnsSettings:
-    """Read a resolv.conf; the last `search` counts."""
+    """Read a resolv.conf; the last `search` counts.
+
+    systemd-resolved writes `search .` for no domains. In a pod, musl would resolve no outside name.
+    """
     servers: list[str] = []
     searches: tuple[str, ...] = ()
     options: list[str] = []
@@ -205,7 +208,7 @@ def parse_resolv_conf(text: str) -> DnsSettings:
             case ["nameserver"] if len(words) > 1:
                 servers.append(words[1])
             case ["search"]:
-                searches = tuple(words[1:])
+                searches = tuple(word.removesuffix(".") for word in words[1:] if word != ".")
             case ["options"]:
                 options += words[1:]
             case _:

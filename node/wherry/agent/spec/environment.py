@@ -25,6 +25,7 @@ from wherry.api.objects import Service
 from wherry.api.quantity import parse_quantity
 
 _REFERENCE: Final = re.compile(r"\$(?:\$|\(([^)]*)\))")
+_NOT_TEXT: Final = re.compile("[\0\udc80-\udcff]")
 _ESCAPES: Final = dict(zip("\a\b\f\n\r\t\v", "abfnrtv", strict=True))
 _KEYED_FIELD: Final = re.compile(r"metadata\.(labels|annotations)\['(.+)'\]")
 
@@ -78,7 +79,8 @@ def environment(
     """Return the variables of a container.
 
     Raises:
-        ContainerConfigError: a ConfigMap, Secret or key that is not optional is missing.
+        ContainerConfigError: a ConfigMap, Secret or key that is not optional is missing, or a
+            value is not text. containerd passes variables on as JSON, which would change it.
     """
     values = service_variables(
         references.services, pod.metadata.namespace, links=pod.spec.enable_service_links
@@ -91,6 +93,12 @@ def environment(
         value = _sourced(variable.value_from, pod, container, references, node, pod_ips)
         if value is not None:
             values[variable.name] = value
+    for name, text in values.items():
+        if _NOT_TEXT.search(text):
+            raise ContainerConfigError(
+                f"the value of environment variable {name} is not UTF-8 text, or has a NUL byte: "
+                "mount the Secret as a volume instead"
+            )
     return values
 
 
@@ -175,7 +183,7 @@ def _file_key(ref: FileKeySelector, references: References) -> str | None:
 
 
 def _text(encoded: str) -> str:
-    return base64.b64decode(encoded).decode(errors="replace")
+    return base64.b64decode(encoded).decode(errors="surrogateescape")
 
 
 def field_value(pod: Pod, path: str, node: NodeFacts, pod_ips: tuple[str, ...]) -> str:

@@ -90,6 +90,11 @@ class VolumeMount(View, frozen=True, kw_only=True):
     mount_propagation: str = ""
     recursive_read_only: str = ""
 
+    @property
+    def path(self) -> str:
+        """Return the absolute `mountPath`: the runtime orders mounts by the depth of that."""
+        return self.mount_path if self.mount_path.startswith("/") else f"/{self.mount_path}"
+
 
 class ResizePolicy(View, frozen=True, kw_only=True):
     """Entry of `.resizePolicy`: NotRequired or RestartContainer, for cpu or memory."""
@@ -205,6 +210,17 @@ class PodSpec(View, frozen=True, kw_only=True):
     def sidecars(self) -> list[Container]:
         """Return the init containers that keep running, in their order."""
         return [c for c in self.init_containers if c.sidecar]
+
+    @property
+    def used_volumes(self) -> list[Volume]:
+        """Return the volumes that a container names; the others need not even exist."""
+        names: set[str] = set()
+        for container in (*self.init_containers, *self.containers, *self.ephemeral_containers):
+            names.update(mount.name for mount in container.volume_mounts)
+            names.update(device.name for device in container.volume_devices)
+            files = (v.value_from.file_key_ref for v in container.env if v.value_from is not None)
+            names.update(file.volume_name for file in files if file is not None)
+        return [volume for volume in self.volumes if volume.name in names]
 
 
 class ContainerStatus(View, frozen=True, kw_only=True):

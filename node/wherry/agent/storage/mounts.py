@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import ctypes
 import errno
+import logging
 import os
 import re
 import shutil
@@ -14,6 +15,7 @@ from typing import Final, Protocol
 
 from wherry.agent.storage.projection import MountError
 
+log = logging.getLogger(__name__)
 MOUNT_TIMEOUT_S: Final = 120.0
 FORMAT_TIMEOUT_S: Final = 1800.0
 _NOSUID: Final = 2
@@ -64,10 +66,22 @@ class LinuxMounter:
 
     def __init__(self) -> None:
         self._libc = ctypes.CDLL(None, use_errno=True)
+        self._noswap = True
 
     def tmpfs(self, path: Path, size_bytes: int = 0, *options: str) -> None:
-        """Mount a tmpfs."""
-        self._memory("tmpfs", path, (f"size={size_bytes}", *options) if size_bytes else options)
+        """Mount a tmpfs that is never swapped out, where the kernel has that option (Linux 6.4)."""
+        options = (f"size={size_bytes}", *options) if size_bytes else options
+        if self._noswap:
+            with contextlib.suppress(MountError):
+                self._memory("tmpfs", path, ("noswap", *options))
+                return
+        self._memory("tmpfs", path, options)
+        if self._noswap and _swaps():
+            log.warning(
+                "Secrets can reach the disk: this machine has swap, and its kernel refuses the "
+                "tmpfs option noswap; turn swap off, encrypt it, or use Linux 6.4 or newer"
+            )
+        self._noswap = False
 
     def hugetlbfs(self, path: Path, page_bytes: int, *options: str) -> None:
         """Mount a hugetlbfs."""
@@ -121,6 +135,11 @@ class LinuxMounter:
         points = (Path(_unescaped(line.split(b" ")[1])) for line in lines)
         real = path.resolve()
         return sorted(point for point in points if point.is_relative_to(real))
+
+
+def _swaps() -> bool:
+    table = Path("/proc/swaps")
+    return table.exists() and len(table.read_text().splitlines()) > 1
 
 
 def _unescaped(field: bytes) -> str:

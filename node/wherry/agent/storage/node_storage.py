@@ -36,7 +36,7 @@ class StorageFlags:
     """The flags for the directories of volumes; None is a place in the agent's own directory."""
 
     kubelet_dir: Annotated[
-        Path | None, "Where CSI and DRA drivers register, and CSI drivers mount volumes."
+        Path | None, "Where CSI and DRA drivers register, and backup agents find volumes."
     ] = Path("/var/lib/kubelet")
     local_path_dir: Annotated[
         Path | None, "Volumes of the StorageClass local-path; default: ROOT-DIR/storage."
@@ -97,7 +97,7 @@ class NodeStorage(PodPlugin):
             "nfs": NFSDriver(mounter, threads),
             "csi": self._csi,
         }
-        self.volumes = Volumes(root, mounter, api, drivers, threads)
+        self.volumes = Volumes(root, self.kubelet_dir, mounter, api, drivers, threads)
 
     def _pod_event(self, pod: Pod, type_: str, reason: str, message: str) -> None:
         PodEvents(pod_ref(pod), self._event).pod(type_, reason, message)

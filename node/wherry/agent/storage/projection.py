@@ -62,7 +62,7 @@ def wanted_objects(pod: Pod) -> Wanted:
         *pod.spec.ephemeral_containers,
     ):
         _collect_env(container, config_maps, secrets)
-    for volume in pod.spec.volumes:
+    for volume in pod.spec.used_volumes:
         if volume.config_map is not None:
             config_maps.add(volume.config_map.name)
         if volume.secret is not None:
@@ -97,7 +97,7 @@ def wanted_tokens(pod: Pod) -> list[TokenProjection]:
     """Return the ServiceAccount tokens that the pod's volumes need."""
     return [
         source.service_account_token
-        for volume in pod.spec.volumes
+        for volume in pod.spec.used_volumes
         for source in _projections(volume)
         if source.service_account_token is not None
     ]

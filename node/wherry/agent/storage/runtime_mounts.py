@@ -32,7 +32,7 @@ async def for_runtime(
     recursive = features.of(handler).recursive_readonly_mounts
     result = {mount.container_path: mount for mount in mounts}
     for asked in container.volume_mounts:
-        if (mount := result.get(asked.mount_path)) is None:
+        if (mount := result.get(asked.path)) is None:
             continue  # a hollow node mounts nothing
         if (image := images.get(asked.name)) is not None:
             if not features.image_volumes:
@@ -57,9 +57,7 @@ async def for_runtime(
                 f'failed to resolve recursive read-only mode: volume "{asked.name}" requested '
                 "recursive read-only mode, but it is not supported by the runtime"
             )
-        result[asked.mount_path] = replace(
-            mount, recursive_readonly=recursive and _recursive(asked)
-        )
+        result[asked.path] = replace(mount, recursive_readonly=recursive and _recursive(asked))
     return tuple(result.values())
 
 

@@ -9,6 +9,7 @@ each level, so that no tree is too deep for it.
 
 import contextlib
 import errno
+import logging
 import os
 import stat
 from collections.abc import Iterator
@@ -20,6 +21,7 @@ from wherry.agent.storage.interface import VolumeUsage
 from wherry.agent.storage.threads import report_progress
 from wherry.process.files import sync_directory
 
+log = logging.getLogger(__name__)
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _BLOCK_BYTES: Final = 512
 _GROUP_FILE: Final = 0o660
@@ -174,21 +176,29 @@ def give_to_group(path: Path, group: int, policy: str) -> None:
     """Apply `fsGroup`: the group owns all files, and may read and write them.
 
     The top directory comes last, so that the policy OnRootMismatch repeats an interrupted walk.
+    A file that cannot be changed stays as it is, as with the kubelet: the volume may be read-only,
+    or an NFS export with root_squash.
     """
     top = path.stat()
     matches = top.st_gid == group and top.st_mode & _GROUP_DIRECTORY == _GROUP_DIRECTORY
     if matches and policy == "OnRootMismatch":
         return
+    refusal = None
     for entry in _walk(path):
         with contextlib.suppress(FileNotFoundError), pinned(entry.name, entry.parent) as fd:
-            _give(path_of(fd), os.fstat(fd), group)
-    _give(path, top, group)
+            refusal = _give(path_of(fd), os.fstat(fd), group) or refusal
+    if refusal := _give(path, top, group) or refusal:
+        log.warning("fsGroup %d is not applied to all of %s: %s", group, path, refusal)
 
 
-def _give(path: Path, status: os.stat_result, group: int) -> None:
+def _give(path: Path, status: os.stat_result, group: int) -> str | None:
+    """Change one file; return the reason if that fails."""
     if stat.S_ISLNK(status.st_mode):
-        return
+        return None
     added = _GROUP_DIRECTORY if _is_directory(status) else _GROUP_FILE
-    with contextlib.suppress(PermissionError):  # NFS with root_squash: the kubelet goes on too
+    try:
         os.chown(path, -1, group)
         path.chmod(stat.S_IMODE(status.st_mode) | added)
+    except OSError as error:
+        return error.strerror
+    return None

@@ -13,18 +13,19 @@ import asyncio
 import logging
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Final
 
 from wherry.agent.runtime.config import Device, Mount
 from wherry.agent.spec.environment import ContainerConfigError, expand
 from wherry.agent.spec.views import Container, Pod, VolumeMount
 from wherry.agent.spec.volume_views import Volume
+from wherry.agent.storage import kubelet_paths
 from wherry.agent.storage.claims import bound_volume
 from wherry.agent.storage.drivers.built_in import discard
-from wherry.agent.storage.drivers.projected import written
+from wherry.agent.storage.drivers.projected import make_mount_point, written
 from wherry.agent.storage.env_file import read_env_file
 from wherry.agent.storage.interface import STATE, Mounted, Request, VolumeDriver, VolumeUsage
 from wherry.agent.storage.mounts import Mounter
@@ -70,12 +71,15 @@ class Volumes:
     def __init__(
         self,
         root: Path,
+        kubelet_dir: Path,
         mounter: Mounter,
         api: Api,
         drivers: Mapping[str, VolumeDriver],
         threads: VolumeThreads,
     ) -> None:
         self._root = root
+        self._kubelet_dir = kubelet_dir
+        self._apart = kubelet_dir.resolve() != root.resolve()
         self._mounter = mounter
         self._api = api
         self._threads = threads
@@ -118,6 +122,16 @@ class Volumes:
         except (WherryError, OSError) as error:
             raise MountError(_told(error)) from error
         ready[volume.name] = _Ready(driver, request, mounted)
+        if request.directory.parent.name in kubelet_paths.SHOWN and not request.block:
+            await self._show(request, mounted.path)
+
+    async def _show(self, request: Request, path: Path) -> None:
+        """Mount the volume below `--kubelet-dir` too; the pod does not depend on that."""
+        target = self._kubelet_dir / request.directory.relative_to(self._root)
+        try:
+            await self._threads.call(path, kubelet_paths.show, path, target, self._mounter)
+        except (MountError, OSError) as error:
+            log.warning("backup agents will not find %s: %s", target, _told(error))
 
     async def _request(self, pod: Pod, volume: Volume) -> Request:
         bound, directory = None, self._directory(pod, volume, volume.name)
@@ -150,7 +164,16 @@ class Volumes:
         return await self._threads.call(top, read_env_file, top, path)
 
     def devices(self, pod: Pod, container: Container) -> tuple[Device, ...]:
-        """Return the raw block volumes of a container."""
+        """Return the raw block volumes of a container.
+
+        Raises:
+            ContainerConfigError: a device does not fit its volume, or has a relative path.
+        """
+        for device in container.volume_devices:
+            if not device.device_path.startswith("/"):
+                raise ContainerConfigError(
+                    f"error DevicePath `{device.device_path}` must be an absolute path"
+                )
         found = ((d, self._get(pod, d.name, block=True)) for d in container.volume_devices)
         return tuple(
             Device(device.device_path, str(ready.mounted.path), "r" if ready.read_only else "mrw")
@@ -186,7 +209,23 @@ class Volumes:
         count = len(container.volume_mounts)
         result = [await self._mount(pod, container, n, env) for n in range(count)]
         taken = {m.container_path for m in result}
-        return (*result, *await asyncio.to_thread(self._own_mounts, pod, container, attempt, taken))
+        result += await asyncio.to_thread(self._own_mounts, pod, container, attempt, taken)
+        volumes = {volume.name: volume for volume in pod.spec.volumes}
+        for outer, inner, relative in _nested(result):
+            if outer < count and _rendered(volumes[container.volume_mounts[outer].name]):
+                await self._make_mount_point(Path(result[outer].host_path), relative, result[inner])
+        return tuple(result)
+
+    async def _make_mount_point(self, volume: Path, relative: PurePosixPath, inner: Mount) -> None:
+        """Make the place for a mount inside a read-only volume, where the runtime cannot."""
+        source = Path(inner.host_path or "/")  # an image volume has none
+        try:
+            file = await self._threads.call(source, lambda: source.exists() and not source.is_dir())
+            await self._threads.call(volume, make_mount_point, volume, relative, file=file)
+        except OSError as error:
+            raise ContainerConfigError(
+                f"cannot mount {inner.container_path} inside another volume: {error.strerror}"
+            ) from error
 
     def _own_mounts(
         self, pod: Pod, container: Container, attempt: int, taken: set[str]
@@ -208,7 +247,7 @@ class Volumes:
         mount = container.volume_mounts[n]
         sub_path = _sub_path(mount, env)
         if any(v.name == mount.name and v.image is not None for v in pod.spec.volumes):
-            return Mount(mount.mount_path, "", readonly=True, image_sub_path=sub_path)
+            return Mount(mount.path, "", readonly=True, image_sub_path=sub_path)
         ready = self._get(pod, mount.name)
         path = top = ready.mounted.path
         if sub_path:
@@ -226,7 +265,7 @@ class Volumes:
             # The runtime would block on a dead share, in one of the few slots that all pods start in.
             await self._threads.call(top, os.path.exists, top)
         return Mount(
-            mount.mount_path,
+            mount.path,
             str(path),
             mount.read_only or ready.read_only,
             mount.mount_propagation or "None",
@@ -277,7 +316,9 @@ class Volumes:
             raise MountError(f"UnmountVolume.TearDown failed for volume {failures[0]}")
 
     def _begin_tear_down(self, base: Path) -> list[Path]:
-        """Remove the subPath mounts, which keep their volumes busy; return the drivers' directories."""
+        """Remove the bind mounts, which keep their volumes busy; return the drivers' directories."""
+        if self._apart:
+            kubelet_paths.hide(self._kubelet_dir / "pods" / base.name, self._mounter)
         for name in (_SUB_PATHS, STATE):
             if (base / name).exists():
                 discard(base / name, self._mounter)
@@ -287,6 +328,20 @@ class Volumes:
         """Tear down the pod's volumes and delete its directory."""
         await self.tear_down(uid)
         await self._threads.call(self.pod_dir(uid), remove_tree, self.pod_dir(uid))
+
+
+def _rendered(volume: Volume) -> bool:
+    sources = (volume.config_map, volume.secret, volume.downward_api, volume.projected)
+    return any(source is not None for source in sources)
+
+
+def _nested(mounts: Sequence[Mount]) -> Iterator[tuple[int, int, PurePosixPath]]:
+    """Yield the indexes of an outer mount and of one directly inside it, and the path between."""
+    paths = [PurePosixPath(os.path.normpath("/" + m.container_path.lstrip("/"))) for m in mounts]
+    index = {path: n for n, path in enumerate(paths)}
+    for inner, path in enumerate(paths):
+        if (outer := next((p for p in path.parents if p in index), None)) is not None:
+            yield index[outer], inner, path.relative_to(outer)
 
 
 def _sub_path(mount: VolumeMount, env: Mapping[str, str]) -> str:

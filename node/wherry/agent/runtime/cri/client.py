@@ -59,7 +59,6 @@ from wherry.wire.cri import runtime_pb2_grpc as rpc
 NAMESPACE: Final = "k8s.io"
 """The containerd namespace in which its CRI plugin keeps everything."""
 CALL_TIMEOUT_S: Final = 120.0
-PULL_TIMEOUT_S: Final = 1800.0
 TASK_FILTER: Final = 'topic~="/tasks/(start|exit|oom)"'
 
 
@@ -283,10 +282,10 @@ class CriRuntime:
         return sandbox.ip
 
     async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:
-        """Fetch an image."""
+        """Fetch an image, without a deadline: a large one may take hours on a slow link."""
         login = auth_message(auth) if auth else None
         request = pb.PullImageRequest(image=pb.ImageSpec(image=image), auth=login)
-        return (await reply_of(self._images.PullImage(request, timeout=PULL_TIMEOUT_S))).image_ref
+        return (await reply_of(self._images.PullImage(request))).image_ref
 
     async def import_images(self, archive: AsyncIterator[bytes]) -> None:
         """Pass the archive to containerd's `ctr`: the CRI cannot import images."""

@@ -3,6 +3,7 @@
     ..1a2b3c4d/key          the files of one version
     ..data -> ..1a2b3c4d    swapped by rename: readers see one version or the other
     key -> ..data/key
+    certs/                  a mount point of another volume; it outlasts the versions
 
 The driver writes a new version only if the files differ from the current one.
 """
@@ -12,7 +13,7 @@ import os
 import shutil
 import stat
 from collections.abc import Sequence
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Final
 
 from wherry.agent.storage.drivers.built_in import BuiltInDriver
@@ -56,6 +57,18 @@ class ProjectedDriver(BuiltInDriver):
 def written(directory: Path) -> bool:
     """Tell whether a directory holds a version of a volume's files."""
     return (directory / _DATA).exists()
+
+
+def make_mount_point(volume: Path, relative: PurePosixPath, *, file: bool) -> None:
+    """Make an empty directory or file in a volume, unless the volume has something of that name."""
+    point = volume / relative
+    if point.exists():
+        return
+    if not file:
+        point.mkdir(parents=True)
+    elif not (volume / relative.parts[0]).is_symlink():  # in a version it would count as a change
+        point.parent.mkdir(parents=True, exist_ok=True)
+        point.touch()
 
 
 def _write_version(base: Path, files: Sequence[VolumeFile], group: int | None) -> None:
@@ -110,7 +123,7 @@ def _link(base: Path, wanted: dict[str, VolumeFile]) -> None:
     tops = {Path(path).parts[0] for path in wanted}
     for top in tops:
         link = base / top
-        if not link.is_symlink():
+        if not os.path.lexists(link):
             link.symlink_to(f"{_DATA}/{top}")
     for entry in base.iterdir():
         if entry.is_symlink() and not entry.name.startswith("..") and entry.name not in tops:

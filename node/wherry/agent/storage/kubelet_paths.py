@@ -1,0 +1,38 @@
+"""Shows the volumes that hold a pod's data where the kubelet has them, for backup agents.
+
+    <kubelet-dir>/pods/<uid>/volumes/kubernetes.io~<plugin>/<name of the volume or PersistentVolume>
+
+Each is a second, bind mount. Containers get the volume from its own place, so an agent can add the
+mount for a pod that is running. CSI drivers mount at these paths themselves.
+"""
+
+import contextlib
+from pathlib import Path
+from typing import Final
+
+from wherry.agent.storage.mounts import Mounter
+from wherry.agent.storage.tree import is_mount
+
+SHOWN: Final = ("kubernetes.io~empty-dir", "kubernetes.io~local-volume", "kubernetes.io~nfs")
+
+
+def show(volume: Path, target: Path, mounter: Mounter) -> None:
+    """Mount `volume` on `target`, unless it is there."""
+    if target.resolve() == volume.resolve() or is_mount(target):
+        return
+    # The machine's other users stay out: many volumes have the mode 0777.
+    target.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
+    target.mkdir(exist_ok=True)
+    mounter.bind(volume, target)
+
+
+def hide(pod_dir: Path, mounter: Mounter) -> None:
+    """Unmount what `show` has mounted for a pod, and remove the empty directories."""
+    plugins = [pod_dir / "volumes" / plugin for plugin in SHOWN]
+    for plugin in filter(Path.is_dir, plugins):
+        for target in plugin.iterdir():
+            mounter.unmount(target)
+            target.rmdir()
+    for directory in (*plugins, pod_dir / "volumes", pod_dir):
+        with contextlib.suppress(OSError):  # a CSI volume may still be in it
+            directory.rmdir()
