@@ -96,7 +96,7 @@ def manifest(nodes: Sequence[str]) -> str:
 def pods_run_on_every_node(on: Cluster) -> None:
     """Start one pod on each node; they answer by address, by Service and by name, and have logs."""
     on.kubectl("apply", "-f", "-", stdin=manifest(on.names))
-    _wait_for_pods(on, {})
+    wait_for_pods(on, {})
     everybody_answers(on)
     for name in on.names:
         logs = on.kubectl("logs", "-n", NAMESPACE, f"web-{name}")
@@ -112,7 +112,7 @@ def _answers(on: Cluster) -> bool:
     found = instances(on)
     urls = [f"http://{found[f'web-{name}'].address}/" for name in on.names]
     for name in on.names:
-        answers = _inside(on, f"web-{name}", "sh", "-c", _FETCH, "sh", *urls, "http://web/")
+        answers = inside(on, f"web-{name}", "sh", "-c", _FETCH, "sh", *urls, "http://web/")
         got = answers.split()
         _check(got[:-1] == on.names, f"pods {on.names} answered {name}: {got[:-1]}")
         _check(got[-1] in on.names, f"the Service answered {name}: {got[-1]}")
@@ -175,7 +175,7 @@ def outside_names_resolve(on: Cluster, machine: Machine) -> None:
 
 
 def _resolves(on: Cluster, name: str) -> bool:
-    return OUTSIDE_ADDRESS in _inside(on, name, "nslookup", "-type=a", f"{OUTSIDE_NAME}.")
+    return OUTSIDE_ADDRESS in inside(on, name, "nslookup", "-type=a", f"{OUTSIDE_NAME}.")
 
 
 def everything_works_behind_a_firewall(on: Cluster, machine: Machine) -> None:
@@ -194,10 +194,10 @@ def everything_works_behind_a_firewall(on: Cluster, machine: Machine) -> None:
 def pods_survive_a_reboot(on: Cluster, machine: Machine) -> None:
     """After `systemctl reboot` the node is Ready by itself, with the same pods, restarted."""
     before, name = instances(on), f"web-{machine.guest.name}"
-    _inside(on, name, "sh", "-c", "echo kept > /data/file")
+    inside(on, name, "sh", "-c", "echo kept > /data/file")
     machine.reboot()
     _back(on, machine, before)
-    kept = _inside(on, name, "cat", "/data/file")
+    kept = inside(on, name, "cat", "/data/file")
     _check(kept == "kept\n", f"the emptyDir of {name} holds {kept!r}")
 
 
@@ -213,7 +213,7 @@ def pods_survive_a_power_loss(on: Cluster, machine: Machine) -> None:
 def _back(on: Cluster, machine: Machine, before: Mapping[str, Instance]) -> None:
     node = machine.guest.name
     there = {name: was for name, was in before.items() if name.endswith(f"-{node}")}
-    _wait_for_pods(on, there)
+    wait_for_pods(on, there)
     cluster.wait_for_nodes(on.layout, [node])
     boot = on.kubectl("get", "node", node, "-o", "jsonpath={.status.nodeInfo.bootID}")
     _check(boot == machine.boot_id(), f"{node} is shown with boot {boot}")
@@ -240,7 +240,7 @@ def instances(on: Cluster) -> dict[str, Instance]:
     return found
 
 
-def _wait_for_pods(on: Cluster, before: Mapping[str, Instance]) -> None:
+def wait_for_pods(on: Cluster, before: Mapping[str, Instance]) -> None:
     """Wait until all pods are ready, and those of `before` in a new container."""
 
     def all_ready() -> bool:
@@ -278,7 +278,8 @@ def _wait_for_processes(machine: Machine) -> None:
     )
 
 
-def _inside(on: Cluster, name: str, *command: str) -> str:
+def inside(on: Cluster, name: str, *command: str) -> str:
+    """Run a command in a pod, and return what it printed."""
     return on.kubectl("exec", "-n", NAMESPACE, name, "--", *command, timeout_s=300)
 
 

@@ -31,21 +31,27 @@ _DISK: Final = (
 _BUILD_S: Final = 3600
 
 
+def bare_key(root: Path = ROOT) -> str:
+    """Names a tree with nothing of Wherry: image.sh alone decides it."""
+    return digest([(root / _SCRIPT).read_bytes()])
+
+
 def tree_key(root: Path = ROOT) -> str:
     """Names a tree by what decides it: image.sh, and the lists of packages that a node has."""
     packages = (root / "scripts/packages").read_text().splitlines()
     lists = [line for line in packages if line.startswith(("base=", "node="))]
-    return _digest([(root / _SCRIPT).read_bytes(), "\n".join(lists).encode()])
+    return digest([(root / _SCRIPT).read_bytes(), "\n".join(lists).encode()])
 
 
 def disk_key(root: Path = ROOT) -> str:
     """Names a disk: its tree, and what decides the Python environment (as scripts/env sees it)."""
     package = (root / "pyproject.toml").read_text().partition("[tool.ruff")[0]
     files = [(root / name).read_bytes() for name in _DISK]
-    return _digest([tree_key(root).encode(), package.encode(), *files])
+    return digest([tree_key(root).encode(), package.encode(), *files])
 
 
-def _digest(parts: Iterable[bytes]) -> str:
+def digest(parts: Iterable[bytes]) -> str:
+    """A short name for these contents."""
     found = hashlib.sha256()
     for part in parts:
         found.update(part + b"\0")
@@ -65,11 +71,11 @@ def cached(steps: Steps, cache: Path = IMAGES) -> Path:
             tree = cache / f"tree-{tree_key()}"
             if not tree.exists():
                 with steps.step("Debian for the machines, from packages (minutes, once)"):
-                    _make(tree, lambda new: _script(log, "tree", new, debs))
+                    make_whole(tree, lambda new: script(log, "tree", new, debs))
             with steps.step("the machines' disk with the Python environment (once for each lock)"):
-                _make(disk, lambda new: _script(log, "disk", tree, new, ROOT))
+                make_whole(disk, lambda new: script(log, "disk", tree, new, ROOT))
         os.utime(disk)
-        _prune(cache)
+        prune(cache, "tree", "disk")
     return disk
 
 
@@ -83,7 +89,7 @@ def take(image: Path, directory: Path) -> None:
             shutil.copy2(file, directory)
 
 
-def _make(target: Path, build: Callable[[Path], None]) -> None:
+def make_whole(target: Path, build: Callable[[Path], None]) -> None:
     """Build beside the target: what was interrupted is never taken for whole."""
     new = target.with_suffix(".new")
     shutil.rmtree(new, ignore_errors=True)
@@ -92,14 +98,15 @@ def _make(target: Path, build: Callable[[Path], None]) -> None:
     new.rename(target)
 
 
-def _script(log: Path, *arguments: str | Path) -> None:
-    # A mount namespace of its own: what the script mounts goes with it.
+def script(log: Path, *arguments: str | Path) -> None:
+    """Run image.sh in a mount namespace of its own: what the script mounts goes with it."""
     command = ["unshare", "--mount", "--propagation=private", "--", "bash", str(ROOT / _SCRIPT)]
     run_logged([*command, *map(str, arguments)], log, timeout_s=_BUILD_S)
 
 
-def _prune(cache: Path) -> None:
-    for kind in ("tree", "disk"):
+def prune(cache: Path, *kinds: str) -> None:
+    """Keep only the newest directories of each kind."""
+    for kind in kinds:
         whole = (path for path in cache.glob(f"{kind}-*") if not path.suffix)
         found = sorted(whole, key=lambda path: path.stat().st_mtime)
         for old in found[:-KEPT]:

@@ -28,13 +28,18 @@ def texts(revision: str, *paths: str) -> dict[str, str]:
         return {file.name: tar.extractfile(file).read().decode() for file in tar if file.isfile()}
 
 
+def archive(revision: str, file: Path) -> Path:
+    """Write a revision to a tar file."""
+    _require(revision)
+    subprocess.run([*_GIT, "archive", f"--output={file}", revision], check=True)
+    return file
+
+
 def checkout(revision: str, directory: Path) -> Path:
     """Unpack a revision into `directory`, install what its lock file names, and return its Python."""
-    _require(revision)
     directory.mkdir(exist_ok=True)
-    archive = directory / "old.tar"
-    subprocess.run([*_GIT, "archive", f"--output={archive}", revision], check=True)
-    subprocess.run(["tar", "-xf", archive, "-C", directory], check=True)
+    packed = archive(revision, directory / "old.tar")
+    subprocess.run(["tar", "-xf", packed, "-C", directory], check=True)
     for part in ("scripts/env", "requirements/installer.lock"):  # the first release's took minutes
         shutil.copy(ROOT / part, directory / part)
     subprocess.run([directory / "scripts" / "env", "runtime"], check=True)

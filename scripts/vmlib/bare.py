@@ -1,0 +1,171 @@
+"""A machine with nothing of Wherry on it, to try `wherry install` as a new user does.
+
+The machine reaches no internet. This machine serves it Debian packages, wheels and images instead.
+An emulated processor is slow, so what an owner does before `wherry install` (install Docker, put the
+wheel into a virtual environment) is a script that runs here, in a chroot of the machine's files.
+"""
+
+import shutil
+import sys
+import tomllib
+from collections.abc import Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from lablib import state
+from lablib.shell import attempt, in_netns, run
+from lablib.waiting import until
+from vmlib import bringup, cluster, image, network
+from vmlib.image import ROOT
+from vmlib.layout import IMAGES, NETWORK, OUTSIDE, Guest, Layout
+from vmlib.machine import Machine
+from vmlib.programs import Programs
+
+HOME: Final = "/home/admin"
+"""Has the wheel, and the virtual environment from which `wherry install` is run."""
+INSTALLER: Final = f"{HOME}/installer/bin/wherry"
+SERVER: Final = f"http://{OUTSIDE}:8000"
+"""Debian packages at /debian, wheels at /wheels."""
+WORK: Final = "/run/work"
+"""Where a script finds the files that were given with it."""
+
+_PACKAGES: Final = (
+    "containerd runc containernetworking-plugins iptables nftables conntrack wireguard-tools "
+    "python3-venv python3-pip kubernetes-client etcd-client nfs-common"
+)
+_SERVER_S: Final = 120
+_FETCH: Final = f"""
+mkdir -p {WORK}/debian/partial
+cd {WORK}/debian
+apt-get -qq -o Dir::Cache::archives=$PWD install --download-only --yes --no-install-recommends {_PACKAGES}
+for file in *%*; do mv "$file" "${{file//%/_}}"; done   # apt would not escape the name in a URL
+apt-get -qq install --yes --no-install-recommends apt-utils python3-pip
+apt-ftparchive packages . > Packages
+python3 -m pip wheel --quiet --wheel-dir {WORK}/wheels --requirement {WORK}/requirements.txt
+"""
+_UNPACK_WHEEL: Final = f"""
+mkdir -p {HOME}
+cp {WORK}/wherry-*.whl {HOME}
+{WORK}/uv venv --quiet --python /usr/bin/python3 {HOME}/installer
+{WORK}/uv pip install --quiet --python {HOME}/installer --compile-bytecode --no-index \\
+  --find-links {WORK}/wheels "$(echo {HOME}/wherry-*.whl)$extras"
+"""
+
+
+def tree(release: str) -> Path:
+    """The files of a small server of a Debian release, such as bookworm; made once.
+
+    Raises:
+        LabError: they cannot be made.
+    """
+    found = IMAGES / f"bare-{release}-{image.bare_key()}"
+    with state.exclusive(f"machine-{release}"):
+        if not found.exists():
+            image.make_whole(
+                found, lambda new: image.script(_log(release), "bare", new, _debs(release), release)
+            )
+            image.prune(IMAGES, f"bare-{release}")
+    return found
+
+
+def supplies(release: str) -> Path:
+    """The Debian packages and the wheels that an installation may ask for; fetched once.
+
+    Raises:
+        LabError: they cannot be fetched.
+    """
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    wanted = "\n".join([*project["dependencies"], *project["optional-dependencies"]["explain"]])
+    found = IMAGES / f"supplies-{release}-{image.digest([wanted.encode(), _FETCH.encode()])}"
+    files = tree(release)
+
+    def fetch(new: Path) -> None:
+        (new / "requirements.txt").write_text(wanted)
+        (new / "script").write_text(_FETCH)
+        image.script(_log(release), "try", files, new, _debs(release))
+
+    with state.exclusive(f"machine-{release}"):
+        if not found.exists():
+            image.make_whole(found, fetch)
+            image.prune(IMAGES, f"supplies-{release}")
+    return found
+
+
+def start(
+    layout: Layout,
+    guest: Guest,
+    release: str,
+    script: str = "",
+    given: Sequence[Path] = (),
+    extras: str = "[explain]",
+) -> Machine:
+    """Boot a machine with one processor, whose owner has run `script` and unpacked the wheel.
+
+    The script finds the files `given` in `WORK`. The wheel comes with `extras`; `wherry install`
+    fetches the others, which takes an emulated machine minutes. `teardown.destroy` removes everything.
+
+    Raises:
+        LabError: a step failed.
+    """
+    served, work = supplies(release), layout.image
+    layout.data.mkdir(parents=True, mode=0o700)
+    layout.run.mkdir(parents=True, exist_ok=True, mode=0o700)
+    image.take(served / "wheels", work / "wheels")
+    for file in (*given, Path(sys.executable).with_name("uv")):
+        shutil.copy(file, work)
+    build = [sys.executable, "-m", "hatchling", "build", "--target=wheel", f"--directory={work}"]
+    run(["env", f"--chdir={ROOT}", *build], timeout_s=600)
+    (work / "script").write_text(f"{script}\nextras='{extras}'{_UNPACK_WHEEL}")
+    for name, text in _settings(guest).items():
+        (work / "files" / name).parent.mkdir(parents=True, exist_ok=True)
+        (work / "files" / name).write_text(text)
+    image.script(layout.log("prepare"), "prepare", tree(release), work, _debs(release))
+    network.create(layout)
+    machine = Machine(layout, guest, bringup.accelerator(), cpus=1)
+    machine.switch_on()
+    _serve(layout, served)
+    cluster.start_registry(layout, print)
+    cluster.start_dns(layout)
+    machine.wait_until_up()
+    machine.attempt("systemctl", "is-system-running", "--wait")
+    return machine
+
+
+def _settings(guest: Guest) -> Mapping[str, str]:
+    """The machine's name, its network with a default route by eth1, and its package sources."""
+    return {
+        "etc/hostname": f"{guest.name}\n",
+        "etc/hosts": f"127.0.0.1 localhost\n127.0.1.1 {guest.name}\n",
+        "etc/network/interfaces": (
+            "auto lo eth0 eth1\niface lo inet loopback\n"
+            "iface eth0 inet static\n  address 10.0.2.15/24\n"
+            f"iface eth1 inet static\n  address {guest.address}/{NETWORK.prefixlen}\n"
+            f"  gateway {OUTSIDE}\n"
+        ),
+        "etc/apt/sources.list": f"deb [trusted=yes] {SERVER}/debian ./\n",
+        "etc/pip.conf": (
+            f"[global]\nno-index = true\nfind-links = {SERVER}/wheels/\ntrusted-host = {OUTSIDE}\n"
+        ),
+    }
+
+
+def _serve(layout: Layout, directory: Path) -> None:
+    programs = Programs(layout)
+    serve = [sys.executable, "-m", "http.server", SERVER.rpartition(":")[2]]
+    programs.start("packages", [*serve, f"--bind={OUTSIDE}", f"--directory={directory}"])
+    until(
+        lambda: attempt(in_netns(layout.netns, ["curl", "-sf", SERVER])).returncode == 0,
+        "the start of the package server",
+        timeout_s=_SERVER_S,
+        interval_s=1,
+        alive=partial(programs.check, "packages"),
+    )
+
+
+def _debs(release: str) -> Path:
+    return IMAGES / f"debs-{release}"
+
+
+def _log(release: str) -> Path:
+    return IMAGES / f"build-{release}.log"
