@@ -1,50 +1,29 @@
 """The operator against a real API server, with real controllers behind it."""
 
-import time
-from collections.abc import Callable, Iterator
-from typing import Any
+import sys
+from pathlib import Path
 
-import kubernetes
-import pytest
+from wherry.testing import Cluster
 
-LABELS = {"app": "web"}
-DEPLOYMENT = {
-    "metadata": {"name": "web"},
-    "spec": {
-        "replicas": 3,
-        "selector": {"matchLabels": LABELS},
-        "template": {
-            "metadata": {"labels": LABELS},
-            "spec": {"containers": [{"name": "web", "image": "nginx"}]},
-        },
-    },
-}
+OPERATOR = [sys.executable, "-m", "kopf", "run", "-A", Path(__file__).with_name("budgets.py")]
+WEB = """
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 3
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec: {containers: [{name: web, image: nginx}]}
+"""
 
 
-@pytest.fixture
-def client(kubeconfig: str) -> Iterator[Any]:
-    with kubernetes.config.new_client_from_config(kubeconfig) as found:
-        yield found
+def test_a_deployment_gets_a_budget_and_takes_it_along(wherry_cluster: Cluster) -> None:
+    """The pods become Ready on hollow nodes, and the disruption controller counts them."""
+    wherry_cluster.run(OPERATOR)
+    wherry_cluster.apply(WEB)
+    wherry_cluster.wait("pdb/web", lambda budget: budget["status"]["disruptionsAllowed"] == 1)
 
-
-def eventually(condition: Callable[[], bool], what: str, timeout_s: float = 60) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, f"not within {timeout_s:g} s: {what}"
-        time.sleep(0.1)
-
-
-@pytest.mark.usefixtures("operator")
-def test_a_deployment_gets_a_budget_and_takes_it_along(client: Any) -> None:
-    apps, policy = kubernetes.client.AppsV1Api(client), kubernetes.client.PolicyV1Api(client)
-    apps.create_namespaced_deployment("default", DEPLOYMENT)
-
-    def budgets() -> list[Any]:
-        return policy.list_namespaced_pod_disruption_budget("default").items
-
-    # The pods become Ready on simulated nodes; the disruption controller counts them.
-    eventually(
-        lambda: [b.status.disruptions_allowed for b in budgets()] == [1], "one eviction is allowed"
-    )
-    apps.delete_namespaced_deployment("web", "default")
-    eventually(lambda: budgets() == [], "the garbage collector deletes the budget")
+    wherry_cluster.delete("deployment/web")
+    wherry_cluster.wait("pdb/web", "delete")  # by the garbage collector

@@ -11,14 +11,19 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from urllib.parse import quote
 
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.client.rest import RestApi
 from wherry.testing import channel
 from wherry.testing.client import Client
+from wherry.testing.faults.controls import Faults
+
+if TYPE_CHECKING:
+    from wherry.agent.runtime.hollow.rules import Rule
+
+    GivenRules = str | Path | Sequence[Rule | Mapping[str, Any]]
 
 T = TypeVar("T")
 Argument = str | os.PathLike[str]
@@ -97,6 +102,7 @@ class Cluster(Client):
 
     Args:
         nodes: How many hollow nodes; they are called node-0, node-1 and so on.
+        hollow_rules: See `set_hollow_rules`.
 
     Attributes:
         kubeconfig: An administrator's.
@@ -105,9 +111,10 @@ class Cluster(Client):
         operators: What `run` has started.
     """
 
-    def __init__(self, *, nodes: int = 3) -> None:
+    def __init__(self, *, nodes: int = 3, hollow_rules: "GivenRules" = ()) -> None:
         if not isinstance(nodes, int) or nodes < 0:  # type: ignore[redundant-expr]  # users' input
             raise ConfigError(f"nodes={nodes!r}: expected a whole number, 0 or more")
+        rules = _encoded(hollow_rules) if hollow_rules else ""
         control, theirs = socket.socketpair()
         with theirs:
             # -P: a test's own modules, such as an `operator`, must not hide Python's.
@@ -119,6 +126,8 @@ class Cluster(Client):
                 start_new_session=True,  # a signal to pytest's group must leave it time to clean up
             )
         self._open(control, process.pid, process, nodes=nodes)
+        if rules:
+            self.call("hollow_rules", rules=rules)
 
     def _open(
         self,
@@ -192,11 +201,6 @@ class Cluster(Client):
         if self._process is not None:
             self._process.wait()
 
-    def __exit__(
-        self, _type: object, error: BaseException | None, _traceback: TracebackType | None
-    ) -> None:
-        self.close()
-
     def call(self, call: str, /, **arguments: object) -> Any:
         """Call a method of `wherry.testing.inside.Inside`; for the parts of the kit."""
         if self._unusable:
@@ -258,6 +262,21 @@ class Cluster(Client):
     def offset(self) -> float:
         """By how many seconds the cluster's date is ahead of this machine's."""
         return float(self.call("time")["ahead_s"])
+
+    # How pods and the API behave
+
+    def set_hollow_rules(self, rules: "GivenRules") -> None:
+        """Say how pods behave: by YAML text, a `Path` or a list of dicts (docs/hollow-nodes.md).
+
+        They replace those given earlier, and come after the kit's own: pods of Jobs succeed after a
+        second, and a pod waits for its ConfigMaps and Secrets.
+        """
+        self.call("hollow_rules", rules=_encoded(rules))
+
+    @property
+    def faults(self) -> Faults:
+        """Makes the API fail for the operators (docs/faults.md)."""
+        return Faults(self)
 
     # Operators
 
@@ -351,6 +370,12 @@ class Cluster(Client):
         from wherry.testing.report import sections  # loads the controllers, so only when needed
 
         return "".join(f"--- {title}\n{text}\n" for title, text in sections(self))
+
+
+def _encoded(rules: "GivenRules") -> str:
+    from wherry.agent.runtime.hollow.rules import encode_rules, parse_rules
+
+    return encode_rules(parse_rules(rules))
 
 
 def _seconds(value: float) -> float:

@@ -15,6 +15,7 @@ from typing import Any, Final, cast
 
 from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
 from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.runtime.hollow.rules import KIT_RULES
 from wherry.agent.server.routes import listen
 from wherry.api import kinds
 from wherry.api.conditions import find
@@ -112,6 +113,7 @@ class Components:
         self._dialer = TlsDialer(partial(client_context, to_agents, check_hostname=False))
         self.rest = server.http
         self.rest.handler = self.front = Front(self.rest.handler, self._gate, loop)
+        self.fleet: HollowFleet | None = None
         self.listeners: list[HttpServer] = [self.rest]
 
     def _api_of(self, user: str, *groups: str) -> Api:
@@ -149,7 +151,9 @@ class Components:
         spawn(Scheduler(SchedulerConfig("kit", leader_elect=False), api, clock=loop, rng=rng).run())
         if self._nodes:
             api = self._api_of(HOLLOW_NODES, NODES)
-            fleet = HollowFleet(FleetConfig(self._nodes), api, loop, rng)
+            self.fleet = fleet = HollowFleet(
+                FleetConfig(self._nodes, rules=KIT_RULES), api, loop, rng
+            )
             spawn(fleet.run())
             tls = server_context(pki.files("hollow"), require_client=False)
             agents = list(fleet.agents.values())

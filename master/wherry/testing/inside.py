@@ -9,18 +9,33 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
+from wherry.agent.runtime.hollow.rules import KIT_RULES, parse_rules
 from wherry.api.errors import ConfigError, WherryError
 from wherry.apiserver.registry.registry import Registry
 from wherry.testing import channel
 from wherry.testing.components import Components
 from wherry.testing.credentials import ADMIN, write_private
+from wherry.testing.faults.injector import Injector
 from wherry.testing.loop import REAL, ClusterLoop
 from wherry.testing.processes import GRACE_S, Process
 
 Json = dict[str, Any]
 Call = tuple[socket.socket, str, Json]
 CALLS: Final = frozenset(
-    {"open", "advance", "jump", "time", "kubeconfig", "forward", "run", "signal", "states", "log"}
+    {
+        "open",
+        "advance",
+        "jump",
+        "time",
+        "kubeconfig",
+        "forward",
+        "run",
+        "signal",
+        "states",
+        "log",
+        "faults",
+        "hollow_rules",
+    }
 )
 _POLL_S: Final = 0.01
 
@@ -41,6 +56,7 @@ class Inside:
         self._tasks = asyncio.TaskGroup()
         self._listening: list[asyncio.Task[None]] = []
         self._serial = count()
+        self._injector = Injector(self)
         self._admin: dict[str, str] = {}
 
     @property
@@ -91,7 +107,7 @@ class Inside:
         """Listen; with `nodes`, start the components first. Return where the cluster is."""
         if nodes is not None:
             pki = self.directory / "pki"
-            self.components = Components(self.loop, pki, nodes, lambda verbs: verbs)
+            self.components = Components(self.loop, pki, nodes, self._injector.wrap)
             await self.components.start(self.spawn)
             self._admin = self.components.pki.user(ADMIN, ("system:masters",))
             self.loop.ahead_s = 0.0
@@ -173,9 +189,14 @@ class Inside:
             process.start()
 
     async def states(self) -> Json:
-        """Return the state of each operator."""
+        """Return the state of each operator; `wanted`: it should run, and nobody restarts it."""
+        restarts = self._injector.restarts
         return {
-            name: {"pid": each.pid, "returncode": each.returncode, "wanted": each.wanted}
+            name: {
+                "pid": each.pid,
+                "returncode": each.returncode,
+                "wanted": each.wanted and not restarts,
+            }
             for name, each in self.processes.items()
         }
 
@@ -183,6 +204,15 @@ class Inside:
         """Return the last requests of other users than the test, and the last warnings."""
         front = self.components.front
         return {"requests": [*map(asdict, front.requests)], "warnings": [*front.warnings]}
+
+    async def faults(self, message: Json) -> Json:
+        """See `Injector.control`."""
+        return await self._injector.control(message)
+
+    async def hollow_rules(self, rules: str) -> None:
+        """See `Cluster.set_hollow_rules`."""
+        if self.components.fleet is not None:
+            self.components.fleet.set_rules((*KIT_RULES, *parse_rules(rules)))
 
     async def _stop_processes(self) -> None:
         await self._stop([*self.processes.values()])

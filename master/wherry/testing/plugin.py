@@ -11,6 +11,7 @@ import pytest
 if TYPE_CHECKING:
     from wherry.testing.cluster import Cluster
 
+pytest_plugins = ["wherry.testing.faults.plugin"]
 _CLUSTER = pytest.StashKey["Cluster"]()
 
 
