@@ -5,6 +5,8 @@ import gc
 import ipaddress
 import logging
 import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -31,6 +33,7 @@ from wherry.apiserver.serving.bootstrap import Bootstrap, BootstrapConfig
 from wherry.apiserver.serving.server import ApiServer, ServerConfig
 from wherry.apiserver.serving.space import MonitoredStore, SpaceMonitor
 from wherry.apiserver.serving.stores import open_store, socket_directory
+from wherry.apiserver.tunnel.agent import Dialer
 from wherry.http.message import DEFAULT_LIMITS, Limits
 from wherry.kinds.pod_network import network_config
 from wherry.pki.tls import TlsFiles
@@ -205,10 +208,19 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
     Raises:
         ConfigError: a flag or a file cannot work.
     """
-    tls = TlsFiles(flags.tls_cert_file, flags.tls_private_key_file, flags.client_ca_file)
-    tls.check()
+    _tls(flags).check()
     config = registry_config(flags)
-    bootstrap_config = BootstrapConfig(
+    async with assembled(flags, config, bootstrap_config(flags, config), runtime, audit) as server:
+        await server.run()
+
+
+def _tls(flags: Flags) -> TlsFiles:
+    return TlsFiles(flags.tls_cert_file, flags.tls_private_key_file, flags.client_ca_file)
+
+
+def bootstrap_config(flags: Flags, config: RegistryConfig) -> BootstrapConfig:
+    """Return what the flags say about the first objects."""
+    return BootstrapConfig(
         advertise_address=_address(flags.advertise_address, "--advertise-address"),
         secure_port=flags.secure_port,
         service_cidr=config.service_cidr,
@@ -218,6 +230,20 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
         grpc_port=flags.grpc_port,
         certificate=flags.tls_cert_file,
     )
+
+
+@asynccontextmanager
+async def assembled(
+    flags: Flags,
+    config: RegistryConfig,
+    first: BootstrapConfig,
+    runtime: Runtime,
+    audit: AuditLog | None,
+    *,
+    dialer: Dialer | None = None,
+) -> AsyncIterator[ApiServer]:
+    """Open the store, and yield the API server for the caller to run; its helpers run meanwhile."""
+    tls = _tls(flags)
     if config.tokens.signing_key is None and not flags.sibling:
         log.warning(_NO_TOKENS)
     clock, rng = runtime.clock, runtime.rng
@@ -259,7 +285,8 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
         registry,
         gate,
         clock=clock,
-        bootstrap=Bootstrap(registry, own, bootstrap_config, rng=rng).run,
+        bootstrap=Bootstrap(registry, own, first, rng=rng).run,
+        dialer=dialer,
         rng=rng,
         audit=audit,
         warning=space.problem,
@@ -273,7 +300,7 @@ async def serve(flags: Flags, runtime: Runtime, audit: AuditLog | None = None) -
             if opened.reload is not None:
                 beside.append(tasks.create_task(opened.reload.run()))
             try:
-                await server.run()
+                yield server
             finally:
                 for task in beside:
                     task.cancel()

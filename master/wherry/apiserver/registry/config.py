@@ -21,6 +21,8 @@ class RegistryConfig:
     admission: AdmissionConfig = field(default_factory=AdmissionConfig)
     root_ca: str = ""
     """The cluster's authority, PEM, that a new namespace is given; "" for none."""
+    namespace_content: bool = True
+    """A namespace is created with its ServiceAccount `default` and that authority."""
     event_ttl_s: int = 3600
     ring_events: int = 10_000
     ring_bytes: int = 16 << 20

@@ -101,7 +101,7 @@ async def _plan(parts: Parts, attempt: Attempt, name: str, failures: int) -> Pla
         new = copy_json(obj)
         allocation = await parts.addresses.allocate(resource, new, None, again=again)
         return Plan(encode(new), [*attempt.guards, *allocation.guards], allocation.ops)
-    if resource.kind == kinds.NAMESPACE:
+    if resource.kind == kinds.NAMESPACE and parts.namespace_content:
         absent, content = await content_of(parts, name, again=again)
         return Plan(encode(obj), [*attempt.guards, *absent], content)
     lease = await parts.event_lease.current() if resource.kind == kinds.EVENT else 0

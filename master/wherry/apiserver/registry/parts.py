@@ -70,6 +70,7 @@ class Parts:
     catalogue: Catalogue
     authorizer: Authorizer
     converter: Converter
+    namespace_content: bool = True
     turns: Turns = field(default_factory=Turns)
     _parsed: dict[object, tuple[int, list[Any]]] = field(default_factory=dict)
 

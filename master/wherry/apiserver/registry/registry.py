@@ -112,6 +112,7 @@ class Registry:
             event_lease=EventLease(store, clock, self.config.event_ttl_s),
             tokens=TokenRequests(self.config.tokens, clock=token_clock or clock, rng=rng),
             root_ca=self.config.root_ca,
+            namespace_content=self.config.namespace_content,
             catalogue=self.catalogue,
             authorizer=self.authorizer,
             converter=converter,

@@ -1,0 +1,67 @@
+"""`wherry envtest`: let controller-runtime's envtest start Wherry as etcd and kube-apiserver.
+
+eval "$(wherry envtest env)"; go test ./...
+KUBEBUILDER_ASSETS="$(wherry envtest path --controllers gc)" go test ./...
+"""
+
+import os
+import shlex
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Literal
+
+import click
+
+from wherry.process.flags import Flag, with_flags
+from wherry.testing.envtest.arguments import IGNORE
+from wherry.testing.envtest.programs import variables, write_programs
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Flags:
+    """What runs beside the API server."""
+
+    controllers: Annotated[
+        Literal["none", "gc", "all"],
+        "none: as envtest. gc: garbage collection and the deletion of namespaces. all: every "
+        "controller, the scheduler and hollow nodes.",
+        Flag(show_default=True),
+    ] = "none"
+    nodes: Annotated[
+        int | None, click.IntRange(0, 1000), "Hollow nodes, with --controllers all.  [default: 1]"
+    ] = None
+    ignore_flag: Annotated[
+        tuple[str, ...],
+        "A flag that the suite gives to kube-apiserver and that Wherry refuses; repeat for several.",
+        Flag(metavar="NAME"),
+    ] = ()
+
+
+def _programs(flags: Flags) -> Path:
+    if flags.nodes is not None and flags.controllers != "all":
+        raise click.UsageError("--nodes needs --controllers all")
+    own = [f"--wherry-controllers={flags.controllers}"]
+    if flags.controllers == "all":
+        own.append(f"--wherry-nodes={1 if flags.nodes is None else flags.nodes}")
+    own += [f"--{IGNORE}={each.lstrip('-').partition('=')[0]}" for each in flags.ignore_flag]
+    return write_programs(Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"), own)
+
+
+@click.group("envtest")
+def command() -> None:
+    """Stand in for etcd and kube-apiserver in the envtest suites of Go operators."""
+
+
+@command.command()
+@with_flags(Flags)
+def env(flags: Flags) -> None:
+    """Print the variables for a POSIX shell: eval "$(wherry envtest env)"."""
+    for name, value in variables(_programs(flags), os.environ).items():
+        click.echo(f"export {name}={shlex.quote(value)}")
+
+
+@command.command()
+@with_flags(Flags)
+def path(flags: Flags) -> None:
+    """Print the directory of the two programs, for KUBEBUILDER_ASSETS."""
+    click.echo(_programs(flags))

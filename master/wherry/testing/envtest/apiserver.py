@@ -1,0 +1,119 @@
+"""Stands in for kube-apiserver: `wherry apiserver` with its store in memory, and REST only."""
+
+import asyncio
+import logging
+import os
+import sys
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final, Literal
+
+import click
+
+from wherry.api.errors import ConfigError
+from wherry.apiserver import command as wherry_apiserver
+from wherry.apiserver.access.authentication.tokens import TokenConfig, TokenIssuer
+from wherry.apiserver.audit.log import open_audit_log
+from wherry.apiserver.registry.config import RegistryConfig
+from wherry.pki.certificates import create_signing_key
+from wherry.pki.tls import TlsFiles
+from wherry.process.command import process_command
+from wherry.process.flags import with_flags
+from wherry.process.run import ProcessOptions, Runtime, run
+from wherry.system.text import read_text
+from wherry.testing.envtest.arguments import translate
+
+if TYPE_CHECKING:
+    from wherry.testing.envtest.beside import Beside
+
+log = logging.getLogger(__name__)
+_NAME: Final = "kube-apiserver"
+_STEP_S: Final = 0.01
+_PARENT_S: Final = 1.0
+_NOT_HERE: Final = ("--workers", "--sibling", "--grpc-port")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Flags:
+    """The API server's flags, and those that `wherry envtest` puts before them."""
+
+    apiserver: wherry_apiserver.Flags
+    wherry_controllers: Literal["none", "gc", "all"] = "none"
+    wherry_nodes: int = 0
+
+
+@process_command(_NAME)
+@with_flags(Flags)
+def command(process: ProcessOptions, flags: Flags) -> None:
+    """Serve until SIGTERM, or until the parent is gone."""
+    parent = os.getppid()
+
+    async def main(runtime: Runtime) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            serving = tasks.create_task(_serve(flags, runtime))
+            while os.getppid() == parent:  # noqa: ASYNC110  no portable event tells of it
+                await asyncio.sleep(_PARENT_S)
+            log.info("the test's process is gone")
+            serving.cancel()
+
+    run(main, process)
+
+
+async def _serve(flags: Flags, runtime: Runtime) -> None:
+    own = flags.apiserver
+    TlsFiles(own.tls_cert_file, own.tls_private_key_file, own.client_ca_file).check()
+    config = _registry_config(own)
+    first = replace(wherry_apiserver.bootstrap_config(own, config), ca="", certificate=None)
+    beside = None if flags.wherry_controllers == "none" else _beside(flags, config, runtime)
+    with open_audit_log(own.audit, clock=runtime.clock, rng=runtime.rng) as audit:
+        assembly = wherry_apiserver.assembled(own, config, first, runtime, audit, dialer=beside)
+        async with assembly as server, asyncio.TaskGroup() as tasks:
+            tasks.create_task(server.run(listen=False))
+            while not server.ready:  # noqa: ASYNC110  its checks are polled
+                await asyncio.sleep(_STEP_S)
+            if beside is not None:
+                await beside.start(server, tasks)
+            await server.http.run()  # last, because envtest begins at the first 200 of /healthz
+
+
+def _beside(flags: Flags, config: RegistryConfig, runtime: Runtime) -> "Beside":
+    from wherry.testing.envtest.beside import Beside  # only here: it loads every component
+
+    certificate = flags.apiserver.tls_cert_file
+    return Beside(
+        certificate.with_name("wherry"),  # in the directory that envtest removes
+        runtime,
+        flags.wherry_nodes if flags.wherry_controllers == "all" else None,
+        root_ca=read_text(certificate),  # envtest does not write its authority down
+        token_key=(config.tokens.signing_key or b"").decode(),
+    )
+
+
+def _registry_config(flags: wherry_apiserver.Flags) -> RegistryConfig:
+    config = wherry_apiserver.registry_config(flags)
+    # Suites create the ServiceAccount `default` themselves, and count a namespace's ConfigMaps.
+    return replace(config, namespace_content=False, tokens=_usable(config.tokens))
+
+
+def _usable(tokens: TokenConfig) -> TokenConfig:
+    """Replace the RSA key of an older envtest: Wherry signs with EC P-256."""
+    try:
+        TokenIssuer(tokens)
+    except ConfigError as error:
+        log.info("ServiceAccount tokens are signed with a new key: %s", error)
+        return replace(tokens, signing_key=create_signing_key())
+    return tokens
+
+
+def main() -> None:
+    """Run `command` with envtest's arguments."""
+    options = (o for each in command.params for o in each.opts if o not in _NOT_HERE)
+    try:
+        arguments = translate(sys.argv[1:], {option.lstrip("-") for option in options})
+    except ConfigError as error:
+        click.echo(f"wherry {_NAME}: {error}", err=True)
+        sys.exit(2)
+    command.main(arguments, _NAME)
+
+
+if __name__ == "__main__":
+    main()

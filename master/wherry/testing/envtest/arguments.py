@@ -1,0 +1,50 @@
+"""Turns the command line that envtest gives kube-apiserver into that of `wherry apiserver`. Pure."""
+
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from wherry.api.errors import ConfigError
+
+IGNORE: Final = "wherry-ignore-flag"
+_WITHOUT_MEANING: Final = (
+    "etcd-servers",  # the store is in this process
+    "insecure-port",
+    "service-account-key-file",  # the public half of the signing key
+    *("v", "vmodule", "logtostderr", "alsologtostderr", "profiling"),
+)
+_ALWAYS: Final = {"allow-privileged": ("true", ""), "authorization-mode": ("RBAC", "Node,RBAC")}
+"""Flags that Wherry lacks, with the values that say what it does anyway."""
+
+
+def translate(arguments: Sequence[str], known: Collection[str]) -> list[str]:
+    """Return Wherry's flags, with kube-apiserver's defaults where the two differ.
+
+    Args:
+        arguments: `--NAME=VALUE` or `--NAME`, as envtest writes them.
+        known: The flags that can be passed on, without dashes.
+
+    Raises:
+        ConfigError: a flag asks for something that Wherry would not do.
+    """
+    given = [each.lstrip("-").partition("=") for each in arguments]
+    dropped = {IGNORE, *_WITHOUT_MEANING, *(value for name, _, value in given if name == IGNORE)}
+    flags = ["--store=memory://", "--advertise-address=127.0.0.1", "--bind-address=127.0.0.1"]
+    flags += ["--tls-min-version=VersionTLS12", "--no-dns-service"]
+    passed, enabled = list[str](), set[str]()
+    for name, equals, value in given:
+        if name in dropped or value in _ALWAYS.get(name, ()):
+            continue
+        if name == "cert-dir":
+            flags += [f"--tls-cert-file={value}/apiserver.crt"]
+            flags += [f"--tls-private-key-file={value}/apiserver.key"]
+        elif name in known:
+            passed.append(f"--{name}{equals}{value}")
+            enabled.update(value.split(",") if name == "enable-admission-plugins" else ())
+        else:
+            raise ConfigError(
+                f"Wherry does not implement --{name}{equals}{value}; if the suite can do without "
+                f'it: eval "$(wherry envtest env --ignore-flag {name})"'
+            )
+    if "NodeRestriction" not in enabled:
+        flags.append("--disable-admission-plugins=NodeRestriction")
+    return flags + passed

@@ -1,0 +1,72 @@
+"""Writes the two scripts, and says which variables lead envtest to them."""
+
+import hashlib
+import os
+import shlex
+import shutil
+import sys
+from collections.abc import Mapping, Sequence
+from importlib.metadata import version
+from pathlib import Path
+
+from wherry.api.errors import ConfigError
+from wherry.process.files import atomic_write
+
+
+def write_programs(cache: Path, flags: Sequence[str]) -> Path:
+    """Write `etcd` and `kube-apiserver` into a directory below `cache`, and return it.
+
+    The directory is named after their content. `go test` keeps a passing result until a variable
+    that the test has read changes, so another setting or release must have another path.
+
+    Args:
+        cache: The user's cache directory.
+        flags: Put before envtest's flags for kube-apiserver.
+
+    Raises:
+        ConfigError: they cannot be written.
+    """
+    scripts = {
+        "etcd": _script("etcd", ["-I", "-S", str(Path(__file__).with_name("etcd.py"))]),
+        "kube-apiserver": _script("kube-apiserver", ["-Pm", f"{__package__}.apiserver", *flags]),
+    }
+    name = hashlib.sha256(b"".join(scripts.values())).hexdigest()[:16]
+    directory = cache.absolute() / "wherry" / "envtest" / name
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+        for program, script in scripts.items():
+            atomic_write(directory / program, script, mode=0o755)
+    except OSError as error:
+        raise ConfigError(
+            f"cannot write {directory}: {error.strerror}; set XDG_CACHE_HOME to another directory"
+        ) from error
+    return directory
+
+
+def _script(program: str, arguments: Sequence[str]) -> bytes:
+    """The shell answers `--help`, because envtest asks at every start."""
+    about = f"Wherry {version('wherry')} stands in for {program} under envtest."
+    return os.fsencode(
+        "#!/bin/sh\n"
+        f'case "${{1:---help}}" in --help | --version) echo {shlex.quote(about)}; exit ;; esac\n'
+        f'exec {shlex.join([sys.executable, *arguments])} "$@"\n'
+    )
+
+
+def variables(directory: Path, environment: Mapping[str, str]) -> dict[str, str]:
+    """Return what to add to `environment`.
+
+    `TEST_ASSET_*` wins over the `KUBEBUILDER_ASSETS` that Makefiles set. Some suites refuse to run
+    without the latter, and envtest looks there for kubectl.
+    """
+    found = {
+        "TEST_ASSET_ETCD": str(directory / "etcd"),
+        "TEST_ASSET_KUBE_APISERVER": str(directory / "kube-apiserver"),
+    }
+    assets = environment.get("KUBEBUILDER_ASSETS")
+    if not assets or Path(assets).parent == directory.parent:
+        found["KUBEBUILDER_ASSETS"] = str(directory)
+        kubectl = shutil.which("kubectl", path=environment.get("PATH", ""))
+        if kubectl and "TEST_ASSET_KUBECTL" not in environment:
+            found["TEST_ASSET_KUBECTL"] = str(Path(kubectl).absolute())
+    return found

@@ -1,0 +1,67 @@
+"""The flags of envtest's kube-apiserver, and the variables that lead envtest to ours."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from wherry.api.errors import ConfigError
+from wherry.testing.envtest.arguments import translate
+from wherry.testing.envtest.programs import variables, write_programs
+
+KNOWN = ("secure-port", "enable-admission-plugins", "bind-address")
+DEFAULTS = translate([], KNOWN)
+
+
+@pytest.mark.parametrize(
+    ("given", "added"),
+    [
+        ("--secure-port=1 --bind-address=::1", "--secure-port=1 --bind-address=::1"),
+        ("--allow-privileged=true --authorization-mode=RBAC --etcd-servers=x --v=5", ""),
+        ("--feature-gates=A=true --wherry-ignore-flag=feature-gates", ""),
+        ("--wherry-ignore-flag=secure-port --secure-port=1", ""),
+    ],
+)
+def test_flags_are_passed_on_after_the_defaults_or_dropped(given: str, added: str) -> None:
+    assert translate(given.split(), KNOWN) == DEFAULTS + added.split()
+
+
+@pytest.mark.parametrize(
+    "flag",
+    ["--feature-gates=A=true", "--allow-privileged=false", "--authorization-mode=AlwaysAllow"],
+)
+def test_a_flag_that_would_have_no_effect_is_refused_with_the_way_out(flag: str) -> None:
+    name = flag[2:].partition("=")[0]
+    with pytest.raises(ConfigError, match=f"not implement {flag}; .* --ignore-flag {name}\\)"):
+        translate([flag], KNOWN)
+
+
+def test_node_restriction_is_off_unless_the_suite_asks_for_it() -> None:
+    off = "--disable-admission-plugins=NodeRestriction"
+    assert off in DEFAULTS
+    assert off not in translate(["--enable-admission-plugins=A,NodeRestriction"], KNOWN)
+
+
+def test_another_setting_has_another_path_so_that_go_runs_the_tests_again(tmp_path: Path) -> None:
+    assert write_programs(tmp_path, ["--a"]) == write_programs(tmp_path, ["--a"])
+    assert write_programs(tmp_path, ["--a"]) != write_programs(tmp_path, ["--b"])
+
+
+def test_help_names_no_flag_that_envtest_would_then_pass(tmp_path: Path) -> None:
+    for program in write_programs(tmp_path, []).iterdir():
+        assert b"--" not in subprocess.check_output([program, "--help"])
+
+
+def test_the_users_assets_stay_and_our_earlier_ones_are_replaced(tmp_path: Path) -> None:
+    ours, kubectl = tmp_path / "envtest" / "new", tmp_path / "kubectl"
+    kubectl.touch(0o755)
+    theirs = variables(ours, {"KUBEBUILDER_ASSETS": "/assets", "PATH": str(tmp_path)})
+    assert set(theirs) == {"TEST_ASSET_ETCD", "TEST_ASSET_KUBE_APISERVER"}
+    again = variables(ours, {"KUBEBUILDER_ASSETS": f"{ours.parent}/old", "PATH": str(tmp_path)})
+    assert again == theirs | {"KUBEBUILDER_ASSETS": str(ours), "TEST_ASSET_KUBECTL": str(kubectl)}
+
+
+def test_a_cache_that_cannot_be_written_is_named(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    with pytest.raises(ConfigError, match="Not a directory; set XDG_CACHE_HOME"):
+        write_programs(tmp_path / "file", [])
