@@ -1,0 +1,231 @@
+"""The pure parts of faults: names of requests, which request is hit, plans, and end states."""
+
+import shlex
+
+import pytest
+
+from wherry.api.errors import ConfigError
+from wherry.testing.faults.fault import Call, Effect, Fault, parse_fault
+from wherry.testing.faults.plan import Outcome, plan, replay_line
+from wherry.testing.faults.schedule import Hold, Record, Rule, Schedule
+from wherry.testing.faults.state import destroyed, differences, end_state, varying
+
+CREATE = Call("create", "secrets", "default", "web")
+STATUS = Call("update", "apps.example.com/status", "default", "web", conditional=True)
+LEASE = Call("update", "leases.coordination.k8s.io", "default", "lock", conditional=True)
+UIDS = [f"{digit * 8}-0000-4000-8000-000000000000" for digit in "abc"]
+
+
+@pytest.mark.parametrize(
+    ("text", "fields"),
+    [
+        ("crash at create secrets default/web", ("create", "secrets", "default", "web", 1)),
+        ("crash at patch nodes/status node-0 #12", ("patch", "nodes/status", "", "node-0", 12)),
+        ("crash at create pods default/* #2", ("create", "pods", "default", "*", 2)),
+        ("crash at deletecollection nodes #2", ("deletecollection", "nodes", "", "", 2)),
+        ("crash at create roles default/it's a:b", ("create", "roles", "default", "it's a:b", 1)),
+        ("crash at * *", ("", "", "", "", 1)),
+    ],
+)
+def test_the_replay_line_gives_the_fault_back(text, fields):
+    fault = Fault(Effect.CRASH, *fields)
+    _, test, option = shlex.split(replay_line("a b.py::test[x]", fault))
+    assert (test, option) == ("a b.py::test[x]", f"--wherry-fault={text}")
+    assert parse_fault(text) == fault
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("", "cannot read the fault"),
+        ("crash", "cannot read the fault"),
+        ("boom at create pods", "there is no fault 'boom': use one of crash, conflict"),
+        ("conflict at create pods", "use one of update, patch, delete"),
+        ("lost-reply at list pods", "cannot hit the verb 'list'"),
+    ],
+)
+def test_an_impossible_fault_is_refused(text, message):
+    with pytest.raises(ConfigError, match=message):
+        parse_fault(text)
+
+
+def schedule_with(*rules):
+    schedule = Schedule(lambda user: 7 if user == "operator" else 0)
+    schedule.rules += rules
+    return schedule
+
+
+def hits(rule, calls, user="operator"):
+    """Return which of the calls get the fault; the others succeed."""
+    schedule, found = schedule_with(rule), []
+    for index, call in enumerate(calls):
+        if schedule.take(user, call):
+            found.append(index)
+        else:
+            schedule.succeed(user, call)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("text", "times", "expected"),
+    [
+        ("timeout at * *", 1, [2]),
+        ("timeout at * * #2", 2, [3, 4]),
+        ("timeout at create secrets default/web #2", 5, [4]),
+        ("timeout at create secrets other/web", 1, []),
+        ("timeout at update apps.example.com", 1, []),
+        ("timeout at update leases.coordination.k8s.io", 1, [0]),
+        ("throttle at list secrets", 1, [1]),
+        ("conflict at * *", 5, [3]),
+    ],
+)
+def test_which_requests_are_hit(text, times, expected):
+    calls = [LEASE, Call("list", "secrets"), CREATE, STATUS, CREATE]
+    assert hits(Rule("", parse_fault(text), times), calls) == expected
+
+
+@pytest.mark.parametrize(
+    ("chosen", "user", "expected"),
+    [("", "admin", []), ("alice", "alice", [0]), ("alice", "operator", [])],
+)
+def test_only_the_chosen_user_is_hit(chosen, user, expected):
+    assert hits(Rule(chosen, Fault(Effect.TIMEOUT)), [CREATE], user) == expected
+
+
+@pytest.mark.parametrize(
+    ("asked", "served"), [("", 0), ("0", 40), ("30", 40), ("40", 40), ("41", 0), ("x", 0)]
+)
+def test_a_read_is_never_older_than_its_client_allows(asked, served):
+    schedule = schedule_with()
+    schedule.hold(Hold("", revision=40))
+    assert schedule.stale_revision("operator", "pods", asked) == served
+    assert schedule.stale_revision("admin", "pods", asked) == 0
+
+
+def test_a_restarted_operator_is_at_work_when_it_watches_again():
+    watch = Call("watch", "pods")
+    record = Record(calls={("operator", 1, watch), ("operator", 2, CREATE), ("job", 3, CREATE)})
+    asked = [("operator", 1), ("operator", 2), ("job", 3), ("job", 4), ("silent", 5)]
+    assert [record.is_starting(*each) for each in asked] == [False, True, False, True, False]
+
+
+def test_a_plan_has_only_possible_faults():
+    run = Outcome(writes=(CREATE, STATUS), watched=frozenset({"apps.example.com"}))
+    tried = {(fault.effect, fault.verb) for fault in plan([run, run], list(Effect))}
+    assert {(effect, verb) for effect in Effect for verb in ("create", "update")} - tried == {
+        ("conflict", "create"),
+        ("late-watch", "create"),
+        ("stale-read", "create"),
+        ("stale-read", "update"),
+    }
+
+
+def test_a_plan_counts_writes_and_avoids_random_names():
+    runs = [
+        Outcome(writes=(STATUS, CREATE, Call("create", "secrets", space, name), STATUS))
+        for space, name in [("test-1", "x1"), ("test-2", "x2")]
+    ]
+    assert list(map(str, plan(runs, [Effect.CRASH]))) == [
+        "crash at update apps.example.com/status default/web",
+        "crash at create secrets default/web",
+        "crash at create secrets * #2",
+        "crash at update apps.example.com/status default/web #2",
+    ]
+
+
+def thing(name="web", resource="configmaps", meta=None, **fields):
+    return resource, {"metadata": {"name": name, "namespace": "ns", **(meta or {})}, **fields}
+
+
+def generated(suffix):
+    return thing(f"web-{suffix}", meta={"generateName": "web-"})
+
+
+def owned(api_version, name):
+    owners = [{"apiVersion": api_version, "controller": True}]
+    return thing(name, "pods", {"ownerReferences": owners})
+
+
+def conditions(*types):
+    return thing(status={"conditions": [{"type": each} for each in types]})
+
+
+def dated(uid, second):
+    meta = {"uid": uid, "resourceVersion": str(second), "generation": second}
+    return thing(f"pvc-{uid}", meta=meta, data={"at": f"since 2026-01-01T00:00:0{second}Z"})
+
+
+END_STATES = {
+    "uids, dates and counters": ([dated(UIDS[0], 1)], [dated(UIDS[0], 1)], [dated(UIDS[1], 2)], []),
+    "a missing object": ([thing()], [thing()], [], ["configmaps ns/web is missing"]),
+    "an extra object": ([], [], [thing()], ["configmaps ns/web is extra"]),
+    "a changed field": (
+        [thing(data={"a": "1"})],
+        [thing(data={"a": "1"})],
+        [thing(data={"a": "2", "b": "3"})],
+        [
+            'configmaps ns/web: data.a is "2", expected "1"',
+            'configmaps ns/web: data.b is "3", expected not set',
+        ],
+    ),
+    "a random value": ([thing(data={"a": 1})], [thing(data={"a": 2})], [thing(data={"a": 3})], []),
+    "a random value that is gone": (
+        [thing(data={"a": 1})],
+        [thing(data={"a": 2})],
+        [thing()],
+        ["configmaps ns/web: data.a is not set"],
+    ),
+    "a random key": ([thing(data={"a": 1})], [thing(data={"b": 1})], [thing(data={"c": 1})], []),
+    "random names": ([thing("a")], [thing("b")], [thing("c")], []),
+    "one random name too many": (
+        [thing("a")],
+        [thing("b")],
+        [thing("c"), thing("d")],
+        ["configmaps: 2 with varying names, expected 1"],
+    ),
+    "a generated name, also where it is referred to": (
+        [generated("aaaaa"), thing(uses="web-aaaaa")],
+        [generated("aaaaa"), thing(uses="web-aaaaa")],
+        [generated("bbbbb"), thing(uses="web-bbbbb")],
+        [],
+    ),
+    "a second generated object": (
+        [generated("aaaaa")],
+        [generated("bbbbb")],
+        [generated("ccccc"), generated("ddddd")],
+        ["configmaps ns/web-* (2) is extra"],
+    ),
+    "the order of conditions": ([conditions(*"AB")], [conditions(*"AB")], [conditions(*"BA")], []),
+    "pods count only if the operator owns them": (
+        [],
+        [],
+        [owned("apps/v1", "a"), owned("example.com/v1", "b")],
+        ["pods ns/b is extra"],
+    ),
+}
+
+
+@pytest.mark.parametrize("case", END_STATES)
+def test_end_states(case):
+    first, second, actual, expected = END_STATES[case]
+    assert differences([end_state(first), end_state(second)], end_state(actual)) == expected
+
+
+def test_ignored_fields_and_resources_are_left_out():
+    objects = [thing(data={"a.b": 1, "c": 2}), thing(resource="secrets")]
+    state = end_state(objects, ["config* data.a.*", "secrets *", "* metadata.*"])
+    assert state == {"configmaps ns/web": {("data", "c"): "2"}}
+
+
+def test_what_is_not_compared_is_told():
+    runs = [end_state([thing(data={"a": name, "b": 1}), thing(name)]) for name in "xy"]
+    assert varying(runs) == ["configmaps ns/web: data.a", "configmaps ns/x"]
+
+
+def test_an_object_that_was_deleted_and_created_again_is_destroyed():
+    old, new = ([thing(meta={"uid": uid})] for uid in UIDS[:2])
+    delete = [Call("delete", "configmaps", "ns", "web")]
+    assert destroyed(old, new, delete) == ["configmaps ns/web"]
+    assert destroyed(old, new, [Call("deletecollection", "configmaps", "ns")])
+    assert destroyed(old, old, delete) == destroyed(old, new, []) == []
+    assert destroyed(old, new, delete, ["configmaps *"]) == []
