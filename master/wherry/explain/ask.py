@@ -39,7 +39,9 @@ from wherry.controllers.views import (
 )
 from wherry.explain.answer import Answer
 from wherry.explain.deletion import dependents, held_by
+from wherry.explain.missing import missing
 from wherry.explain.other import (
+    UNREPORTED,
     explain_any,
     explain_budget,
     explain_claim,
@@ -131,7 +133,12 @@ def ask(
         raise NotFoundError(f'{kind.qualified} "{name}" not found{_elsewhere(kind, name, reader)}')
     if obj.metadata.deleting and kind not in _HAS_OWN_DELETION:
         return _held(kind, obj.metadata, reader, depth)
-    return explain(obj, reader)
+    answer = explain(obj, reader)
+    whole = None if obj.metadata.deleting else reader.json(kind, name, namespace)
+    if whole is None or not (lacking := missing(kind, whole, reader)):
+        return answer
+    cause = "names what does not exist" if answer.cause == UNREPORTED else answer.cause
+    return replace(answer, cause=cause, because=(*answer.because, *lacking))
 
 
 def _held(kind: Kind, meta: ObjectMeta, reader: CachedReader, depth: int) -> Answer:

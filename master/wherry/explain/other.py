@@ -21,6 +21,7 @@ from wherry.explain.pod import event_table
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject
 
+UNREPORTED: Final = "exists, and no component reports anything about it"
 _GOOD_WHEN_FALSE: Final = (
     "Degraded",
     "Failed",
@@ -52,7 +53,7 @@ def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     cause = "; ".join([*([phase] if phase else []), *told]) if told or phase else ""
     if told and not phase:
         cause = f"is not as it should be: {cause}"
-    well = "exists, and no component reports anything about it"
+    well = UNREPORTED
     if conditions:
         well = "is as it should be, by all its conditions"
     return Answer(

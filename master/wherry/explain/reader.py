@@ -1,7 +1,7 @@
 """Reads the cluster for `wherry why`, and caches each list. Pure but for its reader."""
 
 from collections.abc import Sequence
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 
@@ -38,6 +38,7 @@ class CachedReader:
         self.thorough = thorough
         self._lists: dict[tuple[Kind, str, str], Sequence[bytes]] = {}
         self._views: dict[tuple[Kind, str, str, type], Sequence[View]] = {}
+        self._objects: dict[tuple[Kind, str, str], dict[str, Any] | None] = {}
 
     @property
     def now(self) -> float:
@@ -66,6 +67,16 @@ class CachedReader:
         except NotFoundError:
             return None
         return msgspec.json.decode(raw, type=view)
+
+    def json(self, kind: Kind, name: str, namespace: str = "") -> dict[str, Any] | None:
+        """Return an object with all its fields, None if there is none."""
+        place = (kind, name, namespace if kind.namespaced else "")
+        if place not in self._objects:
+            try:
+                self._objects[place] = msgspec.json.decode(self._reader.get(*place))
+            except NotFoundError:
+                self._objects[place] = None
+        return self._objects[place]
 
     def events(self, meta: ObjectMeta) -> Sequence[Event]:
         """Return the events about an object, the newest last; none where they may not be read."""

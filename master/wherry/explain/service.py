@@ -72,6 +72,8 @@ def _waits_for_address(service: Service) -> str:
         return ""
     if refusal := condition_of(service):
         return f"works inside the cluster, and has no external address: {refusal.message}"
+    if name := service.spec.load_balancer_class:
+        return f"works inside the cluster, and no controller serves its loadBalancerClass {name}"
     return "works inside the cluster, and no controller has given it an external address"
 
 

@@ -1,0 +1,68 @@
+"""Explains each reference of an object to something that does not exist. Pure."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from difflib import get_close_matches
+from typing import Any, Final
+
+from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
+from wherry.api.kinds import INGRESS_CLASS, RUNTIME_CLASS, SERVICE, Kind
+from wherry.api.objects import Meta
+from wherry.explain.answer import Answer
+from wherry.explain.reader import CachedReader
+from wherry.explain.references import Json, Reference, references
+
+_REMEDIES: Final = {
+    INGRESS_CLASS: "name a class that exists, or let the ingress add-on serve this one (docs/ingress.md)",
+    RUNTIME_CLASS: "create the RuntimeClass, and give containerd a handler of that name",
+}
+
+
+def missing(kind: Kind, obj: Json, reader: CachedReader) -> tuple[Answer, ...]:
+    """Return an answer for each missing object, key or port; none for what may not be read."""
+    found: dict[tuple[str, str, str], Answer] = {}
+    for each in references(kind, obj):
+        with suppress(ForbiddenError, BadRequestError):
+            for lack, helps in _lacks(each, reader):
+                subject = f"{each.kind.kind.lower()}/{each.name}"
+                cause = f"{lack}, but {each.field} names it: {each.effect}"
+                found.setdefault((subject, each.namespace, lack), Answer(subject, cause, helps))
+    return tuple(found.values())
+
+
+def _lacks(reference: Reference, reader: CachedReader) -> Iterator[tuple[str, str]]:
+    """Yield what is missing, and the remedy."""
+    kind = reference.kind
+    target = reader.json(kind, reference.name, reference.namespace)
+    if target is None:
+        where = f" in namespace {reference.namespace}" if kind.namespaced else ""
+        yield f"does not exist{where}", _remedy(reference, reader)
+    elif reference.key:
+        keys = [*(target.get("data") or ()), *(target.get("binaryData") or ())]
+        if reference.key not in keys:
+            yield f"has no key {reference.key}", f"add it, or name one of its keys{_listed(keys)}"
+    elif reference.port and kind == SERVICE and target["spec"].get("type") != "ExternalName":
+        ports = target["spec"].get("ports") or ()
+        known = [port[field] for port in ports for field in ("port", "name") if port.get(field)]
+        if reference.port not in known:
+            yield f"has no port {reference.port}", f"name one of its ports{_listed(known)}"
+
+
+def _listed(values: list[Any]) -> str:
+    return f" ({', '.join(map(str, values))})" if values else ""
+
+
+def _remedy(reference: Reference, reader: CachedReader) -> str:
+    kind, name = reference.kind, reference.name
+    usual = _REMEDIES.get(kind, "create it, or correct the name")
+    try:
+        names = [each.metadata.name for each in reader.all(kind, Meta, reference.namespace)]
+        for close in get_close_matches(name, names, 1, 0.8):
+            return f"{usual}; there is {kind.kind.lower()}/{close}"
+        for other in reader.all(kind, Meta, fields=f"metadata.name={name}"):
+            return f"{usual}; there is one in namespace {other.metadata.namespace}"
+    except NotFoundError:
+        return f"install what serves {kind.qualified}: the cluster has no such kind"
+    except ForbiddenError:
+        pass
+    return usual

@@ -1,0 +1,223 @@
+"""Finds the places where an object names other objects. Pure.
+
+A table has a row for each such field. In its paths, `*` stands for every item of a list.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from wherry.api import kinds as k
+from wherry.api.kinds import Kind
+
+Json = dict[str, Any]
+_CERT_MANAGER: Final = "cert-manager.io"
+_GATEWAY_API: Final = "gateway.networking.k8s.io"
+ISSUER: Final = Kind(_CERT_MANAGER, "v1", "Issuer", "issuers")
+CLUSTER_ISSUER: Final = Kind(
+    _CERT_MANAGER, "v1", "ClusterIssuer", "clusterissuers", namespaced=False
+)
+GATEWAY: Final = Kind(_GATEWAY_API, "v1", "Gateway", "gateways")
+GATEWAY_CLASS: Final = Kind(_GATEWAY_API, "v1", "GatewayClass", "gatewayclasses", namespaced=False)
+MIDDLEWARE: Final = Kind("traefik.io", "v1alpha1", "Middleware", "middlewares")
+SNAPSHOT: Final = Kind("snapshot.storage.k8s.io", "v1", "VolumeSnapshot", "volumesnapshots")
+_BY_NAME: Final = {
+    kind.kind: kind for kind in (*k.KINDS, ISSUER, CLUSTER_ISSUER, GATEWAY, MIDDLEWARE, SNAPSHOT)
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Reference:
+    """A field that names an object; it may need a `key` of its data, or a `port` of a Service."""
+
+    field: str
+    kind: Kind
+    namespace: str
+    name: str
+    effect: str
+    key: str = ""
+    port: int | str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class _Row:
+    """The path to a name. Fields beside it may give kind, namespace, key, port, and `optional`."""
+
+    path: str
+    kind: Kind | None
+    effect: str
+
+
+_NO_START: Final = "the pod does not start"
+_NO_POD: Final = "the API server refuses new pods"
+_NO_VOLUME: Final = "the claim gets no volume"
+_NO_ANSWER: Final = "requests for it fail"
+_NO_TLS: Final = "HTTPS lacks this certificate"
+_NOT_ISSUED: Final = "no certificate is issued"
+_NOT_SERVED: Final = "no controller serves it"
+_NO_LOGIN: Final = "images are pulled without this login"
+
+
+def _below(prefix: str, *rows: _Row) -> list[_Row]:
+    return [_Row(f"{prefix}.{row.path}", row.kind, row.effect) for row in rows]
+
+
+_CONTAINER: Final = (
+    _Row("env.*.valueFrom.configMapKeyRef.name", k.CONFIG_MAP, _NO_START),
+    _Row("env.*.valueFrom.secretKeyRef.name", k.SECRET, _NO_START),
+    _Row("envFrom.*.configMapRef.name", k.CONFIG_MAP, _NO_START),
+    _Row("envFrom.*.secretRef.name", k.SECRET, _NO_START),
+)
+_POD: Final = (
+    _Row("serviceAccountName", k.SERVICE_ACCOUNT, _NO_POD),
+    _Row("priorityClassName", k.PRIORITY_CLASS, _NO_POD),
+    _Row("runtimeClassName", k.RUNTIME_CLASS, _NO_POD),
+    _Row("imagePullSecrets.*.name", k.SECRET, _NO_LOGIN),
+    _Row("resourceClaims.*.resourceClaimName", k.RESOURCE_CLAIM, _NO_START),
+    _Row("resourceClaims.*.resourceClaimTemplateName", k.RESOURCE_CLAIM_TEMPLATE, _NO_START),
+    *_below("initContainers.*", *_CONTAINER),
+    *_below("containers.*", *_CONTAINER),
+    *_below(
+        "volumes.*",
+        _Row("configMap.name", k.CONFIG_MAP, _NO_START),
+        _Row("secret.secretName", k.SECRET, _NO_START),
+        _Row("projected.sources.*.configMap.name", k.CONFIG_MAP, _NO_START),
+        _Row("projected.sources.*.secret.name", k.SECRET, _NO_START),
+        _Row("persistentVolumeClaim.claimName", k.PERSISTENT_VOLUME_CLAIM, _NO_START),
+        _Row("ephemeral.volumeClaimTemplate.spec.storageClassName", k.STORAGE_CLASS, _NO_START),
+        _Row("csi.nodePublishSecretRef.name", k.SECRET, _NO_START),
+    ),
+)
+_TEMPLATE: Final = _below("spec.template.spec", *_POD, _Row("nodeName", k.NODE, _NO_START))
+_BINDING: Final = (
+    _Row("roleRef.name", None, "the binding grants nothing"),
+    _Row("subjects.*.name", None, "nobody has these rights under that name"),
+)
+_WEBHOOKS: Final = (_Row("webhooks.*.clientConfig.service.name", k.SERVICE, "its calls fail"),)
+_ROUTE: Final = (
+    _Row("spec.parentRefs.*.name", GATEWAY, _NOT_SERVED),
+    _Row("spec.rules.*.backendRefs.*.name", k.SERVICE, _NO_ANSWER),
+)
+_ROWS: Final[Mapping[str, tuple[_Row, ...] | list[_Row]]] = {
+    "pods": _below("spec", *_POD),
+    "replicationcontrollers": _TEMPLATE,
+    "deployments.apps": _TEMPLATE,
+    "replicasets.apps": _TEMPLATE,
+    "daemonsets.apps": _TEMPLATE,
+    "statefulsets.apps": (
+        *_TEMPLATE,
+        _Row("spec.serviceName", k.SERVICE, "the pods have no names in DNS"),
+        _Row("spec.volumeClaimTemplates.*.spec.storageClassName", k.STORAGE_CLASS, _NO_VOLUME),
+    ),
+    "jobs.batch": _TEMPLATE,
+    "cronjobs.batch": _below("spec.jobTemplate", *_TEMPLATE),
+    "serviceaccounts": (_Row("imagePullSecrets.*.name", k.SECRET, _NO_LOGIN),),
+    "persistentvolumeclaims": (
+        _Row("spec.volumeName", k.PERSISTENT_VOLUME, _NO_VOLUME),
+        _Row("spec.dataSource.name", None, _NO_VOLUME),
+    ),
+    "persistentvolumes": (
+        _Row("spec.csi.nodeStageSecretRef.name", k.SECRET, "the volume is not mounted"),
+        _Row("spec.csi.nodePublishSecretRef.name", k.SECRET, "the volume is not mounted"),
+    ),
+    "horizontalpodautoscalers.autoscaling": (
+        _Row("spec.scaleTargetRef.name", None, "nothing is scaled"),
+    ),
+    "ingresses.networking.k8s.io": (
+        _Row("spec.ingressClassName", k.INGRESS_CLASS, _NOT_SERVED),
+        _Row("spec.defaultBackend.service.name", k.SERVICE, _NO_ANSWER),
+        _Row("spec.rules.*.http.paths.*.backend.service.name", k.SERVICE, _NO_ANSWER),
+        _Row("spec.tls.*.secretName", k.SECRET, _NO_TLS),
+    ),
+    "rolebindings.rbac.authorization.k8s.io": _BINDING,
+    "clusterrolebindings.rbac.authorization.k8s.io": _BINDING,
+    "mutatingwebhookconfigurations.admissionregistration.k8s.io": _WEBHOOKS,
+    "validatingwebhookconfigurations.admissionregistration.k8s.io": _WEBHOOKS,
+    "validatingadmissionpolicybindings.admissionregistration.k8s.io": (
+        _Row("spec.policyName", k.VALIDATING_ADMISSION_POLICY, "nothing is checked"),
+    ),
+    "mutatingadmissionpolicybindings.admissionregistration.k8s.io": (
+        _Row("spec.policyName", k.MUTATING_ADMISSION_POLICY, "nothing is changed"),
+    ),
+    "apiservices.apiregistration.k8s.io": (_Row("spec.service.name", k.SERVICE, _NO_ANSWER),),
+    "customresourcedefinitions.apiextensions.k8s.io": (
+        _Row("spec.conversion.webhook.clientConfig.service.name", k.SERVICE, "conversions fail"),
+    ),
+    "resourceclaims.resource.k8s.io": (
+        _Row(
+            "spec.devices.requests.*.exactly.deviceClassName", k.DEVICE_CLASS, "it gets no device"
+        ),
+    ),
+    f"gateways.{_GATEWAY_API}": (
+        _Row("spec.gatewayClassName", GATEWAY_CLASS, _NOT_SERVED),
+        _Row("spec.listeners.*.tls.certificateRefs.*.name", k.SECRET, _NO_TLS),
+    ),
+    f"httproutes.{_GATEWAY_API}": _ROUTE,
+    f"grpcroutes.{_GATEWAY_API}": _ROUTE,
+    f"certificates.{_CERT_MANAGER}": (_Row("spec.issuerRef.name", ISSUER, _NOT_ISSUED),),
+    "ingressroutes.traefik.io": (
+        _Row("spec.routes.*.services.*.name", k.SERVICE, _NO_ANSWER),
+        _Row("spec.routes.*.middlewares.*.name", MIDDLEWARE, _NO_ANSWER),
+        _Row("spec.tls.secretName", k.SECRET, _NO_TLS),
+    ),
+}
+"""By the kind's qualified name. A claim's class is `explain_claim`'s: a bound claim needs none."""
+_INGRESS_ANNOTATIONS: Final = {
+    "cert-manager.io/cluster-issuer": (CLUSTER_ISSUER, _NOT_ISSUED),
+    "cert-manager.io/issuer": (ISSUER, _NOT_ISSUED),
+    "nginx.ingress.kubernetes.io/auth-secret": (k.SECRET, _NO_ANSWER),
+}
+_SERVICE_NAME: Final = re.compile(r"([a-z0-9-]+)\.([a-z0-9-]+)\.svc\.cluster\.local\.?")
+
+
+def references(kind: Kind, obj: Json) -> Iterator[Reference]:
+    """Yield what an object needs; what it marks as optional is left out."""
+    meta = obj["metadata"]
+    namespace = meta.get("namespace", "")
+    for row in _ROWS.get(kind.qualified, ()):
+        *path, last = row.path.split(".")
+        for field, holder in _walk(obj, path, ""):
+            yield from _named(f"{field}{last}", holder.get(last), holder, row, namespace)
+    annotations = meta.get("annotations") or {}
+    if kind in (k.INGRESS, GATEWAY):
+        for key, (other, effect) in _INGRESS_ANNOTATIONS.items():
+            space, _, name = annotations.get(key, "").strip().rpartition("/")
+            if (
+                name
+                and annotations.get("cert-manager.io/issuer-group", _CERT_MANAGER) == _CERT_MANAGER
+            ):
+                yield Reference(f"annotation {key}", other, space or namespace, name, effect)
+    if kind == k.SERVICE and (
+        alias := _SERVICE_NAME.fullmatch(obj["spec"].get("externalName", ""))
+    ):
+        yield Reference("spec.externalName", kind, alias[2], alias[1], "the name does not resolve")
+
+
+def _walk(value: Any, path: list[str], at: str) -> Iterator[tuple[str, Json]]:
+    """Yield each dict at the path, with its field; a custom object may have any shape."""
+    if not path:
+        if isinstance(value, dict):
+            yield at, value
+    elif path[0] == "*":
+        for index, item in enumerate(value if isinstance(value, list) else ()):
+            yield from _walk(item, path[1:], f"{at.removesuffix('.')}[{index}].")
+    elif isinstance(value, dict):
+        yield from _walk(value.get(path[0]), path[1:], f"{at}{path[0]}.")
+
+
+def _named(field: str, name: Any, holder: Json, row: _Row, namespace: str) -> Iterator[Reference]:
+    kind = _BY_NAME.get(str(holder["kind"])) if holder.get("kind") else row.kind
+    group = holder.get("group") or holder.get("apiGroup")
+    if not group and "/" in str(holder.get("apiVersion")):
+        group = holder["apiVersion"].partition("/")[0]
+    if kind is None or (group and group != kind.group) or holder.get("optional"):
+        return
+    if not isinstance(name, str) or not name or "@" in name:  # Traefik's names of other providers
+        return
+    port = holder.get("port") if kind == k.SERVICE else ""
+    port = (port.get("number") or port.get("name")) if isinstance(port, dict) else port
+    keys = [holder.get("key"), *(item.get("key") for _, item in _walk(holder, ["items", "*"], ""))]
+    space = str(holder.get("namespace") or namespace)
+    for key in [each for each in keys if each] or [""]:
+        yield Reference(field, kind, space, name, row.effect, str(key), port or "")

@@ -1,0 +1,115 @@
+"""`wherry why` names each object, key and port that a reference leads to in vain."""
+
+from typing import Any
+
+import pytest
+import yaml
+
+from support.controllers.why_reader import MemoryReader
+from wherry.api import kinds
+from wherry.api.kinds import INGRESS, Kind
+from wherry.explain.answer import format_text
+from wherry.explain.ask import ask
+from wherry.explain.missing import missing
+from wherry.explain.reader import CachedReader
+
+THERE = """
+- {apiVersion: v1, kind: Service, metadata: {name: web, namespace: a}, spec: {ports: [{name: http, port: 80}]}}
+- {apiVersion: v1, kind: Secret, metadata: {name: login, namespace: a}, data: {user: c2VjcmV0}}
+- {apiVersion: v1, kind: Secret, metadata: {name: wildcard, namespace: b}}
+- {apiVersion: v1, kind: ConfigMap, metadata: {name: settings, namespace: a}, binaryData: {logo: ""}}
+"""
+KINDS = {kind.kind: kind for kind in kinds.KINDS} | {
+    "Certificate": Kind("cert-manager.io", "v1", "Certificate", "certificates"),
+    "HTTPRoute": Kind("gateway.networking.k8s.io", "v1", "HTTPRoute", "httproutes"),
+}
+POD = """{runtimeClassName: nvidia, containers: [{envFrom: [{secretRef: {name: x, optional: true}}],
+  env: [{valueFrom: {secretKeyRef: {name: login, key: user}}}, {valueFrom: {secretKeyRef: {name: login, key: pass}}}]}],
+  volumes: [{configMap: {name: settings, items: [{key: logo}, {key: ini}]}}, {persistentVolumeClaim: {claimName: data}}]}"""
+OF_POD = [
+    "runtimeclass/nvidia does not exist",
+    "secret/login has no key pass",
+    "configmap/settings has no key ini",
+    "persistentvolumeclaim/data does not exist in namespace a",
+]
+
+
+def made(kind: Kind, text: str) -> dict[str, Any]:
+    obj = yaml.safe_load(text)
+    meta = {"name": "x", "namespace": "a", **obj.get("metadata", {})}
+    return obj | {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": meta}
+
+
+@pytest.mark.parametrize(
+    ("kind", "text", "said"),
+    [
+        ("Pod", f"spec: {POD}", OF_POD),
+        ("CronJob", f"spec: {{jobTemplate: {{spec: {{template: {{spec: {POD}}}}}}}}}", OF_POD),
+        (
+            "StatefulSet",
+            "spec: {serviceName: web, volumeClaimTemplates: [{spec: {storageClassName: longhorn}}]}",
+            ["storageclass/longhorn does not exist"],
+        ),
+        (
+            "RoleBinding",
+            "{roleRef: {kind: Role, name: r}, subjects: [{kind: User, name: u}, {kind: ServiceAccount, name: s, namespace: b}]}",
+            [
+                "role/r does not exist in namespace a",
+                "serviceaccount/s does not exist in namespace b",
+            ],
+        ),
+        (
+            "HorizontalPodAutoscaler",
+            "spec: {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: d}}",
+            ["deployment/d does not exist in namespace a"],
+        ),
+        (
+            "HorizontalPodAutoscaler",
+            "spec: {scaleTargetRef: {apiVersion: other.example/v1, kind: StatefulSet, name: d}}",
+            [],
+        ),
+        (
+            "Service",
+            "spec: {externalName: traefik.kube-system.svc.cluster.local}",
+            ["service/traefik does not exist in namespace kube-system"],
+        ),
+        (
+            "Certificate",
+            "spec: {issuerRef: {kind: ClusterIssuer, name: acme}}",
+            ["clusterissuer/acme does not exist"],
+        ),
+        (
+            "HTTPRoute",
+            "spec: {parentRefs: [{name: g}], rules: [{backendRefs: [{name: web, port: 80}, {name: web, port: 81}]}]}",
+            ["gateway/g does not exist in namespace a", "service/web has no port 81"],
+        ),
+        ("HTTPRoute", "spec: {parentRefs: [1, {name: 2}], rules: {backendRefs: 3}}", []),
+    ],
+)
+def test_what_is_missing(kind: str, text: str, said: list[str]) -> None:
+    reader = CachedReader(MemoryReader(yaml.safe_load(THERE)))
+    found = missing(KINDS[kind], made(KINDS[kind], text), reader)
+    assert [f"{each.subject} {each.cause.partition(', but')[0]}" for each in found] == said
+
+
+def test_an_ingress_is_explained_as_far_as_the_user_may_read() -> None:
+    ingress = """
+    metadata: {annotations: {cert-manager.io/issuer: acme}}
+    spec:
+      tls: [{secretName: wildcard}]
+      rules: [{http: {paths: [{backend: {service: {name: webb}}}, {backend: {service: {name: web, port: {name: https}}}}]}}]
+    """
+    objects = [*yaml.safe_load(THERE), made(INGRESS, ingress)]
+    text = format_text(ask(INGRESS, "x", "a", CachedReader(MemoryReader(objects))))
+    assert text.splitlines()[:7] == [
+        "ingress/x names what does not exist.",
+        "  service/webb does not exist in namespace a, but spec.rules[0].http.paths[0].backend.service.name names it: requests for it fail.",
+        "  What helps: create it, or correct the name; there is service/web.",
+        "  service/web has no port https, but spec.rules[0].http.paths[1].backend.service.name names it: requests for it fail.",
+        "  What helps: name one of its ports (80, http).",
+        "  secret/wildcard does not exist in namespace a, but spec.tls[0].secretName names it: HTTPS lacks this certificate.",
+        "  What helps: create it, or correct the name; there is one in namespace b.",
+    ]
+    assert "issuer/acme does not exist" in text
+    blind = CachedReader(MemoryReader(objects, forbidden=("Secret",)))
+    assert "wildcard" not in format_text(ask(INGRESS, "x", "a", blind))
