@@ -242,6 +242,7 @@ def test_classes_of_ranchers_provisioner_are_served_unless_it_is_installed() -> 
             mode = {"volumeBindingMode": "WaitForFirstConsumer"}
             await m.create(STORAGE_CLASS, "kept", provisioner="rancher.io/local-path", **mode)
             await selected_claim(m, storageClassName="kept")
+            await asyncio.sleep(5)
             await m.none(VOLUME)
             await m.delete(DEPLOYMENT, "rancher")
             await m.until(CLAIM, lambda found: found[0]["status"]["phase"] == "Bound")

@@ -13,6 +13,7 @@ from wherry.apiserver.admission.builtin.escalation import PrivilegeEscalation
 from wherry.apiserver.admission.builtin.event_rate import EventRateLimit
 from wherry.apiserver.admission.builtin.limits import LimitRanger
 from wherry.apiserver.admission.builtin.namespace_lifecycle import NamespaceLifecycle
+from wherry.apiserver.admission.builtin.no_effect import NoEffectWarnings
 from wherry.apiserver.admission.builtin.node_restriction import NodeRestriction
 from wherry.apiserver.admission.builtin.priority import Priority, SystemPriorityClasses
 from wherry.apiserver.admission.builtin.pull_images import AlwaysPullImages
@@ -85,6 +86,7 @@ ROWS: Final = (
     Row("CertificateRequests", lambda _: certificates.CertificateRequests(), "always"),
     Row("ValidatingAdmissionPolicy", lambda _: ValidatingAdmissionPolicy()),
     Row("ValidatingAdmissionWebhook", lambda s: ValidatingAdmissionWebhook(s.outbound, s.rng)),
+    Row("NoEffectWarnings", lambda _: NoEffectWarnings()),
     Row("ResourceQuota", lambda s: ResourceQuota(s.clock)),
 )
 

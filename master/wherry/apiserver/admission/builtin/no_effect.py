@@ -1,0 +1,181 @@
+"""Warns of settings that are valid, and mean something only in k3s (docs/from-k3s.md).
+
+The plugin never refuses, and reads other objects only after it has found such a setting. A warning is
+left out if the cluster has what the setting needs: the product, the label, or k3s' address ranges.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from ipaddress import ip_network
+from typing import Any, Final
+
+import orjson
+
+from wherry.api import kinds
+from wherry.api.kinds import Kind
+from wherry.api.load_balancer import (
+    METALLB_ADDRESSES,
+    METALLB_PREFIXES,
+    METALLB_SHARING,
+    is_metallb_class,
+)
+from wherry.api.products import LOCAL_PATH, METALLB, Product
+from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
+from wherry.apiserver.admission.view import View
+from wherry.kinds.catalogue import BUILT_IN
+
+_TRAEFIK: Final = Product("Traefik", ("traefik",))
+_COREDNS: Final = Product("CoreDNS", ("coredns",))
+_KUBE_VIP: Final = Product("kube-vip", ("kube-vip", "kube-vip-iptables", "kube-vip-cloud-provider"))
+_HELM: Final = Product("k3s' Helm controller", ("helm-controller",))
+_K3S: Final = Product("k3s", ())
+_POOL: Final = "the one pool is the key addresses of ConfigMap kube-system/wherry-load-balancer"
+_ROUTES: Final = "write an Ingress or an HTTPRoute"
+
+_GROUPS: Final = {
+    "traefik.io": (_TRAEFIK, _ROUTES),
+    "traefik.containo.us": (_TRAEFIK, _ROUTES),
+    "metallb.io": (METALLB, _POOL),
+    "helm.cattle.io": (_HELM, "run helm install"),
+    "k3s.cattle.io": (_K3S, "delete it"),
+}
+"""Custom kinds, whose definitions may have been copied without their controller."""
+_CONFIG_MAPS: Final = {
+    ("kube-system", "coredns"): (_COREDNS, "Wherry's DNS reads coredns-custom and kube-dns"),
+    ("kube-system", "local-path-config"): (LOCAL_PATH, "use the agent's --local-path-dir"),
+    ("metallb-system", "config"): (METALLB, _POOL),
+}
+_SERVICE_ANNOTATIONS: Final = {
+    **dict.fromkeys(METALLB_PREFIXES, (METALLB, _POOL)),
+    "kube-vip.io/": (_KUBE_VIP, f"ask for an address by {METALLB_PREFIXES[0]}{METALLB_ADDRESSES}"),
+    "svccontroller.k3s.cattle.io/": (_K3S, "Wherry's load balancer runs no pods"),
+    "traefik.ingress.kubernetes.io/": (_TRAEFIK, "use the annotations of the Ingress"),
+}
+_UNDERSTOOD: Final = {
+    prefix + name for prefix in METALLB_PREFIXES for name in (METALLB_ADDRESSES, METALLB_SHARING)
+}
+_POD_SPECS: Final[Mapping[Kind, str]] = {
+    kinds.POD: "spec",
+    kinds.CRON_JOB: "spec.jobTemplate.spec.template.spec",
+    **dict.fromkeys(
+        (kinds.DEPLOYMENT, kinds.DAEMON_SET, kinds.STATEFUL_SET, kinds.REPLICA_SET, kinds.JOB),
+        "spec.template.spec",
+    ),
+}
+_OTHERS: Final = (
+    kinds.SERVICE,
+    kinds.CONFIG_MAP,
+    kinds.INGRESS,
+    kinds.NETWORK_POLICY,
+    kinds.PERSISTENT_VOLUME,
+)
+_K3S_PATH: Final = re.compile(r"/(var/lib/rancher/k3s|etc/rancher/k3s|(var/)?run/k3s)(/|$)")
+_K3S_RANGES: Final = {
+    "10.42.0.0/16": "k3s' range of pods",
+    "10.43.0.0/16": "k3s' range of Services",
+    "10.43.0.10": "the address of k3s' DNS",
+}
+_K3S_RANGE: Final = re.compile(rf"({'|'.join(map(re.escape, _K3S_RANGES))})(?!\d)".encode())
+_ROLES: Final = tuple(f"node-role.kubernetes.io/{r}" for r in ("control-plane", "master", "etcd"))
+
+
+class NoEffectWarnings(Plugin):
+    """Adds a Warning header for each setting from k3s that has no effect in this cluster."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select writes of the kinds that such settings stand in."""
+        concerned = kind in _POD_SPECS or kind in _OTHERS or kind.group in _GROUPS
+        return concerned and not subresource and operation in (Operation.CREATE, Operation.UPDATE)
+
+    async def validate(self, attempt: Attempt, view: View) -> None:
+        """Warn, unless a controller made the object: its owner has had the warning."""
+        obj, request = attempt.object, attempt.request
+        if "ownerReferences" not in obj["metadata"]:
+            for text in _warnings(request.resource.kind, request.namespace, obj, view):
+                request.advise(text)
+
+
+def _warnings(kind: Kind, namespace: str, obj: Object, view: View) -> Iterator[str]:
+    for what, (product, remedy) in _for_products(kind, namespace, obj):
+        if not _is_installed(product, view):
+            yield f"{what} has no effect without {product.name}; {remedy}"
+    spec = obj.get("spec") or {}
+    if kind in _POD_SPECS:
+        yield from _of_pod(_POD_SPECS[kind], obj, view)
+    elif kind == kinds.SERVICE:
+        yield from _of_service(spec, obj["metadata"].get("annotations") or {})
+    elif kind == kinds.PERSISTENT_VOLUME:
+        for source in ("hostPath", "local"):
+            yield from _of_path(f"spec.{source}", spec.get(source))
+    for found in dict.fromkeys(_K3S_RANGE.findall(orjson.dumps(obj))):
+        yield from _of_range(found.decode(), view)
+
+
+def _for_products(
+    kind: Kind, namespace: str, obj: Object
+) -> Iterator[tuple[str, tuple[Product, str]]]:
+    meta = obj["metadata"]
+    if kind.group in _GROUPS:
+        yield f"this {kind.kind}", _GROUPS[kind.group]
+    elif kind == kinds.CONFIG_MAP and (row := _CONFIG_MAPS.get((namespace, meta.get("name")))):
+        yield f"ConfigMap {meta['name']}", row
+    elif kind == kinds.SERVICE:
+        for key in meta.get("annotations") or ():
+            row = _SERVICE_ANNOTATIONS.get(f"{key.partition('/')[0]}/")
+            if row and key not in _UNDERSTOOD:
+                yield f"metadata.annotations[{key}]", row
+
+
+def _is_installed(product: Product, view: View) -> bool:
+    return any(
+        product.runs_in(orjson.loads(entry.object)["spec"]["template"])
+        for kind in (kinds.DEPLOYMENT, kinds.DAEMON_SET, kinds.STATEFUL_SET)
+        for entry in view.known(BUILT_IN[kind])
+        if any(image.encode() in entry.object for image in product.images)
+    )
+
+
+def _of_service(spec: Object, annotations: Mapping[str, str]) -> Iterator[str]:
+    for key in sorted(_UNDERSTOOD & annotations.keys()):
+        name = spec.get("loadBalancerClass") or ""
+        if spec.get("type") != "LoadBalancer":
+            yield f"metadata.annotations[{key}] has no effect unless spec.type is LoadBalancer"
+        elif key.endswith(METALLB_ADDRESSES) and spec.get("loadBalancerIP"):
+            yield f"metadata.annotations[{key}] has no effect beside spec.loadBalancerIP"
+        elif name and not is_metallb_class(name) and not name.startswith("wherry.io/"):
+            yield f"metadata.annotations[{key}] is left to the controller of class {name}"
+
+
+def _of_pod(path: str, obj: Object, view: View) -> Iterator[str]:
+    spec: Any = obj
+    for part in path.split("."):
+        spec = spec.get(part) or {}
+    for index, volume in enumerate(spec.get("volumes") or ()):
+        yield from _of_path(f"{path}.volumes[{index}].hostPath", volume.get("hostPath"))
+    for key, value in (spec.get("nodeSelector") or {}).items():
+        if key in _ROLES and not any(
+            orjson.loads(entry.object)["metadata"].get("labels", {}).get(key) == value
+            for entry in view.known(BUILT_IN[kinds.NODE])
+        ):
+            yield (
+                f"{path}.nodeSelector[{key}]: no node has this label, which k3s gives its servers; "
+                f"kubectl label node NAME {key}={value}"
+            )
+
+
+def _of_path(field: str, source: Object | None) -> Iterator[str]:
+    if source and _K3S_PATH.match(source.get("path", "")):
+        yield f"{field}.path: {source['path']!r} is a path of k3s, which Wherry does not use"
+
+
+def _of_range(text: str, view: View) -> Iterator[str]:
+    network = view.cached(BUILT_IN[kinds.NETWORK_CONFIG], "", "config")
+    pods = [orjson.loads(network.object)["Network"]] if network else []
+    entries = view.known(BUILT_IN[kinds.SERVICE_CIDR])
+    services = [cidr for entry in entries for cidr in orjson.loads(entry.object)["spec"]["cidrs"]]
+    ranges = [*pods, *services]
+    if ranges and not any(ip_network(text).overlaps(ip_network(r, strict=False)) for r in ranges):
+        yield (
+            f"{text} is {_K3S_RANGES[text]}; this cluster has {', '.join(pods) or 'another range'} "
+            f"for pods and {', '.join(services)} for Services"
+        )
