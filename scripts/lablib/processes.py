@@ -140,6 +140,8 @@ class Processes:
                 env={**_ENVIRONMENT, **(env or {})},
                 cwd="/",
                 start_new_session=True,
+                # As under systemd: runc makes the mount points in containers with containerd's umask.
+                umask=0o022 if process == "containerd" else -1,
             )
         identity = identify(child.pid)
         # Not waited for: the child outlives this process.
