@@ -5,10 +5,11 @@ from pathlib import Path
 
 import click
 
+from wherry.api.discovery import find_kind
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import load
 from wherry.explain.answer import format_json, format_text
-from wherry.explain.ask import ask, find_kind, parse_object
+from wherry.explain.ask import ask, parse_object
 from wherry.explain.reader import CachedReader
 from wherry.explain.rest_reader import RestReader
 

@@ -1,8 +1,8 @@
 """From `pod/web` to an answer: finds the kind, reads the object, calls the kind's explainer. Pure."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
@@ -86,14 +86,6 @@ MOST_OWNERS: Final = 3
 """From a CronJob down to a pod; objects may also own each other in a circle."""
 
 
-@dataclass(frozen=True, slots=True)
-class Served:
-    """A kind that the cluster serves, with the names by which users may call it."""
-
-    kind: Kind
-    names: frozenset[str]
-
-
 def parse_object(words: tuple[str, ...]) -> tuple[str, str]:
     """Return (type, name) of `pod/web` or `pod web`.
 
@@ -104,19 +96,6 @@ def parse_object(words: tuple[str, ...]) -> tuple[str, str]:
     if len(parts) != 2 or not all(parts) or "/" in "".join(parts):
         raise ConfigError(f"cannot read {' '.join(words)!r}: expected TYPE/NAME, such as pod/web")
     return parts[0], parts[1]
-
-
-def find_kind(word: str, served: Iterable[Served]) -> Kind:
-    """Return the kind that a user means by `pod`, `pods`, `po` or `deployments.apps`.
-
-    Raises:
-        ConfigError: the cluster has none.
-    """
-    wanted = word.lower()
-    for each in served:
-        if wanted in each.names:
-            return each.kind
-    raise ConfigError(f"the server doesn't have a resource type {word!r}")
 
 
 def ask(

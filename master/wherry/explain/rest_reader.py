@@ -1,24 +1,21 @@
 """`Reader` on the REST client. Explanations are plain functions, so each read blocks."""
 
 import asyncio
-from collections.abc import Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Coroutine, Iterator, Sequence
 from email.utils import parsedate_to_datetime
 from typing import Any, Final, TypeVar
 from urllib.parse import quote
 
-import msgspec
-
 from wherry.api.clock import Clock
+from wherry.api.discovery import AGGREGATED, PATHS, Served, parse_served
 from wherry.api.errors import ConfigError
 from wherry.api.kinds import Kind
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.client.rest_transport import UntrustedError
-from wherry.explain.ask import Served
 
 T = TypeVar("T")
 TIMEOUT_S: Final = 60.0
-_DISCOVERY: Final = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 
 
 class RestReader:
@@ -51,14 +48,9 @@ class RestReader:
 
     def served(self) -> Iterator[Served]:
         """Yield the kinds, the core ones first, of each group the preferred version first."""
-        for path in ("/api", "/apis"):
-            raw = self._run(self._api.request("GET", path, headers={"Accept": _DISCOVERY}))
-            document = msgspec.json.decode(raw)
-            for group in document.get("items", ()):
-                name = group["metadata"].get("name") or ""
-                for version in group["versions"]:
-                    for entry in version["resources"]:
-                        yield _served(name, version["version"], entry)
+        for path in PATHS:
+            asking = self._api.request("GET", path, headers={"Accept": AGGREGATED})
+            yield from parse_served(self._run(asking))
 
     def _run(self, call: Coroutine[Any, Any, T]) -> T:
         try:
@@ -68,13 +60,3 @@ class RestReader:
         if self._api.date:
             self._ahead_s = parsedate_to_datetime(self._api.date).timestamp() - self._clock.now()
         return answer
-
-
-def _served(group: str, version: str, entry: Mapping[str, Any]) -> Served:
-    plural, singular = entry["resource"], entry.get("singularResource") or ""
-    kind = Kind(
-        group, version, entry["responseKind"]["kind"], plural, entry["scope"] == "Namespaced"
-    )
-    names = {plural, singular, kind.kind.lower(), *entry.get("shortNames", ())} - {""}
-    names |= {f"{name}.{group}" for name in (plural, singular) if group and name}
-    return Served(kind, frozenset(names))

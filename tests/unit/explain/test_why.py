@@ -9,6 +9,7 @@ from support.controllers.why_reader import NOW, MemoryReader
 from support.objects import claims as claims
 from support.objects.every_kind import SERVED, samples
 from support.objects.scheduling import node_object, pod_object
+from wherry.api.discovery import Served, find_kind
 from wherry.api.errors import ConfigError, NotFoundError
 from wherry.api.kinds import (
     CONFIG_MAP,
@@ -28,7 +29,7 @@ from wherry.api.kinds import (
 )
 from wherry.api.times import format_time
 from wherry.explain.answer import Answer, Table, format_json, format_text
-from wherry.explain.ask import Served, ask, find_kind, parse_object
+from wherry.explain.ask import ask, parse_object
 from wherry.explain.reader import CachedReader
 from wherry.scheduler.config.configuration import PUBLISHED, published
 
