@@ -6,6 +6,7 @@ one: a new connection to a pod costs two TLS handshakes, with the agent and with
 
 import asyncio
 import base64
+import posixpath
 import re
 import ssl
 from collections.abc import Mapping, Sequence
@@ -80,7 +81,10 @@ class Backend:
             raise UnavailableError(f"invalid address: {error}") from error
         if not re.fullmatch(r"[-\w.:]+", host):
             raise UnavailableError(f"invalid address: {host!r} is no host of an https URL")
-        path = quote("/" + path.removeprefix("/"), safe="/%$&+,:;=@")
+        # client-go cleans the path, and envtest relies on it: its URLs have `//validate`.
+        clean = posixpath.normpath("/" + path.lstrip("/"))
+        slash = "/" if path.endswith("/") and clean != "/" else ""  # we follow no redirect to it
+        path = quote(clean + slash, safe="/%$&+,:;=@")
         insecure = config.get("insecureSkipTLSVerify", False)
         return cls(host, port, path, named, config.get("caBundle", ""), insecure)
 
