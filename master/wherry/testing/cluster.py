@@ -19,6 +19,7 @@ from wherry.client.rest import RestApi
 from wherry.testing import channel
 from wherry.testing.client import Client
 from wherry.testing.faults.controls import Faults
+from wherry.testing.processes import remove_remains
 
 if TYPE_CHECKING:
     from wherry.agent.runtime.hollow.rules import Rule
@@ -73,7 +74,7 @@ class Operator:
 
     @property
     def output(self) -> str:
-        """Standard output and standard error of all its runs."""
+        """Standard output and standard error of all its runs, until the cluster is closed."""
         return self._output.read_text("utf-8", errors="replace")
 
     def stop(self) -> None:
@@ -200,6 +201,8 @@ class Cluster(Client):
                 os.kill(self.pid, signal.SIGKILL)
         if self._process is not None:
             self._process.wait()
+        if self.kubeconfig.is_file():
+            remove_remains(self.kubeconfig.parent)
 
     def call(self, call: str, /, **arguments: object) -> Any:
         """Call a method of `wherry.testing.inside.Inside`; for the parts of the kit."""
@@ -353,7 +356,7 @@ class Cluster(Client):
     def forward(self, service: str, port: int = 0) -> Webhook:
         """Lead the API server's calls of the Service `NAMESPACE/NAME` to a port on loopback.
 
-        That concerns webhooks, conversions and APIServices. Without `port`, a free one is chosen.
+        That concerns admission and conversion webhooks. Without `port`, a free one is chosen.
         The server there may use the returned certificate, or one that the `caBundle` accepts.
         """
         namespace, name = _qualified(service)

@@ -117,9 +117,13 @@ class Components:
         self.listeners: list[HttpServer] = [self.rest]
 
     def _api_of(self, user: str, *groups: str) -> Api:
-        if user.startswith("system:serviceaccount:"):
-            groups = ("system:serviceaccounts", f"system:serviceaccounts:{user.split(':')[2]}")
         return self._server.in_process(User(user, (*groups, "system:authenticated")))
+
+    def _controller_api(self, account: str) -> Api:
+        """Return a client that impersonates a ServiceAccount, which changes no field manager."""
+        groups = ("system:serviceaccounts", "system:serviceaccounts:kube-system")
+        user = User(account, (*groups, "system:authenticated"))
+        return self._server.in_process(user, "kube-controller-manager")
 
     async def dial(self, address: AgentAddress) -> Connection:
         """Connect to an agent. The port in its Node is nominal: each fork has another."""
@@ -144,7 +148,7 @@ class Components:
             self._api_of("system:kube-controller-manager"),
             clock=loop,
             rng=rng,
-            acting_as=self._api_of,
+            acting_as=self._controller_api,
         )
         spawn(manager.run())
         api = self._api_of("system:kube-scheduler")

@@ -38,6 +38,8 @@ CALLS: Final = frozenset(
     }
 )
 _POLL_S: Final = 0.01
+_INSTANT_S: Final = 0.001
+"""A last skip, which comes only when the work of the timers before it is done."""
 
 
 class Inside:
@@ -135,13 +137,12 @@ class Inside:
 
     async def advance(self, seconds: float, settle_s: float) -> None:
         """See `Cluster.advance`."""
-        await self.loop.advance(seconds, settle_s)
-        await self.loop.advance(1e-6, settle_s)  # ends only when the last timers' work is done
+        await self.loop.advance(seconds + _INSTANT_S, settle_s)
 
     async def jump(self, seconds: float) -> None:
         """See `Cluster.jump`."""
         self.loop.jump(seconds)
-        await self.loop.advance(1e-6)
+        await self.loop.advance(_INSTANT_S)
 
     async def time(self) -> Json:
         """Return the cluster's date, and how far it is ahead."""

@@ -13,6 +13,7 @@ does the work for executors itself.
 """
 
 import asyncio
+import logging
 import selectors
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -20,8 +21,12 @@ from typing import Any, Final, TypeVar
 
 from wherry.client.clock import SystemClock
 
+log = logging.getLogger(__name__)
+
 T = TypeVar("T")
 REAL: Final = SystemClock()
+_PATIENCE: Final = 100
+"""In settling times: an operator that reconciles in a circle must not hold the clock for ever."""
 
 
 class _Selector(selectors.PollSelector):
@@ -58,7 +63,7 @@ class ClusterLoop(asyncio.SelectorEventLoop):
         self._paid: list[asyncio.Future[None]] = []
         self._holds = 0
         self._settle_s = 0.0
-        self._active_at = 0.0
+        self._active_at = self._skipped_at = 0.0
         self._paused_at: float | None = None
         super().__init__(_Selector(self))
 
@@ -83,7 +88,7 @@ class ClusterLoop(asyncio.SelectorEventLoop):
     async def advance(self, seconds: float, settle_s: float = 0.0) -> None:
         """Skip `seconds`, timer by timer; after each `touch`, first wait `settle_s` of real time."""
         self._owed_s += seconds
-        self._settle_s = settle_s
+        self._settle_s, self._skipped_at = settle_s, REAL.monotonic()
         if self._owed_s > 0:
             self._paid.append(paid := self.create_future())
             await paid
@@ -129,12 +134,16 @@ class ClusterLoop(asyncio.SelectorEventLoop):
         """Return how much real time must pass before the next skip; None: there is none to come."""
         if self._owed_s <= 0 or self._holds:
             return None
+        if self._settle_s and self._active_at > self._skipped_at + _PATIENCE * self._settle_s:
+            log.warning("operators are never quiet, so the clock moves on without waiting for them")
+            self._settle_s = 0.0
         return max(0.0, self._active_at + self._settle_s - REAL.monotonic())
 
     def skip(self, timer_s: float | None) -> None:
         """Move the clock to the next timer, or as far as is owed."""
         step_s = self._owed_s if timer_s is None else min(timer_s, self._owed_s)
         self._owed_s -= step_s
+        self._skipped_at = REAL.monotonic()
         self.jump(step_s)
         while self._owed_s <= 0 and self._paid:
             if not (paid := self._paid.pop()).done():

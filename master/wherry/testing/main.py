@@ -34,13 +34,13 @@ _GC_THRESHOLDS = (50_000, 20, 50)
 
 def main(control: socket.socket) -> NoReturn:
     """Serve the test at the other end of `control`."""
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     logging.basicConfig(level=logging.WARNING, format="%(levelname).1s %(name)s: %(message)s")
     gc.freeze()
     gc.set_threshold(*_GC_THRESHOLDS)
     gc.enable()
     loop = ClusterLoop(behind_s=START_S + 10)
     inside = Inside(loop, Path(tempfile.mkdtemp(prefix="wherry-test-")))
+    signal.signal(signal.SIGTERM, lambda *_: _end(inside))
     root = loop.create_task(inside.run_components())
     try:
         while True:

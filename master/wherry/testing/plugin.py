@@ -29,7 +29,8 @@ def wherry_cluster(
     request: pytest.FixtureRequest, wherry_template: "Cluster"
 ) -> Iterator["Cluster"]:
     """A Kubernetes cluster of this test's own: a `wherry.testing.Cluster`."""
-    with wherry_template.fork() as cluster:
+    with wherry_template.fork() as cluster, pytest.MonkeyPatch.context() as environment:
+        environment.setenv("KUBECONFIG", str(cluster.kubeconfig))  # or kubectl finds a real cluster
         request.node.stash[_CLUSTER] = cluster
         yield cluster
         del request.node.stash[_CLUSTER]

@@ -1,6 +1,7 @@
 """Operators, as children of the cluster's process: it outlives a killed pytest, and ends them."""
 
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -12,6 +13,14 @@ from wherry.api.errors import ConfigError
 
 GRACE_S: Final = 5.0
 """Between SIGTERM and SIGKILL."""
+
+
+def remove_remains(directory: Path) -> None:
+    """End the operators and remove the files of a cluster whose process was killed."""
+    for file in directory.glob("*.pid"):
+        with suppress(OSError, ValueError):
+            os.killpg(int(file.read_text()), signal.SIGKILL)
+    shutil.rmtree(directory, ignore_errors=True)
 
 
 class Process:
@@ -27,6 +36,7 @@ class Process:
         self._env = env
         self._cwd = cwd
         self._output = output
+        self._pid_file = output.with_suffix(".pid")
         self._popen: subprocess.Popen[bytes] | None = None
 
     @property
@@ -41,6 +51,7 @@ class Process:
             return None
         if self._popen.returncode is None and self._popen.poll() is not None:
             self._signal(signal.SIGKILL)  # its children, at once: later the id may be another's
+            self._pid_file.unlink(missing_ok=True)
         return self._popen.returncode
 
     def start(self) -> None:
@@ -65,6 +76,9 @@ class Process:
         except OSError as error:
             what = error.filename or self._argv[0]
             raise ConfigError(f"cannot run the operator: {what}: {error.strerror}") from error
+        except ValueError as error:
+            raise ConfigError(f"cannot run the operator: {error}") from error
+        self._pid_file.write_text(str(self._popen.pid))
         self.wanted = True
 
     def terminate(self) -> None:
@@ -79,6 +93,7 @@ class Process:
         if self._popen is not None and self.returncode is None:
             self._signal(signal.SIGKILL)
             self._popen.wait()
+            self._pid_file.unlink(missing_ok=True)
 
     def _signal(self, number: signal.Signals) -> None:
         if self._popen is not None:

@@ -1,6 +1,6 @@
 """Leads the API server's calls of a Service to a port of this machine.
 
-Hollow pods have no processes, so the Service of a webhook, a conversion or an APIService leads
+Hollow pods have no processes, so the Service of a webhook or a conversion leads
 nowhere. A forwarded Service is dialled on loopback instead. Its server is verified under the
 Service's name as ever, by the cluster's authority and by the `caBundle` of the manifest, which is
 often empty or a placeholder until cert-manager fills it.
@@ -12,6 +12,7 @@ import ssl
 from dataclasses import replace
 from random import Random
 
+from wherry.api.errors import UnavailableError
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.tunnel.outbound import Backend, Headers, Outbound, pem_certificates, tls_of
 from wherry.apiserver.tunnel.routes import Way
@@ -52,4 +53,14 @@ class LocalOutbound(Outbound):
     ) -> tuple[int, bytes]:
         """See `Outbound.fetch`."""
         with self._loop.real_time():
-            return await super().fetch(backend, method, target, headers, body, timeout_s=timeout_s)
+            try:
+                return await super().fetch(
+                    backend, method, target, headers, body, timeout_s=timeout_s
+                )
+            except UnavailableError as error:
+                if backend.service is None or backend.service in self.ports:
+                    raise
+                remedy = (
+                    f"forward({'/'.join(backend.service)!r}) leads this Service to a local port"
+                )
+                raise UnavailableError(f"{error}; {remedy}") from error

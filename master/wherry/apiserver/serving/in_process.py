@@ -23,6 +23,7 @@ class InProcessApi(LocalApi):
         self,
         registry: Registry,
         user: User,
+        manager: str,
         usage: NodeUsage,
         aggregator: Aggregator,
         reviews: Reviews,
@@ -31,7 +32,7 @@ class InProcessApi(LocalApi):
         self._usage = usage
         self._aggregator = aggregator
         self._reviews = reviews
-        self._manager = user.component
+        self._manager = manager
 
     def _request(
         self, verb: str, kind: Kind, namespace: str, name: str = "", subresource: str = ""

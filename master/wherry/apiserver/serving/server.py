@@ -240,10 +240,12 @@ class ApiServer:
             accepted=self._filters.pace.call_accepted,
         )
 
-    def in_process(self, user: User) -> InProcessApi:
-        """Return the client of a component that runs in this process."""
+    def in_process(self, user: User, manager: str = "") -> InProcessApi:
+        """Return the client of a component in this process; `manager` defaults to its name."""
         reviews = Reviews(self._gate, self._clock)
-        return InProcessApi(self._registry, user, self._usage, self._aggregator, reviews)
+        return InProcessApi(
+            self._registry, user, manager or user.component, self._usage, self._aggregator, reviews
+        )
 
     def checks(self) -> dict[str, str]:
         """Return the failure of each readiness check by name, "" if the check passes."""

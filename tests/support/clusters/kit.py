@@ -1,0 +1,59 @@
+"""For tests of the test kit: one template for each worker, and objects that they share."""
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from wherry.testing import Cluster
+
+WIDGETS = """
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: widgets.example.com}
+spec:
+  group: example.com
+  scope: Namespaced
+  names: {plural: widgets, kind: Widget, shortNames: [wg]}
+  versions:
+  - name: v1
+    served: true
+    storage: true
+    subresources: {status: {}}
+    schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
+"""
+
+
+def named(kind: str, name: str, api_version: str = "v1", **fields: Any) -> dict[str, Any]:
+    return {"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, **fields}
+
+
+def deployment(name: str, replicas: int = 1, *, load: str = "", **container: Any) -> dict[str, Any]:
+    metadata = {
+        "labels": {"app": name},
+        "annotations": {"wherry.io/hollow-load": load} if load else {},
+    }
+    spec = {"containers": [{"name": "app", "image": "nginx", **container}]}
+    template = {"metadata": metadata, "spec": spec}
+    selector = {"matchLabels": {"app": name}}
+    return named(
+        "Deployment",
+        name,
+        "apps/v1",
+        spec={"replicas": replicas, "selector": selector, "template": template},
+    )
+
+
+@pytest.fixture(scope="session")
+def template() -> Iterator[Cluster]:
+    """A cluster with the kind Widget, and the running Deployment `ready` in the namespace `kept`."""
+    with Cluster() as prepared:
+        prepared.apply(WIDGETS, named("Namespace", "kept"), deployment("ready"), namespace="kept")
+        prepared.wait("deploy/ready", "condition=Available", namespace="kept")
+        yield prepared
+
+
+@pytest.fixture
+def cluster(template: Cluster) -> Iterator[Cluster]:
+    with template.fork() as fork:
+        yield fork
