@@ -143,10 +143,10 @@ def a_stopped_agent_costs_no_pod(on: Cluster, machine: Machine) -> None:
 
 
 def a_restarted_containerd_costs_no_pod(on: Cluster, machine: Machine) -> None:
-    """`systemctl restart containerd` leaves containers alone, and the agent finds it again."""
+    """A restart of containerd leaves containers alone, and the agent finds it again."""
     name = f"web-{machine.guest.name}"
     before = instances(on)[name]
-    machine.run("systemctl", "restart", "containerd")
+    machine.run("systemctl", "restart", "wherry-containerd")
     everybody_answers(on)
     after = instances(on)[name]
     _check(after == before, f"{name} was {before} and is {after}")

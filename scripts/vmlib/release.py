@@ -6,12 +6,7 @@ from vmlib.checks import Cluster
 from vmlib.layout import MASTER, Layout, nodes
 from vmlib.machine import Machine
 
-_OLD_CONFIG = "/etc/containerd/config.toml"
-_OLD_DRIVER = """\
-version = 2
-[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
-  SystemdCgroup = false
-"""
+_PLAIN = "s/SystemdCgroup = true/SystemdCgroup = false/"
 
 
 def check(layout: Layout, steps: Steps) -> None:
@@ -28,7 +23,7 @@ def check(layout: Layout, steps: Steps) -> None:
     with steps.step("new machines have systemd make their containers' cgroups"):
         for machine in (master, node):
             checks.cgroup_driver(machine, systemd=True)
-    with steps.step("a third machine joins; it had plain cgroups before and keeps them"):
+    with steps.step("a third machine joins; its owner chooses plain cgroups"):
         _join_with_plain_cgroups(layout, third, steps)
     on = Cluster(layout, [master, node, third])
     with steps.step("its pod answers the others"):
@@ -38,7 +33,7 @@ def check(layout: Layout, steps: Steps) -> None:
         name = machine.guest.name
         with steps.step(f"systemctl stop and start wherry on {name}"):
             checks.a_stopped_agent_costs_no_pod(on, machine)
-        with steps.step(f"systemctl restart containerd on {name}"):
+        with steps.step(f"systemctl restart wherry-containerd on {name}"):
             checks.a_restarted_containerd_costs_no_pod(on, machine)
         with steps.step(f"systemd-resolved on {name}"):
             checks.pods_resolve_outside_names(on, machine)
@@ -59,6 +54,7 @@ def check(layout: Layout, steps: Steps) -> None:
 
 def _join_with_plain_cgroups(layout: Layout, third: Machine, steps: Steps) -> None:
     bringup.boot(layout, [third.guest], steps)
-    third.run("sh", "-c", f"cat > {_OLD_CONFIG}", stdin=_OLD_DRIVER)
     bringup.join(layout, [third.guest], steps, outside=False)
+    third.run("sed", "-i", _PLAIN, "/etc/wherry/containerd.toml")
+    third.run("systemctl", "restart", "wherry-containerd", "wherry")
     cluster.wait_for_nodes(layout, [third.guest.name])

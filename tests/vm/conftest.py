@@ -20,10 +20,10 @@ UP_S = 3600
 
 def replace_runtime(machine: Machine, archive: Path) -> None:
     """Unpack another containerd and runc at the machine's root, over Debian's."""
-    machine.run("systemctl", "stop", "wherry", "containerd", timeout_s=UP_S)
+    machine.run("systemctl", "stop", "wherry", "wherry-containerd", timeout_s=UP_S)
     with archive.open("rb") as file:
         subprocess.run(machine.ssh("tar", "-C", "/", "-x"), stdin=file, check=True, timeout=UP_S)
-    machine.run("systemctl", "start", "containerd", "wherry", timeout_s=UP_S)
+    machine.run("systemctl", "start", "wherry-containerd", "wherry", timeout_s=UP_S)
 
 
 @pytest.fixture(scope="session")
