@@ -6,7 +6,14 @@ from difflib import get_close_matches
 from typing import Any, Final
 
 from wherry.api.errors import BadRequestError, ForbiddenError, NotFoundError
-from wherry.api.kinds import INGRESS_CLASS, RUNTIME_CLASS, SERVICE, Kind
+from wherry.api.kinds import (
+    INGRESS_CLASS,
+    PERSISTENT_VOLUME_CLAIM,
+    RUNTIME_CLASS,
+    SERVICE,
+    STORAGE_CLASS,
+    Kind,
+)
 from wherry.api.objects import Meta
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
@@ -25,7 +32,7 @@ def missing(kind: Kind, obj: Json, reader: CachedReader) -> tuple[Answer, ...]:
         with suppress(ForbiddenError, BadRequestError):
             for lack, helps in _lacks(each, reader):
                 subject = f"{each.kind.kind.lower()}/{each.name}"
-                cause = f"{lack}, but {each.field} names it: {each.effect}"
+                cause = f"{lack}, and {each.field} names it: {each.effect}"
                 found.setdefault((subject, each.namespace, lack), Answer(subject, cause, helps))
     return tuple(found.values())
 
@@ -41,6 +48,11 @@ def _lacks(reference: Reference, reader: CachedReader) -> Iterator[tuple[str, st
         keys = [*(target.get("data") or ()), *(target.get("binaryData") or ())]
         if reference.key not in keys:
             yield f"has no key {reference.key}", f"add it, or name one of its keys{_listed(keys)}"
+    elif kind == PERSISTENT_VOLUME_CLAIM and not target["spec"].get("volumeName"):
+        name = target["spec"].get("storageClassName")
+        if name and reader.json(STORAGE_CLASS, name) is None:
+            helps = "create the class, or create the claim anew with one that exists"
+            yield f"waits for StorageClass {name}, which does not exist", helps
     elif reference.port and kind == SERVICE and target["spec"].get("type") != "ExternalName":
         ports = target["spec"].get("ports") or ()
         known = [port[field] for port in ports for field in ("port", "name") if port.get(field)]

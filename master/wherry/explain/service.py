@@ -1,6 +1,7 @@
 """Why a Service leads nowhere. Pure."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from difflib import get_close_matches
 from typing import Final
 
@@ -44,7 +45,8 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
         to = f", port {', '.join(sorted(ports))}" if ports else ""
         waits = _waits_for_address(service)
         if waits:
-            return Answer(subject, waits, _NODE_PORT, details=details)
+            cause = f"works inside the cluster, and {waits}"
+            return Answer(subject, cause, _NODE_PORT, details=details)
         return Answer(
             subject, f"leads to {ready} ready endpoint{'s' * (ready > 1)}{to}", details=details
         )
@@ -57,7 +59,10 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
             "has no selector and no endpoints",
             "give it a selector, or write Endpoints or an EndpointSlice for it by hand",
         )
-    return _without_endpoints(service, spec.selector, reader, details)
+    answer = _without_endpoints(service, spec.selector, reader, details)
+    if waits := _waits_for_address(service):
+        answer = replace(answer, because=(*answer.because, Answer(subject, waits, _NODE_PORT)))
+    return answer
 
 
 _NODE_PORT: Final = (
@@ -71,10 +76,10 @@ def _waits_for_address(service: Service) -> str:
     if service.spec.type != "LoadBalancer" or service.status.load_balancer.ingress:
         return ""
     if refusal := condition_of(service):
-        return f"works inside the cluster, and has no external address: {refusal.message}"
+        return f"has no external address: {refusal.message}"
     if name := service.spec.load_balancer_class:
-        return f"works inside the cluster, and no controller serves its loadBalancerClass {name}"
-    return "works inside the cluster, and no controller has given it an external address"
+        return f"waits: no controller serves its loadBalancerClass {name}"
+    return "waits: no controller has given it an external address"
 
 
 def _target(ref: object) -> str:

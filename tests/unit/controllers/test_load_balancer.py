@@ -226,6 +226,7 @@ FIXED, SHARED = "metallb.io/loadBalancerIPs", "metallb.universe.tf/allow-shared-
 @story
 async def test_metallbs_annotation_asks_for_an_address(c: Cluster) -> None:
     assert "add it to the key addresses" in await c.ask("a", {FIXED: "192.0.2.12"}, 80)
+    assert "add it to the key addresses" in await c.add("field", loadBalancerIP="192.0.2.11")
     assert await c.ask("node", {FIXED: "192.0.2.2"}, 81) == "192.0.2.2"
     await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.10-192.0.2.13"})
     assert await c.shown("a") == "192.0.2.12"

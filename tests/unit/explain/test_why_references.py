@@ -18,6 +18,7 @@ THERE = """
 - {apiVersion: v1, kind: Secret, metadata: {name: login, namespace: a}, data: {user: c2VjcmV0}}
 - {apiVersion: v1, kind: Secret, metadata: {name: wildcard, namespace: b}}
 - {apiVersion: v1, kind: ConfigMap, metadata: {name: settings, namespace: a}, binaryData: {logo: ""}}
+- {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: old, namespace: a}, spec: {storageClassName: nfs}}
 """
 KINDS = {kind.kind: kind for kind in kinds.KINDS} | {
     "Certificate": Kind("cert-manager.io", "v1", "Certificate", "certificates"),
@@ -45,6 +46,11 @@ def made(kind: Kind, text: str) -> dict[str, Any]:
     [
         ("Pod", f"spec: {POD}", OF_POD),
         ("CronJob", f"spec: {{jobTemplate: {{spec: {{template: {{spec: {POD}}}}}}}}}", OF_POD),
+        (
+            "Pod",
+            "spec: {volumes: [{persistentVolumeClaim: {claimName: old}}]}",
+            ["persistentvolumeclaim/old waits for StorageClass nfs, which does not exist"],
+        ),
         (
             "StatefulSet",
             "spec: {serviceName: web, volumeClaimTemplates: [{spec: {storageClassName: longhorn}}]}",
@@ -89,7 +95,7 @@ def made(kind: Kind, text: str) -> dict[str, Any]:
 def test_what_is_missing(kind: str, text: str, said: list[str]) -> None:
     reader = CachedReader(MemoryReader(yaml.safe_load(THERE)))
     found = missing(KINDS[kind], made(KINDS[kind], text), reader)
-    assert [f"{each.subject} {each.cause.partition(', but')[0]}" for each in found] == said
+    assert [f"{each.subject} {each.cause.partition(', and')[0]}" for each in found] == said
 
 
 def test_an_ingress_is_explained_as_far_as_the_user_may_read() -> None:
@@ -103,11 +109,11 @@ def test_an_ingress_is_explained_as_far_as_the_user_may_read() -> None:
     text = format_text(ask(INGRESS, "x", "a", CachedReader(MemoryReader(objects))))
     assert text.splitlines()[:7] == [
         "ingress/x names what does not exist.",
-        "  service/webb does not exist in namespace a, but spec.rules[0].http.paths[0].backend.service.name names it: requests for it fail.",
+        "  service/webb does not exist in namespace a, and spec.rules[0].http.paths[0].backend.service.name names it: requests for it fail.",
         "  What helps: create it, or correct the name; there is service/web.",
-        "  service/web has no port https, but spec.rules[0].http.paths[1].backend.service.name names it: requests for it fail.",
+        "  service/web has no port https, and spec.rules[0].http.paths[1].backend.service.name names it: requests for it fail.",
         "  What helps: name one of its ports (80, http).",
-        "  secret/wildcard does not exist in namespace a, but spec.tls[0].secretName names it: HTTPS lacks this certificate.",
+        "  secret/wildcard does not exist in namespace a, and spec.tls[0].secretName names it: HTTPS lacks this certificate.",
         "  What helps: create it, or correct the name; there is one in namespace b.",
     ]
     assert "issuer/acme does not exist" in text

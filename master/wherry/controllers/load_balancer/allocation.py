@@ -164,9 +164,9 @@ class Allocator:
             return Decision("PortConflict", obstacle=next(iter(refused.values())))
         occupied = {node for port in granted for node in host_ports[port]}
         wanted, unmet = wanted_addresses(service), ""
-        if annotated_addresses(service) and self._hosts.isdisjoint(wanted):
+        if wanted and self._hosts.isdisjoint(wanted):
             unmet = f"{wanted[0]!r} is no node's address: add it to {_ADDRESSES}"
-            if origin_of(service) != NODE_ADDRESSES:
+            if origin_of(service) != NODE_ADDRESSES or not annotated_addresses(service):
                 return Decision("NoPoolAddress", obstacle=unmet)
             wanted = []
         enabled = enabled_nodes(service, self._nodes)
