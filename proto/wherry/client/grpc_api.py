@@ -36,6 +36,7 @@ from wherry.api.errors import (
     UnavailableError,
 )
 from wherry.api.kinds import Kind
+from wherry.client import warnings
 from wherry.client.api import EventType, ObjectList, PatchType, WatchEvent
 from wherry.client.backoff import Backoff
 from wherry.client.grpc_batching import Outcome, WriteBatcher, outcomes
@@ -300,9 +301,11 @@ class GrpcApi:
         return await self._call(method, request, again=True)
 
     async def _write(self, method: str, request: Any) -> bytes:
-        if self._batches and (written := await self._batches.write(method, request)) is not None:
+        batches = None if warnings.are_collected() else self._batches  # a batch drops them
+        if batches and (written := await batches.write(method, request)) is not None:
             return written
         reply: pb.ObjectReply = await self._call(method, request, again=False)
+        warnings.report(reply.warnings)
         return reply.object
 
     async def _write_many(self, request: pb.WriteManyRequest) -> Sequence[Outcome]:

@@ -37,6 +37,7 @@ from wherry.api.kinds import CONFIG_MAP
 from wherry.api.objects import Decoder, Meta
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
+from wherry.client.warnings import collected
 from wherry.control.framework import Json, reference
 from wherry.controllers.manifests.file import (
     CustomKinds,
@@ -209,7 +210,7 @@ class Manifests:
                 self._warn(name, reason, str(error))
                 return not unreadable
             file.named = frozenset(each.identity for each in manifests)
-            failures = await self._apply(manifests, file)
+            failures = await self._apply(name, manifests, file)
             await self._write_record(name, file.applied)
         except (StatusError, UnavailableError) as error:
             log.warning("%s: %s", path, error)
@@ -226,7 +227,7 @@ class Manifests:
         log.info("applied", extra={"manifest": path, "objects": len(manifests)})
         return True
 
-    async def _apply(self, manifests: Sequence[Manifest], file: _File) -> list[str]:
+    async def _apply(self, name: str, manifests: Sequence[Manifest], file: _File) -> list[str]:
         """Apply a file's objects that are not yet accepted, and return the refusals."""
         failures = []
         for position, each in enumerate(manifests):
@@ -237,12 +238,17 @@ class Manifests:
                 failures.append(no_matches(each.line, of.kind.api_version, of.kind.kind))
                 continue
             try:
-                raw = await self._api.apply(of.kind, of.name, body, of.namespace, manager=NAME)
+                with collected() as warnings:
+                    raw = await self._api.apply(of.kind, of.name, body, of.namespace, manager=NAME)
             except StatusError as error:
                 failures.append(f"line {each.line}: {of}: {error.message}")
             else:
                 file.applied[of] = _decode(raw).metadata.uid
                 file.accepted.add(position)
+                if warnings:
+                    self._warn(
+                        name, "ManifestWarning", f"line {each.line}: {of}: {'; '.join(warnings)}"
+                    )
         return failures
 
     async def _prune(self) -> None:
