@@ -75,6 +75,12 @@ async def warnings(w: World, kind: Kind, text: str, *, dry_run: bool = True) -> 
             (kinds.SERVICE_CIDR, "spec: {cidrs: [10.43.0.0/16]}"),
         ),
         (
+            kinds.INGRESS,
+            "spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}",
+            "only with --enable ingress",
+            (kinds.INGRESS_CLASS, "spec: {controller: example.com/other}"),
+        ),
+        (
             kinds.NETWORK_POLICY,
             "spec: {ingress: [{from: [{ipBlock: {cidr: 10.42.0.0/16}}]}]}",
             "this cluster has 10.244.0.0/16 for pods",

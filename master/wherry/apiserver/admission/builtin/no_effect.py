@@ -104,6 +104,8 @@ def _warnings(kind: Kind, namespace: str, obj: Object, view: View) -> Iterator[s
         yield from _of_pod(_POD_SPECS[kind], obj, view)
     elif kind == kinds.SERVICE:
         yield from _of_service(spec, obj["metadata"].get("annotations") or {})
+    elif kind == kinds.INGRESS and not view.known(BUILT_IN[kinds.INGRESS_CLASS]):
+        yield "the cluster has no IngressClass; Wherry serves Ingresses only with --enable ingress"
     elif kind == kinds.PERSISTENT_VOLUME:
         for source in ("hostPath", "local"):
             yield from _of_path(f"spec.{source}", spec.get(source))
