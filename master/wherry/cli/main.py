@@ -25,6 +25,8 @@ SUBCOMMANDS: Final = {
     "dns": ("wherry.dns.command", "Cluster DNS on every node (as CoreDNS)."),
     "image": ("wherry.cli.image", "Give images to nodes without a registry."),
     "ingress": ("wherry.addons.ingress.command", "Ingress and Gateway controller, in a pod."),
+    "install": ("wherry.cli.install", "Install or upgrade Wherry on this machine, as a service."),
+    "uninstall": ("wherry.cli.uninstall", "End this machine's pods, and remove the installation."),
     "init": ("wherry.cli.init", "Make a cluster's authority, certificates and kubeconfig."),
     "join": ("wherry.cli.join", "Make this machine a node or master of a running cluster."),
     "kubeconfig": (

@@ -5,6 +5,7 @@ import logging
 import os
 import socket
 from ipaddress import IPv6Address
+from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
@@ -43,6 +44,9 @@ def check(machine: Machine) -> None:
             )
         if why := why_no_runtime(machine.runtime_endpoint):
             # No refusal: after a boot it may come later, and a master does not need it.
+            log.warning("%s", why)
+        if why := why_no_memory_cgroup():
+            # `wherry install` refuses; a machine that ran without it must still start.
             log.warning("%s", why)
 
 
@@ -188,3 +192,15 @@ def why_no_runtime(endpoint: str) -> str:
                 "until one does; is containerd installed and running? or give its --runtime-endpoint"
             )
     return ""
+
+
+def why_no_memory_cgroup(cgroups: Path = Path("/sys/fs/cgroup")) -> str:
+    """Return why memory limits cannot be applied, "" if they can."""
+    listed = cgroups / "cgroup.controllers"
+    if "memory" in listed.read_text().split() if listed.exists() else (cgroups / "memory").is_dir():
+        return ""
+    return (
+        "the kernel has no memory cgroup, so pods cannot have memory limits: add 'cgroup_memory=1 "
+        "cgroup_enable=memory' to its command line (Raspberry Pi: to the one line of "
+        "/boot/firmware/cmdline.txt), and reboot"
+    )

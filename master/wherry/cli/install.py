@@ -1,0 +1,170 @@
+"""`wherry install`: make this machine a cluster, or a member of one, that survives a reboot.
+
+wherry install                                   a master that is a node, too
+wherry install --join 192.168.1.10 --token T     a node of that master's cluster
+wherry install --enable ingress                  again: upgrade, and change one setting
+"""
+
+import shlex
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import click
+
+from wherry.api.errors import ConfigError
+from wherry.cli import up_settings
+from wherry.client.clock import SystemClock
+from wherry.machine.backup.contents import Flags as Settings
+from wherry.machine.certificates.obtain import TIMEOUT_S
+from wherry.machine.install import checks, settings, steps, texts
+from wherry.machine.install.commands import as_root, find
+from wherry.machine.install.facts import Facts, Wanted
+from wherry.machine.install.observe import observe
+from wherry.machine.install.perform import Performer
+from wherry.machine.install.plan import plan
+from wherry.machine.install.record import Record
+from wherry.machine.join.join_token import parse_token
+from wherry.machine.join.run import join
+from wherry.machine.join.server import parse_address
+from wherry.system.text import read_text
+
+
+@click.command(
+    "install",
+    context_settings={"show_default": True, "ignore_unknown_options": True},
+    options_metavar="[OPTIONS] [FLAGS OF 'wherry up']",
+)
+@click.option("--join", "server", metavar="ADDRESS", help="A master of the cluster to join.")
+@click.option("--token", help="Its join.token, or a token of 'wherry token create'.")
+@click.option(
+    "--token-file",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="A file with the token, which other users then cannot see in the process list.",
+)
+@click.option(
+    "--registry-mirror",
+    metavar="HOST:PORT",
+    help="A registry to use instead of all others, by HTTP unless it begins with https://.",
+)
+@click.option(
+    "--firewall/--no-firewall",
+    default=None,
+    help="Add the cluster's rules to an active ufw or firewalld.  [default: as before, or yes]",
+)
+@click.option(
+    "--ignore-check",
+    type=click.Choice(list(checks.CHECKS)),
+    metavar="NAME",
+    multiple=True,
+    help="Go on although this check fails; repeat for several.",
+)
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.FloatRange(min=1),
+    default=180,
+    help="Seconds that the processes may take to become ready.",
+)
+@click.option("--dry-run", is_flag=True, help="List every change, and make none.")
+@click.argument("up_flags", nargs=-1, type=click.UNPROCESSED, metavar="")
+def command(
+    server: str | None,
+    token: str | None,
+    token_file: Path | None,
+    registry_mirror: str | None,
+    firewall: bool | None,
+    ignore_check: tuple[str, ...],
+    timeout_s: float,
+    dry_run: bool,
+    up_flags: tuple[str, ...],
+) -> None:
+    """Install or upgrade Wherry on this machine, with real containers.
+
+    It takes the flags of 'wherry up', as --address, --role, --enable ingress and --disable, and
+    keeps them in /etc/wherry/config.yaml for later runs. An empty value removes a setting.
+    """
+    given = up_settings.parse(up_flags)
+    if refused := [flag for flag in settings.NOT_KEPT if flag in given]:
+        raise click.UsageError(f"--{refused[0]} is for 'wherry up' only")
+    token = _token(server, token, token_file)
+    if registry_mirror:
+        texts.mirror(registry_mirror)
+    clock = SystemClock()
+
+    def examine(given: Settings, *, joining: bool) -> tuple[Wanted, Facts]:
+        wanted = up_settings.wanted(given, joining=joining)
+        wanted = replace(wanted, mirror=registry_mirror, firewall=firewall)
+        return wanted, observe(wanted, clock.now())
+
+    with as_root("install"):
+        said: set[str] = set()
+        wanted, facts = examine(given, joining=server is not None)
+        _check(wanted, facts, ignore_check, said)
+        if server is not None:
+            click.echo(f"join the cluster of {server}, with its certificates in {wanted.data_dir}")
+        if server is not None and not dry_run:
+            # First, so that a wrong token changes nothing; and the cluster tells its ranges.
+            _join(wanted.data_dir, token, server, given, timeout_s)
+            wanted, facts = examine(given, joining=False)
+            _check(wanted, facts, ignore_check, said)
+        planned = plan(wanted, facts)
+        if dry_run:
+            click.echo("\n".join([*map(steps.describe, planned), "--dry-run: nothing was changed"]))
+            return
+        before = Record(data_dir=str(wanted.data_dir))
+        Performer(before, click.echo, clock, timeout_s).perform(planned)
+    click.echo("\n".join(_greeting(wanted)))
+
+
+def _token(server: str | None, token: str | None, file: Path | None) -> str:
+    if server is None:
+        if token is not None or file is not None:
+            raise click.UsageError("a token needs --join ADDRESS")
+        return ""
+    if (token is None) == (file is None):
+        raise click.UsageError("--join needs one of --token and --token-file")
+    text = (read_text(file) if file else token or "").strip()
+    parse_address(server)
+    parse_token(text)
+    return text
+
+
+def _check(wanted: Wanted, facts: Facts, ignored: tuple[str, ...], said: set[str]) -> None:
+    failed = []
+    for finding in checks.check(wanted, facts):
+        if finding.fatal and finding.check not in ignored:
+            failed.append(f"\n  [{finding.check}] {finding.message}")
+        elif finding.check not in said:
+            said.add(finding.check)
+            click.echo(f"warning: {finding.message}", err=True)
+    if failed:
+        raise ConfigError(
+            f"nothing was installed:{''.join(failed)}\nto go on anyway: --ignore-check NAME"
+        )
+
+
+def _join(directory: Path, token: str, server: str, given: Settings, timeout_s: float) -> None:
+    join(
+        directory,
+        token,
+        server,
+        roles=tuple(settings.as_list(given.get("role"))) or ("node",),
+        name=str(given.get("name", "")),
+        address=str(given.get("address", "")),
+        timeout_s=max(TIMEOUT_S, timeout_s),
+    )
+
+
+def _greeting(wanted: Wanted) -> Iterator[str]:
+    if not wanted.master:
+        yield "this node is ready; on a master: kubectl get nodes"
+        return
+    port = next(port for name, _, port in wanted.listeners if name == "secure")
+    kubeconfig = shlex.quote(str(wanted.data_dir / "admin.kubeconfig"))
+    yield f"the cluster is ready at https://{wanted.address}:{port}"
+    yield f"use it: sudo kubectl --kubeconfig {kubeconfig} get nodes"
+    yield f"add a node: sudo wherry install --join {wanted.address}:{port} --token TOKEN"
+    yield f"TOKEN is in {wanted.data_dir / 'join.token'}"
+    if not find("kubectl"):
+        yield "kubectl is not installed: see https://kubernetes.io/docs/tasks/tools/"

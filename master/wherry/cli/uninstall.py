@@ -1,0 +1,42 @@
+"""`wherry uninstall`: take away what `wherry install` has made."""
+
+from pathlib import Path
+
+import click
+
+from wherry.cli import up_settings
+from wherry.client.clock import SystemClock
+from wherry.machine.install import paths, provisioned, steps
+from wherry.machine.install.commands import as_root
+from wherry.machine.install.observe import observe_installed, read, read_record
+from wherry.machine.install.perform import Performer
+from wherry.machine.install.plan import first_record
+from wherry.machine.install.record import Record
+from wherry.machine.install.removal import plan_removal
+
+
+@click.command("uninstall")
+@click.option(
+    "--purge", is_flag=True, help="Also remove volumes, store, keys, images and settings."
+)
+@click.option("--dry-run", is_flag=True, help="List every change, and make none.")
+def command(purge: bool, dry_run: bool) -> None:
+    """End this machine's pods, and remove their mounts, network and cgroups, and Wherry's units."""
+    with as_root("uninstall"):
+        record = read_record() or _provisioned()
+        if record is None:
+            click.echo(f"Wherry is not installed here: there is no {paths.RECORD}")
+            return
+        planned = plan_removal(record, observe_installed(Path(record.data_dir)), purge=purge)
+        if dry_run:
+            click.echo("\n".join([*map(steps.describe, planned), "--dry-run: nothing was changed"]))
+        else:
+            Performer(record, click.echo, SystemClock()).perform(planned)
+
+
+def _provisioned() -> Record | None:
+    """Return the record for a host that the scripts of an earlier release have set up."""
+    if provisioned.unit_flags(read(paths.UNIT)) is None:
+        return None
+    wanted = up_settings.wanted({})
+    return first_record(observe_installed(wanted.data_dir), wanted.data_dir, wanted.node)

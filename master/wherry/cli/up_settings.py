@@ -1,0 +1,145 @@
+"""Reads the settings of an installation with the flags of `wherry up`, whichever those are."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+from click.core import ParameterSource
+
+from wherry.api.errors import ConfigError
+from wherry.api.families import parse_ranges
+from wherry.cli import up
+from wherry.machine import machine_file, preflight
+from wherry.machine.backup.contents import Flags
+from wherry.machine.install import paths, provisioned, settings
+from wherry.machine.install.facts import Wanted
+from wherry.machine.install.observe import default_address, observe_installed, read
+from wherry.machine.install.record import Node
+from wherry.machine.join.node import read_or_empty
+from wherry.machine.last_start import read_last_start
+from wherry.machine.plan import PORTS, Machine, listeners, ports_from
+from wherry.machine.ranges import Ranges, dns_addresses
+from wherry.machine.up.prepare import own_host
+from wherry.process.command import read_flags
+
+_OPTIONS = {option.name: option for option in up.command.params if isinstance(option, click.Option)}
+_DEFAULT_DNS = "10.96.0.10"
+
+
+def _flag(option: click.Option) -> str:
+    return option.opts[0].lstrip("-")
+
+
+def parse(arguments: Sequence[str]) -> Flags:
+    """Return flags of `wherry up` as they were typed; a path becomes absolute."""
+    plain = [
+        click.Option(
+            [name or "", "/".join([each.opts[0], *each.secondary_opts]), *each.opts[1:]],
+            multiple=each.multiple,
+            is_flag=each.is_flag or None,
+        )
+        for name, each in _OPTIONS.items()
+    ]
+    context = click.Command("install", params=[*plain]).make_context(
+        "wherry install", list(arguments)
+    )
+    found: Flags = {}
+    for name, value in context.params.items():
+        if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+            is_path = (
+                isinstance(_OPTIONS[name].type, click.Path) and value and isinstance(value, str)
+            )
+            typed = list(value) if isinstance(value, tuple) else value
+            found[_flag(_OPTIONS[name])] = str(Path(value).absolute()) if is_path else typed
+    return found
+
+
+def kept(data_dir: Path = paths.DATA) -> Flags:
+    """Return the settings so far: of an installation, of provisioning, or of the last start."""
+    if paths.SETTINGS.exists():
+        values = read_flags(up.command, paths.SETTINGS)
+        own = {_flag(_OPTIONS[name]): value for name, value in values.items()}
+        return {**(_provisioned() or {}), **own}
+    if (flags := _provisioned()) is not None:
+        return flags
+    start = read_last_start(data_dir)
+    flags = settings.adopted(start.flags) if start else {}
+    if observe_installed(data_dir).ran_pods:
+        return {"runtime-endpoint": paths.MACHINE_ENDPOINT, **flags, "data-dir": str(data_dir)}
+    # A restored backup, or hollow nodes, which listened on loopback unless they were told not to.
+    dropped = ["runtime-endpoint", "data-dir", *["address"] * (flags.get("address") == "127.0.0.1")]
+    return {flag: value for flag, value in flags.items() if flag not in dropped}
+
+
+def _provisioned() -> Flags | None:
+    arguments = provisioned.unit_flags(read(paths.UNIT))
+    if arguments is None:
+        return None
+    flags = parse(arguments)
+    if "config" in flags:
+        values = read_flags(up.command, Path(str(flags["config"])))
+        flags = {**{_flag(_OPTIONS[name]): value for name, value in values.items()}, **flags}
+    return {"runtime-endpoint": paths.MACHINE_ENDPOINT, **settings.adopted(flags)}
+
+
+def wanted(given: Flags, *, joining: bool = False) -> Wanted:
+    """Return the installation that the kept settings and the given flags describe.
+
+    Raises:
+        ConfigError, click.UsageError: `wherry up` would refuse them.
+    """
+    before = kept(Path(str(given.get("data-dir") or paths.DATA)))
+    merged = settings.merge(before, given)
+    data_dir = Path(str(merged.get("data-dir", paths.DATA)))
+    have = machine_file.parse_machine(read_or_empty(data_dir / machine_file.FILE_NAME))
+    joined: dict[str, object] | None = None
+    if have is not None:
+        joined = {"role": list(have.roles), "name": have.host.name, "address": have.host.address}
+    elif joining:
+        merged.setdefault("role", ["node"])
+    flags = settings.complete(merged, address=default_address(), joined=joined)
+    values = up.command.make_context("wherry up", _arguments(flags)).params
+    roles, ranges = values["role"], Ranges.parse(values["cluster_cidr"], values["service_cidr"])
+    if "master" not in roles and not (joining or (data_dir / "pki" / "ca.crt").exists()):
+        raise ConfigError("a node needs a cluster: give --join ADDRESS and --token")
+    if "master" not in roles and (values["enable"] or values["ingress"]):
+        raise ConfigError("--enable is a flag of the masters; they start its pods on all nodes")
+    host, first = own_host(values["name"], values["address"]), values["ports_from"]
+    machine = Machine(
+        host=host,
+        directory=data_dir,
+        ports=dict(PORTS) if first is None else ports_from(first),
+        roles=frozenset(roles),
+        runtime="cri",
+        masters=(host,),
+    )
+    pods = tuple(map(str, parse_ranges(ranges.pods, "--cluster-cidr")))
+    node = Node(
+        endpoint=preflight.parse_endpoint(values["runtime_endpoint"]),
+        pod_ranges=pods,
+        dns_addresses=tuple(dns_addresses(ranges.services) or [_DEFAULT_DNS]),
+        cgroup_root=settings.argument(values["kubelet_arg"], "cgroup-root"),
+    )
+    unchanged = flags == before and paths.SETTINGS.exists() and _provisioned() is None
+    return Wanted(
+        settings=None if unchanged else settings.format_settings(flags),
+        data_dir=data_dir,
+        address=host.address if have or "address" in flags else "",
+        master="master" in roles,
+        node=node if "node" in roles else None,
+        pod_ranges=pods,
+        ranges=() if joining and not have else (*pods, *ranges.services.split(",")),
+        listeners=tuple(listeners(machine)),
+        overlay="overlay" not in ",".join(values.get("disable", ())).split(","),
+    )
+
+
+def _arguments(flags: Flags) -> list[str]:
+    options = {_flag(option): option for option in _OPTIONS.values()}
+    arguments = []
+    for flag, value in flags.items():
+        if isinstance(value, bool):
+            arguments += (options[flag].opts if value else options[flag].secondary_opts)[:1]
+        else:
+            arguments += [f"--{flag}={each}" for each in settings.as_list(value) or [value]]
+    return arguments

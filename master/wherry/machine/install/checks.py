@@ -1,0 +1,186 @@
+"""Finds what would fail later, before anything is changed; each message has its remedy. Pure."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from ipaddress import ip_network
+from pathlib import Path
+from typing import Final
+
+from wherry.machine.install import packages, paths, provisioned
+from wherry.machine.install.facts import Facts, Wanted
+
+_GIB: Final = 1 << 30
+_WRITTEN: Final = datetime(2026, 1, 1, tzinfo=UTC)
+"""This code did not exist before, so an earlier clock is wrong."""
+_Found = Iterator[tuple[bool, str]]
+"""Whether the installation must stop, and the message."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """The result of a check that did not pass."""
+
+    check: str
+    fatal: bool
+    message: str
+
+
+def check(wanted: Wanted, facts: Facts) -> list[Finding]:
+    """Run all checks."""
+    return [
+        Finding(name, fatal, message)
+        for name, run in CHECKS.items()
+        for fatal, message in run(wanted, facts)
+    ]
+
+
+def _is_first(facts: Facts) -> bool:
+    """Tell whether no routes and devices can be Wherry's own."""
+    record = facts.installed.record
+    return record.node is None if record else not facts.installed.ran_pods
+
+
+def _memory_cgroup(wanted: Wanted, facts: Facts) -> _Found:
+    if wanted.node and facts.no_memory_cgroup:
+        yield True, facts.no_memory_cgroup
+
+
+def _modules(wanted: Wanted, facts: Facts) -> _Found:
+    missing = ", ".join(name for name in facts.missing_modules if wanted.overlay or name != "vxlan")
+    if wanted.node and missing and facts.knows_modules:
+        remedy = "install linux-modules-extra for this kernel on Ubuntu, kernel-modules on Fedora"
+        yield True, f"the kernel lacks the modules {missing}: {remedy}"
+    elif wanted.node and missing:
+        remedy = "reboot after an upgrade of the kernel; in a container, load them on its host"
+        yield False, f"the modules {missing} may be missing, as /lib/modules has none: {remedy}"
+
+
+def _ports(wanted: Wanted, facts: Facts) -> _Found:
+    if facts.installed.running:
+        return
+    if facts.holder:
+        yield True, f"{wanted.data_dir} is in use by {facts.holder}: stop that first"
+        return
+    for name, address, port in wanted.listeners:
+        if why := facts.taken.get(port):
+            remedy = f"stop the program that 'ss -ltnp sport = :{port}' names, or give --ports-from"
+            yield True, f"cannot listen on {address}:{port} ({name}): {why}; {remedy}"
+
+
+def _address(wanted: Wanted, facts: Facts) -> _Found:
+    own = [str(address.ip) for _, address in facts.addresses]
+    if not wanted.address:
+        yield True, "this machine has no default route: give its --address"
+    elif wanted.address not in own:
+        yield (
+            True,
+            f"this machine has no address {wanted.address}: give --address, of {', '.join(own)}",
+        )
+
+
+def _ranges(wanted: Wanted, facts: Facts) -> _Found:
+    flags = "install the first master with another --cluster-cidr or --service-cidr"
+    for cidr in map(ip_network, wanted.ranges if _is_first(facts) else ()):
+        for device, route in facts.routes:
+            # Anything wider stands for a default route, as the two /1 of a VPN do.
+            if cidr.version == 4 and route.prefixlen >= 8 and route.overlaps(cidr):
+                yield True, f"the cluster's range {cidr} overlaps {route} on {device}: {flags}"
+                break
+
+
+def _swap(wanted: Wanted, facts: Facts) -> _Found:
+    if wanted.node and facts.swap:
+        effect = "pods can exceed their memory limits, and before Linux 6.4 Secrets reach the disk"
+        yield False, f"swap is on, so {effect}: run 'swapoff -a' and remove it from /etc/fstab"
+
+
+def _clock(_wanted: Wanted, facts: Facts) -> _Found:
+    remedy = "run 'timedatectl set-ntp true', or set it with 'date -s'"
+    shown = f"{datetime.fromtimestamp(facts.now, UTC):%Y-%m-%d %H:%M} UTC"
+    if facts.now < _WRITTEN.timestamp():
+        yield True, f"the clock shows {shown}, so certificates would be invalid: {remedy}"
+    elif facts.synchronised is False:
+        yield False, f"the clock ({shown}) is not synchronised, and certificates need it: {remedy}"
+
+
+def _space(wanted: Wanted, facts: Facts) -> _Found:
+    for place, (free, total) in facts.space.items():
+        data = place == wanted.data_dir
+        needed = _GIB if data and _is_first(facts) else 0 if facts.software.complete else _GIB // 2
+        remedy = "make room, or choose another --data-dir" if data else "make room"
+        if free < needed:
+            yield True, f"{place} has {free >> 20} MiB free and needs {needed >> 20}: {remedy}"
+        elif data and wanted.node and free < total * 0.15:
+            yield False, f"{place} has less than 15% free, at which a node evicts pods: {remedy}"
+
+
+def _other_cluster(wanted: Wanted, facts: Facts) -> _Found:
+    if not wanted.node:
+        return
+    left = sorted(facts.devices & {"cni0", "flannel.1"}) if _is_first(facts) else []
+    if other := facts.installed.other_kubelet:
+        yield (
+            True,
+            f"{other} runs here: disable it and end its pods (k3s-killall.sh, kubeadm reset)",
+        )
+    elif left:
+        yield True, f"another cluster has left {', '.join(left)}: run k3s-killall.sh, or reboot"
+    earlier = [name for name in facts.cni_files if name < paths.CNI_FILE.name]
+    if earlier and wanted.overlay:
+        path = paths.CNI_CONF / min(earlier)
+        yield (
+            _is_first(facts),
+            f"pods would get the network of {path}: remove it, or --disable overlay",
+        )
+
+
+def _programs(wanted: Wanted, facts: Facts) -> _Found:
+    lacks = facts.lacks(wanted)
+    if not facts.software.python:
+        yield True, "root owns no Python 3.11 or later: install the distribution's"
+    if facts.manager is None and (needed := packages.essential(lacks)):
+        yield True, f"the packages of this distribution are not known: install {', '.join(needed)}"
+    if not facts.installed.systemd:
+        yield False, "systemd does not run here: after a reboot, run 'wherry install' again"
+
+
+def _runtime(wanted: Wanted, facts: Facts) -> _Found:
+    record = facts.installed.record
+    was = record.node.endpoint if record and record.node else None
+    if was and was != (wanted.node and wanted.node.endpoint):
+        yield True, f"pods would stay behind in {was}: run 'wherry uninstall', which keeps the data"
+    if record and was and Path(record.data_dir) != wanted.data_dir:
+        yield True, f"pods use {record.data_dir}: run 'wherry uninstall', then move that directory"
+    if wanted.node and facts.no_runtime:
+        yield _is_first(facts), facts.no_runtime
+
+
+def _unit(_wanted: Wanted, facts: Facts) -> _Found:
+    unit = facts.installed.unit
+    move = f"move its flags to {paths.SETTINGS}"
+    ours = f"ExecStart={paths.LAUNCHER} " in unit or provisioned.unit_flags(unit) is not None
+    if paths.UNIT in facts.installed.files and not ours:
+        yield True, f"{paths.UNIT} is yours: {move} and other lines to a drop-in, and remove it"
+    for path in facts.installed.overrides:
+        yield (
+            True,
+            f"{path} sets ExecStart, so the new version would not run: {move}, and remove it",
+        )
+
+
+CHECKS: Final[dict[str, Callable[[Wanted, Facts], _Found]]] = {
+    "memory-cgroup": _memory_cgroup,
+    "modules": _modules,
+    "address": _address,
+    "ports": _ports,
+    "ranges": _ranges,
+    "swap": _swap,
+    "clock": _clock,
+    "space": _space,
+    "other-cluster": _other_cluster,
+    "programs": _programs,
+    "runtime": _runtime,
+    "unit": _unit,
+}
+"""By the name that `--ignore-check` takes."""

@@ -1,0 +1,82 @@
+"""Runs the machine's programs."""
+
+import fcntl
+import os
+import shlex
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from wherry.api.errors import ConfigError
+from wherry.machine.install.paths import LIB, SYSTEM_PATH
+
+_SHOWN_LINES = 15
+
+
+@contextmanager
+def as_root(command: str) -> Iterator[None]:
+    """Be the only `wherry install` or `uninstall` of this machine, with the usual umask.
+
+    Raises:
+        ConfigError: the user is not root, or another one runs.
+    """
+    if os.geteuid() != 0:
+        raise ConfigError(f"'wherry {command}' needs root: run it with sudo")
+    # A directory that exists anyway: a dry run makes no file, and a purge leaves none.
+    descriptor = os.open(LIB.parent, os.O_RDONLY | os.O_DIRECTORY)
+    umask = os.umask(0o022)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise ConfigError(
+                "another 'wherry install' or 'uninstall' runs: wait for it"
+            ) from error
+        yield
+    finally:
+        os.umask(umask)
+        os.close(descriptor)
+
+
+def find(program: str) -> str | None:
+    """Return the path of a program that a unit would find."""
+    return shutil.which(program, path=SYSTEM_PATH)
+
+
+def run(*command: str, stdin: str = "") -> str:
+    """Return the output of a command, in English.
+
+    Raises:
+        ConfigError: it failed; the message has its last lines.
+    """
+    settings = {"PATH": SYSTEM_PATH, "LC_ALL": "C.UTF-8", "LANGUAGE": ""}
+    try:
+        done = subprocess.run(  # noqa: S603  # no shell
+            command,
+            input=stdin,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            env={**os.environ, **settings, "DEBIAN_FRONTEND": "noninteractive"},
+            cwd="/",
+            check=False,
+        )
+    except OSError as error:
+        raise ConfigError(f"cannot run {command[0]}: {error.strerror}") from error
+    if done.returncode:
+        raise ConfigError(f"'{shlex.join(command)}' failed:\n{tail(done.stdout + done.stderr)}")
+    return done.stdout
+
+
+def ask(*command: str) -> str | None:
+    """Return the output of a command; None if it is missing or fails."""
+    try:
+        return run(*command)
+    except ConfigError:
+        return None
+
+
+def tail(text: str) -> str:
+    """Return the last lines, indented."""
+    return "\n".join(f"  {line}" for line in text.splitlines()[-_SHOWN_LINES:])

@@ -1,0 +1,77 @@
+"""The rules that a cluster needs in ufw or firewalld, as commands of these tools. Pure.
+
+The cluster's ports are opened to the subnet of the machine's address, and the pods are trusted.
+Each rule is spelled as its tool lists it, so that a rule of the owner's is recognised and stays.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final, Literal
+
+_TUNNEL_PORTS: Final = (8472, 51820)
+"""VXLAN and WireGuard."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """A rule; `kind` is `rich-rule` or `source`, and like `zone` only firewalld has it."""
+
+    tool: Literal["ufw", "firewalld"]
+    text: str
+    zone: str = ""
+    kind: str = ""
+
+    def __str__(self) -> str:
+        """Name the rule for the user."""
+        where = f" zone {self.zone}, {self.kind}" if self.zone else ""
+        return f"{self.tool}{where}: {self.text}"
+
+
+@dataclass(frozen=True, slots=True)
+class Firewall:
+    """An active firewall with its rules; `zone` is that of the machine's address in firewalld."""
+
+    tool: Literal["ufw", "firewalld"]
+    rules: frozenset[Rule] = frozenset()
+    zone: str = ""
+
+
+def needed(
+    firewall: Firewall, subnet: str, ports: Sequence[int], pods: Sequence[str]
+) -> Iterator[Rule]:
+    """Return the rules for these TCP ports and pod ranges."""
+    if firewall.tool == "ufw":
+        # The overlay admits its tunnel by itself, and from the other nodes only.
+        listed = ",".join(map(str, sorted(ports)))
+        yield Rule("ufw", f"allow from {subnet} to any port {listed} proto tcp")
+        for cidr in pods:
+            for verb in ("allow from", "route allow from", "route allow to"):
+                yield Rule("ufw", f"{verb} {cidr}")
+        return
+    # firewalld filters in a table of its own, where the rules of overlay and DNS do not count.
+    tunnels = [(port, "udp") for port in _TUNNEL_PORTS if pods]
+    for port, protocol in [*((port, "tcp") for port in sorted(ports)), *tunnels]:
+        source = f'rule family="ipv4" source address="{subnet}"'
+        text = f'{source} port port="{port}" protocol="{protocol}" accept'
+        yield Rule("firewalld", text, firewall.zone, "rich-rule")
+    for cidr in pods:
+        yield Rule("firewalld", cidr, "trusted", "source")
+
+
+def commands(rule: Rule, verb: Literal["add", "remove"]) -> list[list[str]]:
+    """Return the commands that add or remove a rule, for now and for later boots."""
+    if rule.tool == "firewalld":
+        # No --reload: it would drop what others have added at run time.
+        change = [f"--zone={rule.zone}", f"--{verb}-{rule.kind}={rule.text}"]
+        return [["firewall-cmd", *change], ["firewall-cmd", "--permanent", *change]]
+    words = rule.text.split()
+    if verb == "add":
+        return [["ufw", *words, "comment", "wherry"]]
+    at = words.index("allow")
+    return [["ufw", *words[:at], "delete", *words[at:]]]
+
+
+def parse_ufw(added: str) -> frozenset[Rule]:
+    """Read the output of `ufw show added`."""
+    lines = (line.removeprefix("ufw ") for line in added.splitlines() if line.startswith("ufw "))
+    return frozenset(Rule("ufw", line.partition(" comment ")[0].strip()) for line in lines)

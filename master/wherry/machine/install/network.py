@@ -1,0 +1,98 @@
+"""Removes what overlay, proxy, dns and the CNI plug-ins have put into the kernel."""
+
+import re
+import socket
+import sys
+from contextlib import suppress
+from ipaddress import ip_network
+from pathlib import Path
+from typing import Final
+
+from pyroute2 import IPRoute, NetlinkError
+
+from wherry.host.ruleset import RuleSet, Saved, diff, parse_save
+from wherry.machine.install.commands import ask, find, run
+from wherry.machine.install.observe import read
+from wherry.machine.install.record import Node, Record
+
+_DEVICES: Final = re.compile(r"cni0|flannel(-v6)?\.[0-9]+|flannel-wg(-v6)?")
+_IPTABLES_TABLE: Final = re.compile(r"table ip6? (filter|nat|mangle|raw)")
+_ROUTERS: Final = ("bridge", "tun", "wireguard")
+"""Kinds of devices whose owner may have come to rely on IP forwarding."""
+_MAIN_TABLE: Final = 254
+
+
+def remove_network(record: Record, node: Node) -> None:
+    """Remove rules, then devices, routes and addresses, and turn forwarding off if it was."""
+    if find("iptables"):
+        run(sys.executable, "-m", "wherry.cli", "proxy", "--cleanup")
+    for program in _iptables_in_use():
+        saved = parse_save(ask(f"{program}-save") or "")
+        for text in removal(saved):
+            run(f"{program}-restore", "--noflush", "-w", "10", stdin=text)
+    for table in (ask("nft", "list", "tables") or "").splitlines():
+        made = _IPTABLES_TABLE.fullmatch(table) and table not in record.tables
+        if made and is_empty(run("nft", "list", *table.split())):
+            run("nft", "delete", *table.split())
+    with IPRoute() as kernel:
+        _remove_devices(kernel, node)
+        _remove_routes(kernel, node)
+        kinds = {link.get_nested("IFLA_LINKINFO", "IFLA_INFO_KIND") for link in kernel.get_links()}
+    if not record.forwarded and kinds.isdisjoint(_ROUTERS):
+        Path("/proc/sys/net/ipv4/ip_forward").write_text("0")
+
+
+def removal(saved: Saved) -> list[str]:
+    """Return the inputs of iptables-restore that remove our chains, and the jumps to them.
+
+    The plug-in portmap has a chain for each pod with a hostPort, named in a comment by the pod's
+    network. Its other chains are shared with Podman and nerdctl, and go only with the last user.
+    """
+    ours, shared = ["FLANNEL-", "WHERRY-"], False
+    for rule in (
+        rule for chain in saved if chain.name == "CNI-HOSTPORT-DNAT" for rule in saved[chain]
+    ):
+        if 'name: \\"wherry\\"' in rule:
+            ours.append(rule.rpartition(" -j ")[2])
+        else:
+            shared = True
+    return diff(RuleSet({}), saved, owned=(*ours, *(() if shared else ("CNI-HOSTPORT-",))))
+
+
+def is_empty(table: str) -> bool:
+    """Tell whether the output of `nft list table` has only built-in chains that accept all."""
+    frame = r"#.*|table .* \{|chain (INPUT|OUTPUT|FORWARD|(PRE|POST)ROUTING) \{|type .* policy accept;|\}|"
+    return all(re.fullmatch(frame, line.strip()) for line in table.splitlines())
+
+
+def _iptables_in_use() -> list[str]:
+    """Return the programs with rules; asking iptables-legacy would load its modules."""
+    found = []
+    for family in ("ip", "ip6"):
+        found.append(f"{family}tables-nft" if find(f"{family}tables-nft") else f"{family}tables")
+        if read(f"/proc/net/{family}_tables_names"):
+            found.append(f"{family}tables-legacy")
+    return found
+
+
+def _remove_devices(kernel: IPRoute, node: Node) -> None:
+    links = list(kernel.get_links())
+    ours = {link["index"] for link in links if _DEVICES.fullmatch(link.get_attr("IFLA_IFNAME"))}
+    for link in links:
+        if link["index"] in ours or link.get_attr("IFLA_MASTER") in ours:
+            with suppress(NetlinkError):  # a veth goes with its pod's namespace
+                kernel.link("del", index=link["index"])
+    for address in list(kernel.get_addr(family=socket.AF_INET, label="lo")):
+        if (local := address.get_attr("IFA_LOCAL")) in node.dns_addresses:
+            kernel.addr("del", index=address["index"], address=local, prefixlen=32)
+
+
+def _remove_routes(kernel: IPRoute, node: Node) -> None:
+    """Remove the routes to other nodes' pods that use no tunnel (host-gw)."""
+    for pods in map(ip_network, node.pod_ranges):
+        family = socket.AF_INET if pods.version == 4 else socket.AF_INET6
+        for route in list(kernel.get_routes(family=family, table=_MAIN_TABLE)):
+            if route["dst_len"] > pods.prefixlen and route.get_attr("RTA_GATEWAY"):
+                subnet = ip_network((route.get_attr("RTA_DST"), route["dst_len"]))
+                if subnet.network_address in pods:
+                    kernel.route("del", dst=str(subnet), family=family)

@@ -1,0 +1,199 @@
+"""Reads the facts of this machine; it changes nothing."""
+
+import errno
+import os
+import re
+import shutil
+import socket
+from collections.abc import Iterator
+from contextlib import suppress
+from ipaddress import IPv4Interface, IPv4Network
+from pathlib import Path
+from typing import Final
+
+from pyroute2 import IPRoute
+
+from wherry.machine import lock, preflight
+from wherry.machine.install import packages, paths, texts
+from wherry.machine.install.commands import ask, find
+from wherry.machine.install.facts import Facts, Installed, Wanted
+from wherry.machine.install.firewall import Firewall, Rule, parse_ufw
+from wherry.machine.install.record import Record, digest, parse_record
+from wherry.machine.install.services import has_systemd, services_of
+from wherry.machine.install.software import find_software
+
+_CAP_SYS_RESOURCE: Final = 24
+_MAIN_TABLE: Final = 254
+_CNI_PLUGINS: Final = ("bridge", "host-local", "loopback", "portmap")
+_AUTHORITIES: Final = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs")
+
+
+def read(path: str | Path) -> str:
+    """Return a file of the system, "" if it cannot be read."""
+    try:
+        return Path(path).read_text(errors="replace")
+    except OSError:
+        return ""
+
+
+def read_record() -> Record | None:
+    """Return the record, None before the first installation."""
+    return parse_record(paths.RECORD.read_bytes()) if paths.RECORD.exists() else None
+
+
+def digest_of(path: Path) -> str | None:
+    """Return the digest of a file, None if it is missing. Wherry writes no links."""
+    if path.is_symlink() or path.is_dir():
+        return "no regular file"
+    return digest(path.read_bytes()) if path.exists() else None
+
+
+def observe_installed(data_dir: Path) -> Installed:
+    """Look at the places of an installation."""
+    record = read_record()
+    files = (*paths.FILES, *map(Path, record.files if record else ()))
+    drop_ins = sorted(Path(f"{paths.UNIT}.d").glob("*.conf"))
+    return Installed(
+        record=record,
+        files={path: found for path in files if (found := digest_of(path))},
+        present=frozenset(path for path in (*paths.DIRECTORIES, data_dir) if path.exists()),
+        data=frozenset(path.name for path in data_dir.glob("*")),
+        environments=tuple(sorted(paths.LIB.glob("[0-9a-f]" * 12))),
+        unit=read(paths.UNIT),
+        overrides=tuple(p for p in drop_ins if re.search(r"(?m)^\s*ExecStart\s*=", read(p))),
+        systemd=has_systemd(),
+        running=services_of(data_dir).runs(paths.SERVICE),
+        other_kubelet=next(_kubelets(), ""),
+    )
+
+
+def observe(wanted: Wanted, now: float) -> Facts:
+    """Look at all that the checks and the plan need."""
+    system, manager = packages.distribution(read("/etc/os-release"))
+    software = find_software()
+    modules = Path("/lib/modules", os.uname().release)
+    devices, addresses, routes = _network()
+    device = next((name for name, each in addresses if str(each.ip) == wanted.address), "")
+    capabilities = re.findall(r"CapEff:\s*(\w+)", read("/proc/self/status"))[0]
+    synchronised = ask("timedatectl", "show", "--value", "--property=NTPSynchronized")
+    endpoint = wanted.node.endpoint if wanted.node and not wanted.own_runtime else ""
+    cni_files = (p.name for p in paths.CNI_CONF.glob("*"))
+    return Facts(
+        installed=observe_installed(wanted.data_dir),
+        software=software,
+        system=system,
+        manager=manager,
+        programs={
+            name: at for name in packages.PROGRAMS if (at := _program(name, software.python))
+        },
+        no_memory_cgroup=preflight.why_no_memory_cgroup(),
+        cgroup_v2=Path("/sys/fs/cgroup/cgroup.controllers").exists(),
+        missing_modules=tuple(name for name in texts.MODULES if not _has_module(name, modules)),
+        knows_modules=(modules / "modules.dep").exists(),
+        may_lower_oom=bool(int(capabilities, 16) >> _CAP_SYS_RESOURCE & 1),
+        swap=len(read("/proc/swaps").splitlines()) > 1,
+        now=now,
+        synchronised=None if synchronised is None else synchronised.strip() == "yes",
+        space={place: _space(place) for place in (wanted.data_dir, paths.LIB)},
+        devices=frozenset(devices),
+        addresses=tuple(addresses),
+        routes=tuple(routes),
+        taken={port: why for _, at, port in wanted.listeners if (why := _why_taken(at, port))},
+        holder=str(lock.holder(wanted.data_dir) or ""),
+        no_runtime=endpoint and preflight.why_no_runtime(endpoint),
+        cni_files=tuple(n for n in cni_files if n.endswith((".conf", ".conflist", ".json"))),
+        firewall=_firewall(device),
+        tables=tuple((ask("nft", "list", "tables") or "").splitlines()),
+        forwards=read("/proc/sys/net/ipv4/ip_forward").strip() == "1",
+    )
+
+
+def default_address() -> str:
+    """Return the machine's IPv4 address on its default route, "" without one."""
+    with IPRoute() as kernel:
+        routes = kernel.get_routes(family=socket.AF_INET, table=_MAIN_TABLE)
+        defaults = [route for route in routes if not route["dst_len"] and route.get_attr("RTA_OIF")]
+        for route in sorted(defaults, key=lambda route: route.get_attr("RTA_PRIORITY") or 0):
+            for address in kernel.get_addr(family=socket.AF_INET, index=route.get_attr("RTA_OIF")):
+                return str(route.get_attr("RTA_PREFSRC") or address.get_attr("IFA_LOCAL"))
+    return ""
+
+
+def packaged_plugins() -> Path | None:
+    """Return the directory of the distribution's CNI plug-ins."""
+    return next(filter(_has_plugins, paths.PACKAGED_CNI), None)
+
+
+def _has_plugins(directory: Path) -> bool:
+    return all((directory / name).exists() for name in _CNI_PLUGINS)
+
+
+def _program(name: str, python: str) -> str | None:
+    if name == packages.CNI:
+        return next((str(p) for p in (*paths.PACKAGED_CNI, paths.CNI_BIN) if _has_plugins(p)), None)
+    if name == packages.AUTHORITIES:
+        return next((path for path in _AUTHORITIES if Path(path).exists()), None)
+    if name == packages.VENV:
+        return python if ask(python, "-I", "-c", "import ensurepip") is not None else None
+    return find(name) or (shutil.which(name) if name == "kubectl" else None)
+
+
+def _has_module(name: str, modules: Path) -> bool:
+    listed = read(modules / "modules.dep") + read(modules / "modules.builtin")
+    signs = {"br_netfilter": Path("/proc/sys/net/bridge").exists()}
+    signs["overlay"] = "\toverlay\n" in read("/proc/filesystems")
+    return Path("/sys/module", name).exists() or f"/{name}.ko" in listed or signs.get(name, False)
+
+
+def _space(place: Path) -> tuple[int, int]:
+    usage = shutil.disk_usage(next(path for path in (place, *place.parents) if path.exists()))
+    return usage.free, usage.total
+
+
+def _why_taken(address: str, port: int) -> str | None:
+    with socket.socket() as attempt:
+        attempt.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            attempt.bind((address, port))
+        except OSError as error:
+            return error.strerror if error.errno == errno.EADDRINUSE else None
+    return None
+
+
+def _network() -> tuple[list[str], list[tuple[str, IPv4Interface]], list[tuple[str, IPv4Network]]]:
+    with IPRoute() as kernel:
+        names = {link["index"]: link.get_attr("IFLA_IFNAME") for link in kernel.get_links()}
+        addresses = [
+            (names.get(a["index"], ""), IPv4Interface((a.get_attr("IFA_LOCAL"), a["prefixlen"])))
+            for a in kernel.get_addr(family=socket.AF_INET)
+        ]
+        routes = [
+            (names[r.get_attr("RTA_OIF")], IPv4Network((r.get_attr("RTA_DST"), r["dst_len"])))
+            for r in kernel.get_routes(family=socket.AF_INET, table=_MAIN_TABLE)
+            if r["dst_len"] and r.get_attr("RTA_OIF") in names
+        ]
+    return list(names.values()), addresses, routes
+
+
+def _firewall(device: str) -> Firewall | None:
+    if "Status: active" in (ask("ufw", "status") or ""):
+        return Firewall("ufw", parse_ufw(ask("ufw", "show", "added") or ""))
+    default = ask("firewall-cmd", "--get-default-zone")
+    if default is None:
+        return None
+    zone = (ask("firewall-cmd", f"--get-zone-of-interface={device}") or default).strip()
+    rich = ask("firewall-cmd", "--permanent", f"--zone={zone}", "--list-rich-rules") or ""
+    sources = ask("firewall-cmd", "--permanent", "--zone=trusted", "--list-sources") or ""
+    rules = [Rule("firewalld", line.strip(), zone, "rich-rule") for line in rich.splitlines()]
+    rules += [Rule("firewalld", source, "trusted", "source") for source in sources.split()]
+    return Firewall("firewalld", frozenset(rules), zone)
+
+
+def _kubelets() -> Iterator[str]:
+    """Yield the kubelets of this network namespace; one of kind or k3d has another."""
+    for process in Path("/proc").glob("[0-9]*"):
+        name = read(process / "comm").strip()
+        with suppress(OSError):
+            named = name in ("kubelet", "kubelite", "k3s", "k3s-server", "k3s-agent")
+            if named and (process / "ns/net").samefile("/proc/self/ns/net"):
+                yield name

@@ -1,0 +1,80 @@
+"""Which packages bring the programs that a machine lacks. Pure.
+
+A program counts wherever it comes from. Docker's package `containerd.io`, for example, has
+containerd and runc, and conflicts with the distribution's packages of these names.
+"""
+
+from collections.abc import Collection
+from typing import Final, Literal
+
+Manager = Literal["apt", "dnf"]
+
+CNI: Final = "CNI plug-ins"
+VENV: Final = "Python's venv"
+AUTHORITIES: Final = "CA certificates"
+
+_NODE: Final = {
+    # what is needed: (with apt, with dnf)
+    "containerd": ("containerd", "containerd"),
+    "runc": ("runc", "runc"),
+    CNI: ("containernetworking-plugins", "containernetworking-plugins"),
+    "iptables": ("iptables", "iptables-nft"),
+    "nft": ("nftables", "nftables"),
+    "conntrack": ("conntrack", "conntrack-tools"),
+    "wg": ("wireguard-tools", "wireguard-tools"),
+    "modprobe": ("kmod", "kmod"),
+    AUTHORITIES: ("ca-certificates", "ca-certificates"),
+}
+_PACKAGES: Final = {
+    **_NODE,
+    VENV: ("python3-venv", "python3"),
+    "kubectl": ("kubernetes-client", ""),
+}
+PROGRAMS: Final = tuple(_PACKAGES)
+_OPTIONAL: Final = ("wg", VENV, AUTHORITIES, "modprobe", "kubectl")
+_HAS_KUBECTL: Final = ("debian",)
+"""Ubuntu has it as a snap, Fedora under a name for each version."""
+
+
+def distribution(os_release: str) -> tuple[str, Manager | None]:
+    """Return the ID in /etc/os-release, and the package manager if its packages are known."""
+    values = {}
+    for line in os_release.splitlines():
+        key, _, value = line.partition("=")
+        values[key] = value.strip("\"'")
+    names = {values.get("ID", ""), *values.get("ID_LIKE", "").split()}
+    if names & {"debian", "ubuntu"}:
+        return values.get("ID", ""), "apt"
+    return values.get("ID", ""), "dnf" if values.get("ID") == "fedora" else None
+
+
+def lacking(
+    have: Collection[str], *, master: bool, node: bool, own_runtime: bool, pip: bool
+) -> list[str]:
+    """Return what this machine needs and does not have."""
+    runtime = () if own_runtime else ("containerd", "runc")
+    wanted = [name for name in _NODE if node and name not in runtime]
+    wanted += [VENV] * pip + ["kubectl"] * master
+    return [name for name in wanted if name not in have]
+
+
+def essential(programs: Collection[str]) -> list[str]:
+    """Return those without which no pod runs."""
+    return [name for name in programs if name not in _OPTIONAL]
+
+
+def packages_of(programs: Collection[str], system: str, manager: Manager) -> tuple[str, ...]:
+    """Return the packages that have these programs."""
+    known = [name for name in programs if name != "kubectl" or system in _HAS_KUBECTL]
+    return tuple(_PACKAGES[name][manager == "dnf"] for name in known)
+
+
+def install_commands(manager: Manager, names: Collection[str]) -> list[list[str]]:
+    """Return commands that fail where they would have to remove a package."""
+    if manager == "dnf":  # it removes only with --allowerasing
+        return [["dnf", "install", "--assumeyes", "--setopt=install_weak_deps=False", *names]]
+    apt = ["apt-get", "-q", "-o", "DPkg::Lock::Timeout=300"]
+    return [
+        [*apt, "update"],
+        [*apt, "install", "--yes", "--no-remove", "--no-install-recommends", *names],
+    ]

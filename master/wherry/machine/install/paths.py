@@ -1,0 +1,57 @@
+"""Where an installation keeps its files. Pure."""
+
+from pathlib import Path
+from typing import Final
+
+DATA: Final = Path("/var/lib/wherry")
+ETC: Final = Path("/etc/wherry")
+SETTINGS: Final = ETC / "config.yaml"
+RECORD: Final = ETC / "installed.json"
+CONTAINERD_CONFIG: Final = ETC / "containerd.toml"
+CERTS: Final = ETC / "certs.d"
+MIRROR: Final = CERTS / "_default" / "hosts.toml"
+
+LIB: Final = Path("/usr/local/lib/wherry")
+"""Holds a virtual environment for each version, until the next version runs."""
+LAUNCHER: Final = LIB / "bin" / "wherry"
+"""What the unit starts. `COMMAND` may be another installer's link to a user's files."""
+COMMAND: Final = Path("/usr/local/bin/wherry")
+
+SERVICE: Final = "wherry"
+RUNTIME_SERVICE: Final = "wherry-containerd"
+UNIT: Final = Path(f"/etc/systemd/system/{SERVICE}.service")
+RUNTIME_UNIT: Final = UNIT.with_stem(RUNTIME_SERVICE)
+MODULES: Final = Path("/etc/modules-load.d/wherry.conf")
+OLD_SYSCTL: Final = Path("/etc/sysctl.d/90-wherry.conf")
+"""Written by the provisioning scripts of earlier releases."""
+
+RUN: Final = Path("/run/wherry-containerd")
+SOCKET: Final = RUN / "containerd.sock"
+OWN_ENDPOINT: Final = f"unix://{SOCKET}"
+MACHINE_ENDPOINT: Final = "unix:///run/containerd/containerd.sock"
+
+CNI_BIN: Final = Path("/opt/cni/bin")
+CNI_CONF: Final = Path("/etc/cni/net.d")
+CNI_FILE: Final = CNI_CONF / "10-wherry.conflist"
+CNI_ADDRESSES: Final = Path("/var/lib/cni/networks/wherry")
+PACKAGED_CNI: Final = (Path("/usr/lib/cni"), Path("/usr/libexec/cni"))
+"""Of Debian and its derivatives; of Fedora."""
+
+KUBELET: Final = Path("/var/lib/kubelet")
+POD_TREES: Final = (KUBELET, Path("/var/log/pods"), Path("/var/log/containers"))
+"""The agent fills these as a kubelet does."""
+DIRECTORIES: Final = (
+    *POD_TREES,
+    *(ETC, COMMAND.parent, MODULES.parent),
+    *(CNI_BIN, CNI_BIN.parent, CNI_CONF, CNI_CONF.parent),
+    *map(Path, ("/var/lib/cni/networks", "/var/lib/cni/results", "/var/lib/cni")),
+    *map(Path, ("/run/containerd/s", "/run/containerd", "/run/cni")),
+)
+"""Directories that other programs may have too, inner ones first."""
+FILES: Final = (
+    *(SETTINGS, CONTAINERD_CONFIG, MIRROR, LAUNCHER, COMMAND),
+    *(UNIT, RUNTIME_UNIT, MODULES, OLD_SYSCTL),
+)
+
+SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""Where a unit finds programs."""

@@ -1,0 +1,214 @@
+"""Performs the steps of a plan on this machine."""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.agent.storage.tree import remove_tree
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError
+from wherry.machine import lock, preflight
+from wherry.machine.install import firewall, packages, paths, pods, software, steps, texts
+from wherry.machine.install.commands import ask, find, run
+from wherry.machine.install.network import remove_network
+from wherry.machine.install.observe import digest_of, packaged_plugins
+from wherry.machine.install.record import Record, digest, format_record
+from wherry.machine.install.services import has_systemd, services_of
+from wherry.process.files import atomic_write
+from wherry.process.health import not_ready
+
+_LOOK_S: Final = 0.5
+_RUNTIME_LOOKS: Final = 120
+_NEEDED: Final = ("store", "apiserver", "scheduler", "controller-manager", "agent", "proxy")
+"""As for `wherry up`, any other process that keeps failing is only a warning."""
+
+
+class Performer:
+    """Performs steps, and adds each change to the record before it makes it.
+
+    Args:
+        record: As it is before the first step.
+        say: Shows a line to the user.
+        clock: For the timeout.
+        timeout_s: How long the processes may take to become ready.
+    """
+
+    def __init__(
+        self, record: Record, say: Callable[[str], None], clock: Clock, timeout_s: float = 0
+    ) -> None:
+        self._record = record
+        self._say = say
+        self._clock = clock
+        self._timeout_s = timeout_s
+        self._data = Path(record.data_dir)
+        self._services = services_of(self._data)
+
+    def perform(self, plan: Iterable[steps.Step]) -> None:
+        """Show and perform each step.
+
+        Raises:
+            ConfigError: a step failed; another run goes on from there.
+        """
+        for step in plan:
+            self._say(steps.describe(step))
+            try:
+                self._do(step)
+            except OSError as error:
+                raise ConfigError(f"cannot {steps.describe(step)}: {error}") from error
+
+    def _do(self, step: steps.Step) -> None:  # noqa: C901, PLR0912  # a table
+        match step:
+            case steps.Note():
+                pass
+            case steps.Remember(record):
+                self._remember(record)
+            case steps.Run(command, needed):
+                self._try(lambda: run(*command), needed=needed)
+            case steps.Write(path, text, mode):
+                self._write(path, text.encode(), mode)
+            case steps.InstallPackages(manager, names):
+                self._install(manager, names)
+            case steps.CopySoftware(what):
+                software.copy(what)
+            case steps.FetchExtras(directory, requirements):
+                self._try(lambda: software.fetch(directory, requirements), needed=False)
+            case steps.CopyPlugins():
+                self._copy_plugins()
+            case steps.ChangeFirewall(rule, add):
+                self._change_firewall(rule, add=add)
+            case steps.Restart(service, command):
+                self._services.restart(service, command)
+            case steps.Stop(service):
+                self._services.stop(service)
+            case steps.WaitReady():
+                self._wait()
+            case steps.EndPods():
+                self._end_pods(step)
+            case steps.Unmount(directories):
+                pods.unmount_below(directories)
+            case steps.RemoveNetwork(record, node):
+                remove_network(record, node)
+            case steps.Remove(path):
+                self._remove(path)
+            case steps.RemoveEmpty(directories):
+                for directory in directories:
+                    with suppress(OSError):
+                        directory.rmdir()
+
+    def _try(self, action: Callable[[], object], *, needed: bool) -> None:
+        try:
+            action()
+        except ConfigError as error:
+            if needed:
+                raise
+            self._say(f"warning: going on, although {error}")
+
+    def _remember(self, record: Record) -> None:
+        paths.RECORD.parent.mkdir(parents=True, exist_ok=True)
+        atomic_write(paths.RECORD, format_record(record))
+        self._record = record
+
+    def _write(self, path: Path, data: bytes, mode: int) -> None:
+        self._remember(self._record.with_file(path, digest(data)))
+        path.parent.mkdir(parents=True, exist_ok=True)
+        atomic_write(path.resolve(), data, mode=mode)  # the settings may be a link of the owner's
+
+    def _remove(self, path: Path) -> None:
+        try:
+            remove_tree(path)
+        except OSError as error:
+            if not pods.has_mounts(path):
+                raise
+            self._say(f"warning: a file system of yours is mounted in {path}, and stays ({error})")
+
+    def _install(self, manager: packages.Manager, names: tuple[str, ...]) -> None:
+        """Install packages; Debian's containerd would also start a second instance at each boot."""
+        self._remember(replace(self._record, unfinished=names))
+        unwanted = "containerd" in names and has_systemd()
+        if unwanted:
+            run("systemctl", "mask", "--runtime", "containerd")
+        try:
+            for command in packages.install_commands(manager, names):
+                # One source that cannot be reached need not be the one with these packages.
+                self._try(lambda c=command: run(*c), needed="install" in command)  # type: ignore[misc]
+        finally:
+            if unwanted:
+                run("systemctl", "unmask", "--runtime", "containerd")
+        if "containerd" in names:
+            ask("systemctl", "disable", "containerd")
+        known = tuple(dict.fromkeys((*self._record.packages, *names)))
+        self._remember(replace(self._record, packages=known, unfinished=()))
+
+    def _copy_plugins(self) -> None:
+        """Copy, and do not link: an add-on's installer would write through a link."""
+        packaged = packaged_plugins()
+        for source in sorted(packaged.iterdir()) if packaged else ():
+            target = paths.CNI_BIN / source.name
+            found = digest_of(target)
+            if source.is_file() and (found is None or self._record.wrote(target, found)):
+                data = source.read_bytes()
+                if digest(data) != found:
+                    self._write(target, data, 0o755)
+
+    def _change_firewall(self, rule: firewall.Rule, *, add: bool) -> None:
+        others = tuple(each for each in self._record.firewall if each != rule)
+        if add:
+            self._remember(replace(self._record, firewall=(*others, rule)))
+        for command in firewall.commands(rule, "add" if add else "remove"):
+            self._try(lambda c=command: run(*c), needed=add)  # type: ignore[misc]
+        if not add:
+            self._remember(replace(self._record, firewall=others))
+
+    def _wait(self) -> None:
+        deadline = self._clock.monotonic() + self._timeout_s
+        names = [paths.SERVICE]
+        if self._record.node and self._record.node.endpoint == paths.OWN_ENDPOINT:
+            names.append(paths.RUNTIME_SERVICE)
+        while waiting := self._waiting():
+            for name in filter(self._services.has_failed, names):
+                raise ConfigError(f"{name} has ended:\n{self._services.last_lines(name)}")
+            if self._clock.monotonic() > deadline:
+                raise ConfigError(
+                    f"not ready after {self._timeout_s:g} s ({waiting}); it keeps trying: see "
+                    f"'wherry status' and {self._data / 'logs'}, or give a longer --timeout"
+                )
+            time.sleep(_LOOK_S)
+
+    def _waiting(self) -> str:
+        """Return what is not ready, "" if all is."""
+        running = lock.holder(self._data)
+        if running is None or not running.health_ports:
+            return "'wherry up' is starting"
+        for name, port in running.health_ports.items():
+            excused = name not in _NEEDED and name in running.problems
+            if not excused and (why := asyncio.run(not_ready(port))):
+                return f"{name}: {why}"
+        for problem in running.problems.values():
+            self._say(f"warning: {problem}")
+        return ""
+
+    def _end_pods(self, step: steps.EndPods) -> None:
+        endpoint = step.node.endpoint
+        own = endpoint == paths.OWN_ENDPOINT
+        if own and preflight.why_no_runtime(endpoint):
+            self._try(self._start_runtime, needed=False)
+        for failure in asyncio.run(pods.end_pods(endpoint)):
+            self._say(f"warning: killing what the runtime did not end: {failure}")
+        if step.cgroups:
+            pods.remove_cgroups(step.node.cgroup_root)
+        if own:
+            pods.kill_shims()
+
+    def _start_runtime(self) -> None:
+        """Start containerd again: pods outlive it, and only it can end them in order."""
+        if (containerd := find("containerd")) and paths.CONTAINERD_CONFIG.exists():
+            self._services.restart(paths.RUNTIME_SERVICE, texts.runtime_command(containerd))
+            for _ in range(_RUNTIME_LOOKS):
+                if self._services.has_failed(paths.RUNTIME_SERVICE) or asyncio.run(pods.answers()):
+                    return
+                time.sleep(_LOOK_S)

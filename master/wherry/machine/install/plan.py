@@ -1,0 +1,155 @@
+"""The steps that install or upgrade Wherry on a machine. Pure.
+
+A file is written only if it is missing, or has a content that the record knows. The services are
+always restarted, which costs no pod: a run that was killed may have left them on older files.
+"""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.machine.install import firewall, packages, paths, provisioned, texts
+from wherry.machine.install.facts import Facts, Installed, Wanted
+from wherry.machine.install.record import Node, Record, digest
+from wherry.machine.install.steps import (
+    ChangeFirewall,
+    CopyPlugins,
+    CopySoftware,
+    FetchExtras,
+    InstallPackages,
+    Note,
+    Remember,
+    Remove,
+    Restart,
+    Run,
+    Step,
+    WaitReady,
+    Write,
+)
+
+_SHARED_PORTS: Final = ("secure", "grpc", "peer", "store-rpc", "agent")
+"""Those that other machines use."""
+
+
+def first_record(installed: Installed, data_dir: Path, node: Node | None) -> Record:
+    """Return the record of a machine that has none, with what provisioning scripts have made."""
+    missing = [path for path in (*paths.DIRECTORIES, data_dir) if path not in installed.present]
+    inherited = paths.POD_TREES if installed.ran_pods else ()
+    record = Record(
+        data_dir=str(data_dir), node=node, directories=tuple(map(str, (*inherited, *missing)))
+    )
+    if provisioned.unit_flags(installed.unit) is not None:
+        record = record.with_file(paths.UNIT, installed.files[paths.UNIT])
+    for path, text in provisioned.FILES.items():
+        if installed.files.get(path) == digest(text.encode()):
+            record = record.with_file(path, installed.files[path])
+    return record
+
+
+def plan(wanted: Wanted, facts: Facts) -> list[Step]:
+    """Return the steps, in order."""
+    software, installed = facts.software, facts.installed
+    record = _record(wanted, facts)
+    steps: list[Step] = [Remember(record), *_software(wanted, facts, record)]
+    if wanted.settings is not None:
+        steps.append(Write(paths.SETTINGS, wanted.settings, 0o600))
+    for path, text, mode in _files(wanted, facts):
+        steps += _write(Write(path, text, mode), installed, record)
+    steps += _mirror(wanted, installed, record)
+    if wanted.node and facts.knows_modules:
+        steps.append(Run(("modprobe", "--all", *texts.MODULES), needed=False))
+    steps += _firewall(wanted, facts, record)
+    if installed.systemd:
+        steps.append(Run(("systemctl", "daemon-reload")))
+    if wanted.own_runtime:
+        steps.append(Restart(paths.RUNTIME_SERVICE, texts.runtime_command(_containerd(facts))))
+    steps += [Restart(paths.SERVICE, texts.UP), WaitReady()]
+    return steps + [Remove(old) for old in installed.environments if old != software.directory]
+
+
+def _record(wanted: Wanted, facts: Facts) -> Record:
+    installed = facts.installed
+    record = installed.record or first_record(installed, wanted.data_dir, wanted.node)
+    if installed.record is None or installed.record.node is None:
+        record = replace(record, tables=facts.tables, forwarded=facts.forwards)
+    new = () if wanted.data_dir in installed.present else (str(wanted.data_dir),)
+    return replace(
+        record,
+        data_dir=str(wanted.data_dir),
+        node=wanted.node,
+        directories=tuple(dict.fromkeys((*record.directories, *new))),
+        manages_firewall=record.manages_firewall if wanted.firewall is None else wanted.firewall,
+    )
+
+
+def _software(wanted: Wanted, facts: Facts, record: Record) -> Iterator[Step]:
+    software = facts.software
+    if facts.manager:
+        names = packages.packages_of(facts.lacks(wanted), facts.system, facts.manager)
+        if names or record.unfinished:
+            yield InstallPackages(facts.manager, tuple(dict.fromkeys((*record.unfinished, *names))))
+    if not software.complete:
+        yield CopySoftware(software)
+    if software.extras:
+        yield FetchExtras(software.directory, software.extras)
+    if wanted.own_runtime:
+        yield CopyPlugins()
+
+
+def _containerd(facts: Facts) -> str:
+    return facts.programs.get("containerd", "/usr/bin/containerd")
+
+
+def _files(wanted: Wanted, facts: Facts) -> Iterator[tuple[Path, str, int]]:
+    systemd, data = facts.installed.systemd, wanted.data_dir
+    for path in (paths.LAUNCHER, paths.COMMAND):
+        yield path, texts.launcher(facts.software.directory), 0o755
+    if wanted.own_runtime:
+        config = texts.containerd_config(
+            data,
+            # With cgroup v2 the whole hierarchy is systemd's.
+            systemd_cgroup=systemd and facts.cgroup_v2,
+            restrict_oom=not facts.may_lower_oom,
+        )
+        yield paths.CONTAINERD_CONFIG, config, 0o644
+    if systemd and wanted.own_runtime:
+        yield paths.RUNTIME_UNIT, texts.runtime_unit(_containerd(facts), data), 0o644
+    if systemd and wanted.node:
+        yield paths.MODULES, texts.modules(), 0o644
+    if systemd:
+        yield paths.UNIT, texts.unit(wanted.node.endpoint if wanted.node else None, data), 0o644
+
+
+def _write(write: Write, installed: Installed, record: Record) -> list[Step]:
+    found = installed.files.get(write.path)
+    if found == digest(write.text.encode()):
+        return []
+    if found is None or record.wrote(write.path, found) or write.path == paths.LAUNCHER:
+        return [write]
+    return [Note(f"keep {write.path}, which is not as Wherry wrote it")]
+
+
+def _mirror(wanted: Wanted, installed: Installed, record: Record) -> list[Step]:
+    if wanted.mirror and not wanted.own_runtime:
+        return [Note("--registry-mirror has no effect: Wherry runs no containerd of its own here")]
+    if wanted.mirror:
+        return _write(Write(paths.MIRROR, texts.mirror(wanted.mirror)), installed, record)
+    ours = record.wrote(paths.MIRROR, installed.files.get(paths.MIRROR, ""))
+    return [Remove(paths.MIRROR)] if wanted.mirror == "" and ours else []
+
+
+def _firewall(wanted: Wanted, facts: Facts, record: Record) -> list[Step]:
+    if facts.firewall is None:
+        return []
+    subnets = [str(a.network) for _, a in facts.addresses if str(a.ip) == wanted.address]
+    rules: list[firewall.Rule] = []
+    if record.manages_firewall and subnets:
+        ports = [port for name, _, port in wanted.listeners if name in _SHARED_PORTS]
+        subnet = subnets[0].removesuffix("/32")
+        rules += firewall.needed(facts.firewall, subnet, ports, wanted.pod_ranges)
+    return [
+        *(ChangeFirewall(rule, add=True) for rule in rules if rule not in facts.firewall.rules),
+        *(ChangeFirewall(rule, add=False) for rule in record.firewall if rule not in rules),
+    ]

@@ -1,0 +1,112 @@
+"""Ends the pods of a machine whose agent has stopped, and removes their cgroups and mounts."""
+
+import asyncio
+import os
+import signal
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from wherry.agent.runtime.cri.client import CriRuntime
+from wherry.agent.runtime.interface import RuntimePod
+from wherry.agent.storage.mounts import LinuxMounter
+from wherry.api.errors import ConfigError, WherryError
+from wherry.machine.install import paths
+from wherry.machine.install.commands import ask
+from wherry.machine.install.observe import read
+from wherry.machine.install.services import has_systemd
+
+GRACE_S: Final = 30.0
+"""Between SIGTERM and SIGKILL: the default of terminationGracePeriodSeconds."""
+_CGROUPS: Final = Path("/sys/fs/cgroup")
+_LOOKS: Final = 600
+_LOOK_S: Final = 0.1
+
+
+async def end_pods(endpoint: str) -> list[str]:
+    """Stop and remove all pods by the runtime, which also calls CNI; return what failed."""
+    failures: list[str] = []
+
+    async def end(runtime: CriRuntime, pod: RuntimePod) -> None:
+        try:
+            await asyncio.gather(*(runtime.stop_container(c.id, GRACE_S) for c in pod.containers))
+            for sandbox in pod.sandboxes:
+                await runtime.stop_sandbox(sandbox.id)
+                await runtime.remove_sandbox(sandbox.id)
+        except WherryError as error:
+            failures.append(f"pod {pod.pod.name}: {error}")
+
+    try:
+        async with CriRuntime(endpoint) as runtime:
+            pods = await runtime.list_pods()
+            async with asyncio.TaskGroup() as group:
+                for pod in pods:
+                    group.create_task(end(runtime, pod))
+    except WherryError as error:
+        failures.append(str(error))
+    return failures
+
+
+def kill_shims() -> None:
+    """Kill the shims that Wherry's containerd has left; Docker's name another address."""
+    for process in Path("/proc").glob("[0-9]*"):
+        line = read(process / "cmdline")
+        if "containerd-shim" in line.partition("\0")[0] and f"\0-address\0{paths.SOCKET}\0" in line:
+            with suppress(ProcessLookupError):
+                os.kill(int(process.name), signal.SIGKILL)
+
+
+def remove_cgroups(root: str) -> None:
+    """Kill what is left in `ROOT/kubepods` and remove it, with either cgroup driver.
+
+    Raises:
+        ConfigError: a process does not end.
+    """
+    parts = Path("/", root, "kubepods").parts[1:]
+    if has_systemd():
+        unit = "-".join(part.replace("-", "_") for part in parts) + ".slice"
+        ask("systemctl", "kill", "--signal=KILL", unit)
+        ask("systemctl", "stop", unit)
+        ask("systemctl", "revert", unit)
+    names = (Path(*parts), Path("kubepods.slice")) if not root.strip("/") else (Path(*parts),)
+    tops = [tree / name for tree in (_CGROUPS, *_CGROUPS.glob("*/")) for name in names]
+    for _ in range(_LOOKS):
+        left = [Path(folder) for top in tops for folder, _, _ in os.walk(top, topdown=False)]
+        if not left:
+            return
+        for cgroup in left:
+            for pid in filter(None, map(int, read(cgroup / "cgroup.procs").split())):
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            with suppress(OSError):
+                cgroup.rmdir()
+        time.sleep(_LOOK_S)
+    raise ConfigError("processes of pods do not end: reboot, and run 'wherry uninstall' again")
+
+
+def unmount_below(directories: Iterable[Path]) -> None:
+    """Detach the mounts of pods. A disk that the owner has put there is in /etc/fstab, and stays."""
+    mounter = LinuxMounter()
+    rows = (line.split() for line in read("/etc/fstab").splitlines() if not line.startswith("#"))
+    owners = {Path(row[1].replace("\\040", " ")) for row in rows if len(row) > 1}
+    for directory in directories:
+        owners |= {directory.resolve(), (directory / "storage").resolve()}
+        for point in reversed(mounter.below(directory)):
+            if point not in owners:
+                mounter.unmount(point)
+
+
+def has_mounts(directory: Path) -> bool:
+    """Tell whether a file system is mounted on or in a directory."""
+    return bool(LinuxMounter().below(directory))
+
+
+async def answers() -> bool:
+    """Tell whether Wherry's containerd has recovered its pods."""
+    with suppress(WherryError):
+        async with CriRuntime(paths.OWN_ENDPOINT) as runtime:
+            await runtime.list_pods()
+            return True
+    return False

@@ -1,0 +1,43 @@
+"""Recognises the files that the provisioning scripts of earlier releases wrote. Pure."""
+
+import re
+import shlex
+from typing import Final
+
+from wherry.machine.install import paths, texts
+
+FILES: Final = {paths.MODULES: texts.modules(), paths.OLD_SYSCTL: "net.ipv4.ip_forward=1\n"}
+_UNIT: Final = re.compile(
+    r"""\[Unit\]
+Description=Wherry: [a-z ]+
+After=network-online.target containerd.service
+Wants=network-online.target containerd.service
+
+\[Service\]
+ExecStart=\S+/wherry up (?P<flags>(?:.*\\\n)*.*)
+Restart=always
+RestartSec=2
+# Pods outlive the processes that started them.
+KillMode=mixed
+Delegate=yes
+OOMScoreAdjust=-900
+
+\[Install\]
+WantedBy=multi-user.target
+"""
+)
+
+
+def unit_flags(unit: str) -> list[str] | None:
+    """Return the flags of `wherry up` in a unit of those scripts.
+
+    The owner may have added flags. None: it is another unit, or has other changes, or flags that
+    only systemd can expand.
+    """
+    found = _UNIT.fullmatch(unit)
+    if found is None or re.search(r"[$%]", found["flags"]):
+        return None
+    try:
+        return shlex.split(found["flags"].replace("\\\n", " "))
+    except ValueError:
+        return None

@@ -1,0 +1,85 @@
+"""`installed.json`: what an installation has made, and how the machine was before. Pure.
+
+An entry is saved before its change is made. After a crash the record may therefore name what does
+not exist, but lacks nothing that does.
+"""
+
+import hashlib
+from pathlib import Path
+
+import msgspec
+
+from wherry.api.errors import ConfigError
+from wherry.machine.install import paths
+from wherry.machine.install.firewall import Rule
+
+
+class Node(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    """Where the pods of this machine are; a removal then needs no readable settings."""
+
+    endpoint: str
+    pod_ranges: tuple[str, ...] = ()
+    dns_addresses: tuple[str, ...] = ()
+    cgroup_root: str = ""
+
+
+class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    """The content of the file.
+
+    Attributes:
+        data_dir: That of `wherry up`.
+        node: None on a machine that runs no pods, and after `wherry uninstall`.
+        files: The digests of what Wherry has written, by path. Other content is the owner's.
+        directories: Those that did not exist before.
+        packages: Those that Wherry has installed; it never removes one.
+        unfinished: Those whose installation was begun and may have left a service enabled.
+        firewall: The rules that Wherry has added.
+        manages_firewall: False after `--no-firewall`.
+        tables: The nftables tables that existed before.
+        forwarded: `net.ipv4.ip_forward` was on before.
+    """
+
+    data_dir: str
+    node: Node | None = None
+    files: dict[str, tuple[str, ...]] = {}
+    directories: tuple[str, ...] = ()
+    packages: tuple[str, ...] = ()
+    unfinished: tuple[str, ...] = ()
+    firewall: tuple[Rule, ...] = ()
+    manages_firewall: bool = True
+    tables: tuple[str, ...] = ()
+    forwarded: bool = True
+
+    def wrote(self, path: Path, content: str) -> bool:
+        """Tell whether Wherry has written the content with this digest to `path`."""
+        return content in self.files.get(str(path), ())
+
+    def with_file(self, path: Path, content: str) -> "Record":
+        """Add a digest; the earlier ones stay, because the write may never happen."""
+        known = dict.fromkeys((*self.files.get(str(path), ()), content))
+        return msgspec.structs.replace(self, files={**self.files, str(path): tuple(known)})
+
+
+def digest(data: bytes) -> str:
+    """Return the digest by which the record knows a file's content."""
+    return hashlib.sha256(data).hexdigest()
+
+
+def format_record(record: Record) -> bytes:
+    """Return the content of the file."""
+    return msgspec.json.format(msgspec.json.encode(record)) + b"\n"
+
+
+def parse_record(data: bytes) -> Record:
+    """Read the file.
+
+    Raises:
+        ConfigError: it is damaged.
+    """
+    try:
+        return msgspec.json.decode(data, type=Record)
+    except msgspec.MsgspecError as error:
+        raise ConfigError(
+            f"{paths.RECORD} is damaged ({error}): remove it and run 'wherry install', which "
+            "then takes the files that it finds for yours"
+        ) from error

@@ -1,0 +1,87 @@
+"""The flags of `wherry up` that an installation keeps in `config.yaml`. Pure.
+
+kept                     given                     result
+enable: [ingress]        --enable dashboard        enable: [ingress, dashboard]
+kubelet-arg: [a=1, b=1]  --kubelet-arg a=2         kubelet-arg: [b=1, a=2]
+kubelet-arg: [a=1]       --kubelet-arg ''          (the key is removed)
+address: 10.0.0.1        --address 10.0.0.2        address: 10.0.0.2
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import yaml
+
+from wherry.machine.backup.contents import Flags
+from wherry.machine.install import paths
+
+NOT_KEPT: Final = ("config", "ephemeral", "nodes", "runtime", "kubeconfig-context")
+"""Flags of `wherry up` that make no sense for an installation."""
+_REPLACED: Final = ("role", "master", "apiserver")
+_HEAD: Final = """\
+# Flags of 'wherry up'. After a change: sudo wherry install
+# That command rewrites this file, without comments, only when it is given other flags.
+"""
+
+
+def merge(kept: Flags, given: Flags) -> Flags:
+    """Return the settings after a run with these flags."""
+    merged = dict(kept)
+    for flag, value in given.items():
+        old = kept.get(flag, [])
+        if isinstance(value, list):
+            stays = [] if "" in value or flag in _REPLACED or not isinstance(old, list) else old
+            named = {_name(each) for each in value}
+            items = [*(each for each in stays if _name(each) not in named), *filter(None, value)]
+            merged[flag] = old if set(items) == set(stays) and stays else list(dict.fromkeys(items))
+        else:
+            merged[flag] = value
+    return {flag: value for flag, value in merged.items() if value not in ("", [])}
+
+
+def _name(item: str) -> str:
+    return item.lstrip("-").partition("=")[0]
+
+
+def adopted(flags: Flags) -> Flags:
+    """Return the settings for a `wherry up` that something else has started so far."""
+    found = {flag: value for flag, value in flags.items() if flag not in NOT_KEPT}
+    if found.get("master") == [f"{found.get('name')}={found.get('address')}"]:
+        del found["master"]  # the default, which then follows a new --address
+    return found
+
+
+def complete(flags: Flags, *, address: str, joined: Mapping[str, object] | None) -> Flags:
+    """Add what an installation decides differently from a plain `wherry up`.
+
+    Args:
+        flags: The merged settings.
+        address: The machine's address on its default route.
+        joined: What `machine.yaml` says of role, name and address, on a machine that has joined.
+            These stay there alone, so that another `wherry join` can change them.
+    """
+    found: Flags = {"runtime-endpoint": paths.OWN_ENDPOINT, **flags, "runtime": "cri"}
+    found.setdefault("data-dir", str(paths.DATA))
+    if joined is None and address:
+        found.setdefault("address", address)
+    found = {flag: value for flag, value in found.items() if (joined or {}).get(flag) != value}
+    certs = f"registry-config-path={paths.CERTS}"  # containerd 2 does not tell the agent
+    others = [each for each in as_list(found.get("kubelet-arg")) if each != certs]
+    if found["runtime-endpoint"] == paths.OWN_ENDPOINT:
+        others.insert(0, certs)
+    return merge({**found, "kubelet-arg": others}, {})
+
+
+def as_list(value: str | bool | list[str] | None) -> list[str]:  # noqa: FBT001  # a flag's value
+    """Return the values of a flag that may be repeated."""
+    return value if isinstance(value, list) else []
+
+
+def argument(values: Sequence[str], flag: str) -> str:
+    """Return the last value of FLAG in a list of FLAG=VALUE, "" if there is none."""
+    return next((each.partition("=")[2] for each in values[::-1] if _name(each) == flag), "")
+
+
+def format_settings(flags: Flags) -> str:
+    """Return the content of `config.yaml`."""
+    return _HEAD + yaml.safe_dump(flags, allow_unicode=True)

@@ -1,0 +1,138 @@
+"""The files that an installation writes. Pure."""
+
+import json
+import re
+from pathlib import Path
+from typing import Final
+
+from wherry.api.errors import ConfigError
+from wherry.machine.install import paths
+
+MODULES: Final = ("overlay", "br_netfilter", "vxlan")
+_HEAD: Final = "# Written by 'wherry install', which leaves this file alone once you change it.\n"
+UP: Final = (str(paths.LAUNCHER), "up", "--config", str(paths.SETTINGS))
+
+
+def launcher(environment: Path) -> str:
+    """Return the command `wherry` of a virtual environment; -I keeps a user's modules out."""
+    return f"#!{environment}/bin/python -I\nfrom wherry.cli.main import main\n\nmain()\n"
+
+
+def modules() -> str:
+    """Return the file for modules-load.d."""
+    return "".join(f"{name}\n" for name in MODULES)
+
+
+def unit(endpoint: str | None, data_dir: Path) -> str:
+    """Return the unit of `wherry up`; `endpoint` is None on a machine that runs no pods."""
+    services = {paths.OWN_ENDPOINT: paths.RUNTIME_SERVICE, paths.MACHINE_ENDPOINT: "containerd"}
+    runtime = f" {services[endpoint]}.service" if endpoint in services else ""
+    return f"""\
+{_HEAD}[Unit]
+Description=Wherry
+Wants=network-online.target{runtime}
+After=network-online.target{runtime}
+# Docker makes FORWARD drop by default only if it finds IP forwarding off, and Wherry turns it on.
+After=docker.service ufw.service firewalld.service
+RequiresMountsFor={_quoted(data_dir)}
+
+[Service]
+ExecStart={" ".join(UP)}
+Restart=always
+RestartSec=2
+# Pods outlive the processes that started them.
+KillMode=mixed
+Delegate=yes
+OOMScoreAdjust=-900
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def runtime_command(containerd: str) -> tuple[str, ...]:
+    """Return the command line of Wherry's containerd."""
+    return (containerd, "--config", str(paths.CONTAINERD_CONFIG))
+
+
+def runtime_unit(containerd: str, data_dir: Path) -> str:
+    """Return the unit of Wherry's containerd."""
+    return f"""\
+{_HEAD}[Unit]
+Description=Wherry's containerd
+After=network.target
+RequiresMountsFor={_quoted(data_dir)}
+
+[Service]
+Type=notify
+ExecStart={" ".join(runtime_command(containerd))}
+Restart=always
+RestartSec=2
+TimeoutStartSec=600
+# Containers and their shims outlive containerd.
+KillMode=process
+Delegate=yes
+TasksMax=infinity
+LimitNPROC=infinity
+LimitNOFILE=1048576
+OOMScoreAdjust=-999
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def containerd_config(data_dir: Path, *, systemd_cgroup: bool, restrict_oom: bool) -> str:
+    """Return a configuration that shares no state with another containerd; 1.6 to 2 read it."""
+    root, cri = data_dir / "containerd", 'plugins."io.containerd.grpc.v1.cri"'
+    return f"""\
+{_HEAD}version = 2
+root = {_toml(root)}
+state = {_toml(paths.RUN / "state")}
+
+[grpc]
+  address = {_toml(paths.SOCKET)}
+[plugins."io.containerd.internal.v1.opt"]
+  path = {_toml(root / "opt")}
+# There is one socket for NRI on a machine, and it belongs to the machine's containerd.
+[plugins."io.containerd.nri.v1.nri"]
+  disable = true
+
+[{cri}]
+  sandbox_image = "registry.k8s.io/pause:3.9"
+  restrict_oom_score_adj = {json.dumps(restrict_oom)}
+  netns_mounts_under_state_dir = true
+  stream_server_address = "127.0.0.1"
+  stream_server_port = "0"
+  [{cri}.cni]
+    bin_dir = {_toml(paths.CNI_BIN)}
+    conf_dir = {_toml(paths.CNI_CONF)}
+  [{cri}.containerd.runtimes.runc]
+    runtime_type = "io.containerd.runc.v2"
+    [{cri}.containerd.runtimes.runc.options]
+      Root = {_toml(paths.RUN / "runc")}
+      SystemdCgroup = {json.dumps(systemd_cgroup)}
+  [{cri}.registry]
+    config_path = {_toml(paths.CERTS)}
+"""
+
+
+def mirror(registry: str) -> str:
+    """Return the hosts.toml that sends every pull to one registry.
+
+    Raises:
+        ConfigError: it is not [http[s]://]HOST[:PORT].
+    """
+    if not re.fullmatch(r"(https?://)?([A-Za-z0-9._-]+|\[[0-9a-fA-F:]+\])(:[0-9]+)?/?", registry):
+        raise ConfigError(f"--registry-mirror {registry!r}: expected HOST:PORT or https://HOST")
+    url = _toml(registry if "://" in registry else f"http://{registry}")
+    return f'{_HEAD}server = {url}\n[host.{url}]\n  capabilities = ["pull", "resolve"]\n'
+
+
+def _toml(text: str | Path) -> str:
+    return json.dumps(str(text), ensure_ascii=False)
+
+
+def _quoted(path: Path) -> str:
+    """Quote a path for a unit, where % begins a specifier."""
+    return _toml(path).replace("%", "%%")
