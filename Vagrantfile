@@ -2,7 +2,7 @@
 #
 #   vagrant ssh master -c 'sudo kubectl --kubeconfig /var/lib/wherry/admin.kubeconfig get nodes -o wide'
 #
-# They are provisioned by the scripts in scripts/provision, which also run on any Debian 12.
+# They are provisioned by the scripts in scripts/provision, which run `wherry install` from the checkout.
 
 NETWORK = "192.168.56".freeze
 MASTER = { name: "master", address: "#{NETWORK}.11" }.freeze

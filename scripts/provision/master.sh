@@ -4,18 +4,20 @@
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 
-install_software
-prepare_kernel
-configure_containerd
+install_wherry "$@"
 
-say "Wherry: master and node $name at $address"
-command=("$wherry" up --role master --role node --runtime cri --name "$name" --address "$address"
-  --master "$name=$address" --data-dir "$data" --runtime-endpoint "unix://$socket")
-run_service wherry "$(unit "master and node" "${command[*]}")" "${command[@]}"
+# Name and address may be those of an earlier run; `wherry up` describes itself in its lock file.
+field() { "$root/.venv/bin/python" -c 'import json, sys; print(json.loads(input())[sys.argv[1]])' "$1"; }
+data=$(tr -d '\n' < /etc/wherry/installed.json | field dataDir)
+name=$(field name < "$data/lock")
+address=$(field address < "$data/lock")
 
-kubectl=(kubectl --kubeconfig "$data/admin.kubeconfig")
-wait_until "$timeout" "the API server" "${kubectl[@]}" get --raw /readyz
-wait_until "$timeout" "node $name" "${kubectl[@]}" wait --for=condition=Ready "node/$name" --timeout=1s
+deadline=$((SECONDS + timeout))
+until kubectl --kubeconfig "$data/admin.kubeconfig" wait --for=condition=Ready "node/$name" \
+  --timeout=10s >/dev/null 2>&1; do
+  [ "$SECONDS" -lt "$deadline" ] || fail "node $name is not Ready after $timeout s: see wherry status"
+  sleep 0.2
+done
 
 say "ready; the administrator's kubeconfig is $data/admin.kubeconfig"
 say "a node joins with: WHERRY_MASTER=$address WHERRY_TOKEN=$(cat "$data/join.token") scripts/provision/node.sh"

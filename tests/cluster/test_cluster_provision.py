@@ -1,11 +1,10 @@
-"""The Vagrantfile's provisioning scripts, run for real on two namespace machines.
+"""`wherry install`, by the Vagrantfile's provisioning scripts, and `wherry uninstall`, run
+for real on two namespace machines.
 
 Each machine has its own files where provisioning writes, its own processes and network, and
-no systemd, which the scripts find out by themselves. Images come from a lab's registry.
+no systemd, which the command finds out by itself. Images come from a lab's registry.
 """
 
-import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,7 +15,7 @@ from lablib.kubectl import debian_build, has_condition
 from lablib.layout import Layout
 from lablib.names import Host, Role, Runtime
 from lablib.processes import Processes
-from support.clusters.lab import ROOT, Kubectl, call, until
+from support.clusters.lab import ROOT, Kubectl, until
 from support.clusters.lab_machine import Machine, running_machine
 
 pytestmark = pytest.mark.cluster
@@ -41,18 +40,11 @@ def layout() -> Iterator[Layout]:
         teardown.destroy(LAB)
 
 
-@pytest.fixture
-def kubepods() -> Iterator[None]:
-    """Remove the cgroup `kubepods`, which the machines share with this one, if the test made it."""
-    trees = (cgroups.ROOT, *cgroups.ROOT.glob("*/"))
-    new = [top for tree in trees if not (top := tree / "kubepods").exists()]
-    yield
-    cgroups.remove(new)
-
-
 def provision(machine: Machine, layout: Layout, host: Host, script: str, **settings: str) -> str:
     done = machine.run(
         ROOT / "scripts" / "provision" / script,
+        # The machines share one tree of cgroups.
+        f"--kubelet-arg=cgroup-root=/wherry/{LAB}/{host.name}",
         env={
             "WHERRY_NAME": host.name,
             "WHERRY_ADDRESS": str(layout.address(host)),
@@ -64,26 +56,42 @@ def provision(machine: Machine, layout: Layout, host: Host, script: str, **setti
     return done.stdout
 
 
-@pytest.mark.usefixtures("kubepods")
-def test_master_and_node_make_a_cluster(layout: Layout, tmp_path: Path) -> None:
+def output(machine: Machine, script: str) -> str:
+    done = machine.run("sh", "-ec", script)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+OWNER = """
+mkdir -p /etc/containerd/certs.d/registry.example.test /opt/cni/bin
+echo 'root = "/srv/containerd"' > /etc/containerd/config.toml
+echo key > /etc/containerd/certs.d/registry.example.test/client.key
+echo theirs > /opt/cni/bin/vlan
+iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER
+"""
+"""A machine with settings of its own, and with the FORWARD policy that Docker sets."""
+STATE = """
+cat /etc/containerd/config.toml /etc/containerd/certs.d/*/client.key /opt/cni/bin/vlan
+ip -br -4 address; ip route; nft --stateless list ruleset; cat /proc/sys/net/ipv4/ip_forward
+cut -d' ' -f2 /proc/mounts; ps -eo comm= | grep -v -e sleep -e '^ps' -e grep -e sort | sort
+"""
+
+
+def test_master_and_node_make_a_cluster_and_leave_no_trace(layout: Layout, tmp_path: Path) -> None:
     (master,) = layout.of(Role.MASTER)
     (node,) = layout.of(Role.NODE)
     with (
         running_machine(layout.netns(master), tmp_path / "master") as first,
         running_machine(layout.netns(node), tmp_path / "node") as second,
     ):
-        printed = provision(first, layout, master, "master.sh")
-        assert "ready" in printed
-        assert "runs already" in provision(first, layout, master, "master.sh")
+        before = {}
+        for machine in (first, second):
+            output(machine, OWNER)
+            before[machine] = (output(machine, STATE), machine.own_files())
+        assert "ready" in provision(first, layout, master, "master.sh")
         token = first.path("/var/lib/wherry/join.token").read_text().strip()
-        provision(
-            second,
-            layout,
-            node,
-            "node.sh",
-            WHERRY_MASTER=str(layout.address(master)),
-            WHERRY_TOKEN=token,
-        )
+        joining = {"WHERRY_MASTER": str(layout.address(master)), "WHERRY_TOKEN": token}
+        provision(second, layout, node, "node.sh", **joining)
         kubectl = Kubectl(
             debian_build(), str(first.path("/var/lib/wherry/admin.kubeconfig")), "default"
         )
@@ -92,6 +100,22 @@ def test_master_and_node_make_a_cluster(layout: Layout, tmp_path: Path) -> None:
         kubectl("rollout", "status", "deployment/web", "--timeout=280s")
         pods = kubectl.json("pods")["items"]
         assert {pod["spec"]["nodeName"] for pod in pods} == {"master-1", "node-1"}
+        for pod in pods:
+            output(second, f"curl -sS --noproxy '*' --max-time 60 http://{pod['status']['podIP']}/")
+
+        # Again, by the installed command: the settings and the containers stay.
+        tasks = "ctr -a /run/wherry-containerd/containerd.sock -n k8s.io tasks list | sort"
+        running = output(second, tasks)
+        assert "copy Wherry" not in output(second, "wherry install --kubelet-arg max-pods=50")
+        assert output(second, tasks) == running
+        settings = second.path("/etc/wherry/config.yaml").read_text()
+        assert "cgroup-root" in settings
+        assert "max-pods=50" in settings
+
+        for machine in (second, first):
+            output(machine, "wherry uninstall --purge")
+            assert (output(machine, STATE), machine.own_files()) == before[machine]
+        assert not [path for top in cgroups.tops(LAB) for path in top.glob("*/kubepods")]
 
 
 def ready(kubectl: Kubectl) -> set[str]:
@@ -109,43 +133,3 @@ def test_a_node_without_a_master_is_told_what_is_missing(layout: Layout, tmp_pat
         done = machine.run(ROOT / "scripts" / "provision" / "node.sh")
         assert done.returncode != 0
         assert "set WHERRY_MASTER" in done.stderr
-
-
-def common(script: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
-    """Run a script that has the functions of common.sh."""
-    source = f"WHERRY_ADDRESS=192.0.2.1; . {ROOT}/scripts/provision/common.sh; {script}"
-    return call(["bash", "-c", source, "bash", *arguments])
-
-
-@pytest.mark.parametrize("kept", ["true", "false"])
-def test_a_host_keeps_the_cgroup_driver_that_its_pods_run_with(tmp_path: Path, kept: str) -> None:
-    config = tmp_path / "config.toml"
-    config.write_text(f'[plugins."runc".options]\n      SystemdCgroup = {kept}\n')
-    assert common('has_systemd() { true; }; systemd_cgroup "$1"', config).stdout == f"{kept}\n"
-
-
-@pytest.mark.parametrize(
-    ("config", "private"),
-    [
-        ("version = 2", "true"),
-        ("SystemdCgroup = true", "false"),
-        ("netns_mounts_under_state_dir = false\nSystemdCgroup = true", "false"),
-        ("netns_mounts_under_state_dir = true\nSystemdCgroup = true", "true"),
-    ],
-)
-def test_a_host_keeps_its_place_for_namespaces(tmp_path: Path, config: str, private: str) -> None:
-    (tmp_path / "config.toml").write_text(config)
-    assert common('private_netns "$1"', tmp_path / "config.toml").stdout == f"{private}\n"
-
-
-def test_a_new_host_without_systemd_has_plain_cgroups(tmp_path: Path) -> None:
-    done = common('has_systemd() { false; }; systemd_cgroup "$1"', tmp_path / "none")
-    assert done.stdout == "false\n", done.stderr
-
-
-def test_a_deadline_counts_seconds_however_long_each_try_takes() -> None:
-    began = time.perf_counter()
-    done = common('wait_until 2 "the moon" sh -c "sleep 1; false"')
-    assert done.returncode != 0
-    assert "the moon did not come up within 2 s" in done.stderr
-    assert time.perf_counter() - began < 60

@@ -36,6 +36,7 @@ SUBCOMMANDS: Final = {
     "secrets-encrypt": ("wherry.cli.secrets_encrypt", "Encrypt stored Secrets, check the disk."),
     "token": ("wherry.cli.token_command", "Make tokens for 'wherry join'."),
     "up": ("wherry.cli.up", "Run and supervise all processes of this machine."),
+    "envtest": ("wherry.cli.envtest", "Stand in for etcd and kube-apiserver in Go tests."),
     "status": ("wherry.cli.status", "Say what runs here, what is wrong, and what helps."),
     "backup": ("wherry.cli.backup", "Save the store and all keys of a master to one file."),
     "restore": ("wherry.cli.restore", "Make this machine a master again, from a backup."),

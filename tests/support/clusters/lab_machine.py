@@ -14,18 +14,10 @@ from pathlib import Path
 
 from support.clusters.lab import call, until
 
-OWN = (
-    "etc/containerd",
-    "etc/cni",
-    "run/containerd",
-    "run/netns",
-    "var/lib/cni",
-    "var/lib/containerd",
-    "var/lib/kubelet",
-    "var/lib/wherry",
-    "var/log",
-)
-"""Directories of which every machine has its own."""
+LAYERED = ("etc", "opt", "usr/local", "var/lib")
+"""Directories in which a machine sees this one's files, and keeps its changes to itself."""
+OWN = ("run", "var/lib/wherry", "var/log")
+"""Directories that are empty on a new machine."""
 
 
 @dataclass(frozen=True)
@@ -47,15 +39,26 @@ class Machine:
         """Where one of the machine's own files is, seen from outside."""
         return self.files / path.lstrip("/")
 
+    def own_files(self) -> set[str]:
+        """The files and directories that the machine has made or changed, without /run."""
+        found = (path for top in (*LAYERED, *OWN[1:]) for path in (self.files / top).rglob("*"))
+        return {f"/{path.relative_to(self.files)}" for path in found}
+
 
 @contextlib.contextmanager
 def running_machine(netns: str, files: Path) -> Iterator[Machine]:
     """Boot a machine in a network namespace; switched off at the end of the block."""
-    for directory in OWN:
-        (files / directory).mkdir(parents=True)
+    for directory in (*LAYERED, *OWN, *(f"work/{each}" for each in LAYERED)):
+        (files / directory).mkdir(parents=True, exist_ok=True)
     mounts = " && ".join(
-        f"mkdir -p /{directory} && mount --bind {files / directory} /{directory}"
-        for directory in OWN
+        [
+            *(
+                f"mount -t overlay -o lowerdir=/{each},upperdir={files / each},"
+                f"workdir={files}/work/{each} overlay /{each}"
+                for each in LAYERED
+            ),
+            *(f"mkdir -p /{each} && mount --bind {files / each} /{each}" for each in OWN),
+        ]
     )
     # The first process must not be a program that forgets its orphans: a shell reaps them.
     script = f"{mounts} && touch {files}/booted && while sleep 1000; do :; done"
