@@ -141,5 +141,6 @@ def _arguments(flags: Flags) -> list[str]:
         if isinstance(value, bool):
             arguments += (options[flag].opts if value else options[flag].secondary_opts)[:1]
         else:
-            arguments += [f"--{flag}={each}" for each in settings.as_list(value) or [value]]
+            values = value if isinstance(value, list) else [value]
+            arguments += [f"--{flag}={each}" for each in values]
     return arguments

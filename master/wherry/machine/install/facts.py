@@ -114,7 +114,7 @@ class Facts:
         taken: Why a port of `Wanted.listeners` cannot be used.
         holder: Who has locked the data directory.
         no_runtime: Why a container runtime that is not Wherry's does not answer.
-        tables: The nftables tables.
+        nftables: Its tables and chains.
     """
 
     installed: Installed = Installed()
@@ -139,7 +139,7 @@ class Facts:
     no_runtime: str = ""
     cni_files: tuple[str, ...] = ()
     firewall: Firewall | None = None
-    tables: tuple[str, ...] = ()
+    nftables: tuple[str, ...] = ()
     forwards: bool = False
 
     def lacks(self, wanted: Wanted) -> list[str]:

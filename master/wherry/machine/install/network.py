@@ -10,13 +10,13 @@ from typing import Final
 
 from pyroute2 import IPRoute, NetlinkError
 
-from wherry.host.ruleset import RuleSet, Saved, diff, parse_save
+from wherry.host.ruleset import parse_save
 from wherry.machine.install.commands import ask, find, run
 from wherry.machine.install.observe import read
 from wherry.machine.install.record import Node, Record
+from wherry.machine.install.rules import leftovers, removal
 
 _DEVICES: Final = re.compile(r"cni0|flannel(-v6)?\.[0-9]+|flannel-wg(-v6)?")
-_IPTABLES_TABLE: Final = re.compile(r"table ip6? (filter|nat|mangle|raw)")
 _ROUTERS: Final = ("bridge", "tun", "wireguard")
 """Kinds of devices whose owner may have come to rely on IP forwarding."""
 _MAIN_TABLE: Final = 254
@@ -30,39 +30,14 @@ def remove_network(record: Record, node: Node) -> None:
         saved = parse_save(ask(f"{program}-save") or "")
         for text in removal(saved):
             run(f"{program}-restore", "--noflush", "-w", "10", stdin=text)
-    for table in (ask("nft", "list", "tables") or "").splitlines():
-        made = _IPTABLES_TABLE.fullmatch(table) and table not in record.tables
-        if made and is_empty(run("nft", "list", *table.split())):
-            run("nft", "delete", *table.split())
+    for name in leftovers(ask("nft", "list", "ruleset") or "", record.nftables):
+        ask("nft", "delete", *name.split())
     with IPRoute() as kernel:
         _remove_devices(kernel, node)
         _remove_routes(kernel, node)
         kinds = {link.get_nested("IFLA_LINKINFO", "IFLA_INFO_KIND") for link in kernel.get_links()}
     if not record.forwarded and kinds.isdisjoint(_ROUTERS):
         Path("/proc/sys/net/ipv4/ip_forward").write_text("0")
-
-
-def removal(saved: Saved) -> list[str]:
-    """Return the inputs of iptables-restore that remove our chains, and the jumps to them.
-
-    The plug-in portmap has a chain for each pod with a hostPort, named in a comment by the pod's
-    network. Its other chains are shared with Podman and nerdctl, and go only with the last user.
-    """
-    ours, shared = ["FLANNEL-", "WHERRY-"], False
-    for rule in (
-        rule for chain in saved if chain.name == "CNI-HOSTPORT-DNAT" for rule in saved[chain]
-    ):
-        if 'name: \\"wherry\\"' in rule:
-            ours.append(rule.rpartition(" -j ")[2])
-        else:
-            shared = True
-    return diff(RuleSet({}), saved, owned=(*ours, *(() if shared else ("CNI-HOSTPORT-",))))
-
-
-def is_empty(table: str) -> bool:
-    """Tell whether the output of `nft list table` has only built-in chains that accept all."""
-    frame = r"#.*|table .* \{|chain (INPUT|OUTPUT|FORWARD|(PRE|POST)ROUTING) \{|type .* policy accept;|\}|"
-    return all(re.fullmatch(frame, line.strip()) for line in table.splitlines())
 
 
 def _iptables_in_use() -> list[str]:

@@ -19,6 +19,7 @@ from wherry.machine.install.commands import ask, find
 from wherry.machine.install.facts import Facts, Installed, Wanted
 from wherry.machine.install.firewall import Firewall, Rule, parse_ufw
 from wherry.machine.install.record import Record, digest, parse_record
+from wherry.machine.install.rules import nft_objects
 from wherry.machine.install.services import has_systemd, services_of
 from wherry.machine.install.software import find_software
 
@@ -103,7 +104,7 @@ def observe(wanted: Wanted, now: float) -> Facts:
         no_runtime=endpoint and preflight.why_no_runtime(endpoint),
         cni_files=tuple(n for n in cni_files if n.endswith((".conf", ".conflist", ".json"))),
         firewall=_firewall(device),
-        tables=tuple((ask("nft", "list", "tables") or "").splitlines()),
+        nftables=tuple(nft_objects(ask("nft", "list", "ruleset") or "")),
         forwards=read("/proc/sys/net/ipv4/ip_forward").strip() == "1",
     )
 

@@ -73,7 +73,7 @@ def _record(wanted: Wanted, facts: Facts) -> Record:
     installed = facts.installed
     record = installed.record or first_record(installed, wanted.data_dir, wanted.node)
     if installed.record is None or installed.record.node is None:
-        record = replace(record, tables=facts.tables, forwarded=facts.forwards)
+        record = replace(record, nftables=facts.nftables, forwarded=facts.forwards)
     new = () if wanted.data_dir in installed.present else (str(wanted.data_dir),)
     return replace(
         record,

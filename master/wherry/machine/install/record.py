@@ -35,7 +35,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
         unfinished: Those whose installation was begun and may have left a service enabled.
         firewall: The rules that Wherry has added.
         manages_firewall: False after `--no-firewall`.
-        tables: The nftables tables that existed before.
+        nftables: The tables and chains that existed before.
         forwarded: `net.ipv4.ip_forward` was on before.
     """
 
@@ -47,7 +47,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     unfinished: tuple[str, ...] = ()
     firewall: tuple[Rule, ...] = ()
     manages_firewall: bool = True
-    tables: tuple[str, ...] = ()
+    nftables: tuple[str, ...] = ()
     forwarded: bool = True
 
     def wrote(self, path: Path, content: str) -> bool:

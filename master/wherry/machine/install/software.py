@@ -68,8 +68,8 @@ def copy(software: Software) -> None:
         _copy(source, site / name)
     about = site / f"wherry-{metadata.version('wherry')}.dist-info"
     about.mkdir()
-    for name in ("METADATA", "entry_points.txt"):
-        (about / name).write_text(metadata.distribution("wherry").read_text(name) or "", "utf-8")
+    for file in ("METADATA", "entry_points.txt"):
+        (about / file).write_text(metadata.distribution("wherry").read_text(file) or "", "utf-8")
     if software.required:
         fetch(software.directory, software.required)
     run(f"{software.directory}/bin/python", "-I", "-c", "import wherry.cli.up")
