@@ -17,7 +17,7 @@ import pytest
 import yaml
 
 from support.clusters.hollow import until
-from support.clusters.kit import WIDGETS, deployment, named
+from support.clusters.kit import WIDGETS, deployment, is_gone, named
 from support.clusters.kit import cluster as cluster
 from support.clusters.kit import template as template
 from wherry.api import kinds
@@ -46,13 +46,6 @@ def names(objects):
 
 def widget(name, version="v1"):
     return named("Widget", name, f"example.com/{version}")
-
-
-def is_gone(pid):
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return True
 
 
 # Forks

@@ -43,7 +43,7 @@ class Client:
     def __init__(self, kubeconfig: str | os.PathLike[str]) -> None:
         self.kubeconfig = Path(kubeconfig)
         self._served: list[Served] = []
-        self._connection: _Connection | None = None
+        self._connection: Connection | None = None
         self._lock = threading.Lock()
 
     def __enter__(self) -> Self:
@@ -64,9 +64,9 @@ class Client:
         if connection is not None:
             connection.close()
 
-    def _connect(self) -> "_Connection":
+    def _connect(self) -> "Connection":
         with self._lock:
-            self._connection = self._connection or _Connection(self.kubeconfig)
+            self._connection = self._connection or Connection(self.kubeconfig)
             return self._connection
 
     def _ask(self, call: Callable[[RestApi], Coroutine[Any, Any, T]]) -> T:
@@ -275,7 +275,7 @@ def _describe(found: Any) -> str:
     return json.dumps({"status": shown["status"]} if "status" in shown else shown)[:2000]
 
 
-class _Connection:
+class Connection:
     """A `RestApi` on a loop in a thread, so that tests may have a running loop of their own."""
 
     def __init__(self, kubeconfig: Path) -> None:
@@ -287,6 +287,7 @@ class _Connection:
         self._thread.start()
 
     def run(self, call: Coroutine[Any, Any, T]) -> T:
+        """Return the result of a call of `api`."""
         future = asyncio.run_coroutine_threadsafe(call, self._loop)
         try:
             return future.result()
@@ -294,6 +295,7 @@ class _Connection:
             future.cancel()
 
     def close(self) -> None:
+        """End the thread."""
         self.run(self.api.close())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()

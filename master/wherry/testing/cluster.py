@@ -17,7 +17,7 @@ from urllib.parse import quote
 from wherry.api.errors import ConfigError, UnavailableError
 from wherry.client.rest import RestApi
 from wherry.testing import channel
-from wherry.testing.client import Client
+from wherry.testing.client import Client, Connection
 from wherry.testing.faults.controls import Faults
 from wherry.testing.processes import remove_remains
 
@@ -236,9 +236,9 @@ class Cluster(Client):
             self.call("time")  # says more, if the process has ended
             raise
 
-    def _connect(self) -> Any:
-        if self._unusable:
-            raise ConfigError(self._unusable)
+    def _connect(self) -> Connection:
+        if self._connection is None:
+            self.call("time")  # raises if the cluster is frozen, closed or dead
         return super()._connect()
 
     # Time

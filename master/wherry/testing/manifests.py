@@ -3,6 +3,7 @@
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+from textwrap import dedent
 from typing import Any, Final
 
 from wherry.api.errors import ConfigError
@@ -34,7 +35,9 @@ def read(sources: Iterable[Source]) -> list[Object]:
 
 def _values(source: Source) -> Iterator[tuple[str, Any]]:
     if isinstance(source, str) and ("\n" in source or source.lstrip().startswith("{")):
-        yield from _parse("the text", source.removeprefix("\ufeff"))
+        yield from _parse("the text", dedent(source.removeprefix("\ufeff")))
+    elif source == "":  # a path would be the working directory
+        return
     elif isinstance(source, str | os.PathLike):
         path = Path(source)
         files = [path]
