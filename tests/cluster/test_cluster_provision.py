@@ -114,7 +114,9 @@ def test_master_and_node_make_a_cluster_and_leave_no_trace(layout: Layout, tmp_p
 
         for machine in (second, first):
             output(machine, "wherry uninstall --purge")
-            assert (output(machine, STATE), machine.own_files()) == before[machine]
+            shown, files = before[machine]
+            assert machine.own_files() == files
+            assert output(machine, STATE).splitlines() == shown.splitlines()
         assert not [path for top in cgroups.tops(LAB) for path in top.glob("*/kubepods")]
 
 

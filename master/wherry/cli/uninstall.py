@@ -11,7 +11,6 @@ from wherry.machine.install.commands import as_root
 from wherry.machine.install.observe import observe_installed, read, read_record
 from wherry.machine.install.perform import Performer
 from wherry.machine.install.plan import first_record
-from wherry.machine.install.record import Record
 from wherry.machine.install.removal import plan_removal
 
 
@@ -23,20 +22,20 @@ from wherry.machine.install.removal import plan_removal
 def command(purge: bool, dry_run: bool) -> None:
     """End this machine's pods, and remove their mounts, network and cgroups, and Wherry's units."""
     with as_root("uninstall"):
-        record = read_record() or _provisioned()
+        record, first = read_record(), list[steps.Step]()
+        if record is None and provisioned.unit_flags(read(paths.UNIT)) is not None:
+            # Scripts of an earlier release have set this host up: its settings are in the unit.
+            wanted = up_settings.wanted({})
+            record = first_record(observe_installed(wanted.data_dir), wanted.data_dir, wanted.node)
+            first.append(steps.Remember(record))
+            if wanted.settings and not purge:
+                first.append(steps.Write(paths.SETTINGS, wanted.settings, 0o600))
         if record is None:
             click.echo(f"Wherry is not installed here: there is no {paths.RECORD}")
             return
-        planned = plan_removal(record, observe_installed(Path(record.data_dir)), purge=purge)
+        installed = observe_installed(Path(record.data_dir))
+        planned = [*first, *plan_removal(record, installed, purge=purge)]
         if dry_run:
             click.echo("\n".join([*map(steps.describe, planned), "--dry-run: nothing was changed"]))
         else:
             Performer(record, click.echo, SystemClock()).perform(planned)
-
-
-def _provisioned() -> Record | None:
-    """Return the record for a host that the scripts of an earlier release have set up."""
-    if provisioned.unit_flags(read(paths.UNIT)) is None:
-        return None
-    wanted = up_settings.wanted({})
-    return first_record(observe_installed(wanted.data_dir), wanted.data_dir, wanted.node)

@@ -21,6 +21,7 @@ from wherry.machine.plan import PORTS, Machine, listeners, ports_from
 from wherry.machine.ranges import Ranges, dns_addresses
 from wherry.machine.up.prepare import own_host
 from wherry.process.command import read_flags
+from wherry.system.text import read_text
 
 _OPTIONS = {option.name: option for option in up.command.params if isinstance(option, click.Option)}
 _DEFAULT_DNS = "10.96.0.10"
@@ -54,21 +55,20 @@ def parse(arguments: Sequence[str]) -> Flags:
     return found
 
 
-def kept(data_dir: Path = paths.DATA) -> Flags:
+def _kept(given: Flags) -> Flags:
     """Return the settings so far: of an installation, of provisioning, or of the last start."""
-    if paths.SETTINGS.exists():
-        values = read_flags(up.command, paths.SETTINGS)
-        own = {_flag(_OPTIONS[name]): value for name, value in values.items()}
-        return {**(_provisioned() or {}), **own}
-    if (flags := _provisioned()) is not None:
-        return flags
-    start = read_last_start(data_dir)
-    flags = settings.adopted(start.flags) if start else {}
-    if observe_installed(data_dir).ran_pods:
-        return {"runtime-endpoint": paths.MACHINE_ENDPOINT, **flags, "data-dir": str(data_dir)}
-    # A restored backup, or hollow nodes, which listened on loopback unless they were told not to.
-    dropped = ["runtime-endpoint", "data-dir", *["address"] * (flags.get("address") == "127.0.0.1")]
-    return {flag: value for flag, value in flags.items() if flag not in dropped}
+    flags = {**(_provisioned() or {}), **(_read(paths.SETTINGS) if paths.SETTINGS.exists() else {})}
+    data_dir = Path(str(given.get("data-dir") or flags.get("data-dir", paths.DATA)))
+    installed = observe_installed(data_dir)
+    if not flags and (start := read_last_start(data_dir)):
+        flags = settings.of_last_start(start.flags, ran_pods=installed.ran_pods)
+    if installed.ran_pods and "containerd" not in installed.data:
+        flags.setdefault("runtime-endpoint", paths.MACHINE_ENDPOINT)  # where its pods are
+    return flags
+
+
+def _read(path: Path) -> Flags:
+    return {_flag(_OPTIONS[name]): value for name, value in read_flags(up.command, path).items()}
 
 
 def _provisioned() -> Flags | None:
@@ -76,10 +76,9 @@ def _provisioned() -> Flags | None:
     if arguments is None:
         return None
     flags = parse(arguments)
-    if "config" in flags:
-        values = read_flags(up.command, Path(str(flags["config"])))
-        flags = {**{_flag(_OPTIONS[name]): value for name, value in values.items()}, **flags}
-    return {"runtime-endpoint": paths.MACHINE_ENDPOINT, **settings.adopted(flags)}
+    return settings.adopted(
+        {**(_read(Path(str(flags["config"]))) if "config" in flags else {}), **flags}
+    )
 
 
 def wanted(given: Flags, *, joining: bool = False) -> Wanted:
@@ -88,8 +87,7 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
     Raises:
         ConfigError, click.UsageError: `wherry up` would refuse them.
     """
-    before = kept(Path(str(given.get("data-dir") or paths.DATA)))
-    merged = settings.merge(before, given)
+    merged = settings.merge(_kept(given), given)
     data_dir = Path(str(merged.get("data-dir", paths.DATA)))
     have = machine_file.parse_machine(read_or_empty(data_dir / machine_file.FILE_NAME))
     joined: dict[str, object] | None = None
@@ -120,9 +118,10 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
         dns_addresses=tuple(dns_addresses(ranges.services) or [_DEFAULT_DNS]),
         cgroup_root=settings.argument(values["kubelet_arg"], "cgroup-root"),
     )
-    unchanged = flags == before and paths.SETTINGS.exists() and _provisioned() is None
+    text = read_text(paths.SETTINGS) if paths.SETTINGS.exists() else ""
+    unchanged = text and flags == _read(paths.SETTINGS)
     return Wanted(
-        settings=None if unchanged else settings.format_settings(flags),
+        settings=None if unchanged else settings.format_settings(flags, text),
         data_dir=data_dir,
         address=host.address if have or "address" in flags else "",
         master="master" in roles,

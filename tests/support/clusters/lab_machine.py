@@ -6,6 +6,7 @@ everything in it, containers included, and with the last process its mounts are 
 
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -14,9 +15,9 @@ from pathlib import Path
 
 from support.clusters.lab import call, until
 
-LAYERED = ("etc", "opt", "usr/local", "var/lib")
+LAYERED = ("etc", "opt", "usr")
 """Directories in which a machine sees this one's files, and keeps its changes to itself."""
-OWN = ("run", "var/lib/wherry", "var/log")
+OWN = ("run", "var/lib", "var/log")
 """Directories that are empty on a new machine."""
 
 
@@ -42,7 +43,13 @@ class Machine:
     def own_files(self) -> set[str]:
         """The files and directories that the machine has made or changed, without /run."""
         found = (path for top in (*LAYERED, *OWN[1:]) for path in (self.files / top).rglob("*"))
-        return {f"/{path.relative_to(self.files)}" for path in found}
+        names = {Path("/", path.relative_to(self.files)): path for path in found}
+        # A directory of the lower layer is copied up as soon as a file is made in it.
+        return {
+            str(name)
+            for name, path in names.items()
+            if not (path.is_dir() and name.is_dir() and name.parts[1] in LAYERED)
+        }
 
 
 @contextlib.contextmanager
@@ -50,6 +57,8 @@ def running_machine(netns: str, files: Path) -> Iterator[Machine]:
     """Boot a machine in a network namespace; switched off at the end of the block."""
     for directory in (*LAYERED, *OWN, *(f"work/{each}" for each in LAYERED)):
         (files / directory).mkdir(parents=True, exist_ok=True)
+    (files / "var/lib/dpkg").mkdir()
+    shutil.copy("/var/lib/dpkg/status", files / "var/lib/dpkg")
     mounts = " && ".join(
         [
             *(
@@ -57,7 +66,7 @@ def running_machine(netns: str, files: Path) -> Iterator[Machine]:
                 f"workdir={files}/work/{each} overlay /{each}"
                 for each in LAYERED
             ),
-            *(f"mkdir -p /{each} && mount --bind {files / each} /{each}" for each in OWN),
+            *(f"mount --bind {files / each} /{each}" for each in OWN),
         ]
     )
     # The first process must not be a program that forgets its orphans: a shell reaps them.

@@ -148,6 +148,8 @@ def _programs(wanted: Wanted, facts: Facts) -> _Found:
 def _runtime(wanted: Wanted, facts: Facts) -> _Found:
     record = facts.installed.record
     was = record.node.endpoint if record and record.node else None
+    if record is None and wanted.own_runtime and "containerd" not in facts.installed.data:
+        was = paths.MACHINE_ENDPOINT if facts.installed.ran_pods else None
     if was and was != (wanted.node and wanted.node.endpoint):
         yield True, f"pods would stay behind in {was}: run 'wherry uninstall', which keeps the data"
     if record and was and Path(record.data_dir) != wanted.data_dir:

@@ -110,7 +110,10 @@ def _what_stays(record: Record, installed: Installed, *, purge: bool) -> Iterato
             yield Note(f"volumes stay in {data / 'agent' / 'storage'}")
         if "store" in installed.data:
             yield Note(f"the store stays in {data / 'store'}")
-        yield Note(f"keys and images stay in {data}, settings in {paths.ETC}; --purge removes all")
+        yield Note(f"keys and images stay in {data}, settings in {paths.ETC}")
+        yield Note(
+            "to remove these too, run the command that installed Wherry with 'uninstall --purge'"
+        )
     elif others := sorted(name for name in installed.data if not _is_ours(name)):
         yield Note(f"these stay in {data}: {' '.join(others)}")
     if record.node and record.node.endpoint != paths.OWN_ENDPOINT:

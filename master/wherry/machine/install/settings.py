@@ -7,6 +7,7 @@ kubelet-arg: [a=1]       --kubelet-arg ''          (the key is removed)
 address: 10.0.0.1        --address 10.0.0.2        address: 10.0.0.2
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -18,10 +19,7 @@ from wherry.machine.install import paths
 NOT_KEPT: Final = ("config", "ephemeral", "nodes", "runtime", "kubeconfig-context")
 """Flags of `wherry up` that make no sense for an installation."""
 _REPLACED: Final = ("role", "master", "apiserver")
-_HEAD: Final = """\
-# Flags of 'wherry up'. After a change: sudo wherry install
-# That command rewrites this file, without comments, only when it is given other flags.
-"""
+_HEAD: Final = "# Flags of 'wherry up'. After a change: sudo wherry install"
 
 
 def merge(kept: Flags, given: Flags) -> Flags:
@@ -49,6 +47,14 @@ def adopted(flags: Flags) -> Flags:
     if found.get("master") == [f"{found.get('name')}={found.get('address')}"]:
         del found["master"]  # the default, which then follows a new --address
     return found
+
+
+def of_last_start(flags: Flags, *, ran_pods: bool) -> Flags:
+    """Return the settings for a data directory that `wherry up` or `wherry restore` has filled."""
+    dropped = ["data-dir"]
+    if not ran_pods:  # the runtime was another machine's, and loopback was enough for hollow nodes
+        dropped += ["runtime-endpoint", *["address"] * (flags.get("address") == "127.0.0.1")]
+    return {flag: value for flag, value in adopted(flags).items() if flag not in dropped}
 
 
 def complete(flags: Flags, *, address: str, joined: Mapping[str, object] | None) -> Flags:
@@ -82,6 +88,7 @@ def argument(values: Sequence[str], flag: str) -> str:
     return next((each.partition("=")[2] for each in values[::-1] if _name(each) == flag), "")
 
 
-def format_settings(flags: Flags) -> str:
-    """Return the content of `config.yaml`."""
-    return _HEAD + yaml.safe_dump(flags, allow_unicode=True)
+def format_settings(flags: Flags, before: str = "") -> str:
+    """Return the content of `config.yaml`; the comments that it had come first."""
+    comments = re.findall(r"(?m)(?:^|[ \t])(#.*)$", before) or [_HEAD]
+    return "\n".join([*comments, yaml.safe_dump(flags, allow_unicode=True)])

@@ -1,0 +1,324 @@
+"""What `wherry install` and `wherry uninstall` decide, for machines that are values."""
+
+import tomllib
+from dataclasses import replace
+from ipaddress import IPv4Interface, IPv4Network
+from pathlib import Path
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from wherry.api.errors import ConfigError
+from wherry.cli import install, up, up_settings
+from wherry.host.iptables import FakeIptables
+from wherry.host.ruleset import parse_save
+from wherry.machine import preflight
+from wherry.machine.install import firewall, packages, paths, provisioned, rules, settings, texts
+from wherry.machine.install import steps as do
+from wherry.machine.install.checks import check
+from wherry.machine.install.facts import Facts, Installed, Software, Wanted
+from wherry.machine.install.plan import plan
+from wherry.machine.install.record import Node, Record, digest, format_record, parse_record
+from wherry.machine.install.removal import plan_removal
+from wherry.process.config import parse_flags
+
+GIB = 1 << 30
+NODE = Node(endpoint=paths.OWN_ENDPOINT)
+WANTED = Wanted(
+    settings="runtime: cri\n",
+    data_dir=paths.DATA,
+    address="192.168.1.10",
+    master=True,
+    node=NODE,
+    pod_ranges=("10.244.0.0/16",),
+    ranges=("10.244.0.0/16", "10.96.0.0/12"),
+    listeners=(("secure", "192.168.1.10", 6443), ("etcd", "192.168.1.10", 2379)),
+)
+FACTS = Facts(
+    software=Software(directory=paths.LIB / "new", python="/usr/bin/python3"),
+    programs={name: f"/usr/bin/{name}" for name in packages.PROGRAMS},
+    now=1.8e9,
+    addresses=(("eth0", IPv4Interface("192.168.1.10/24")),),
+    routes=(("eth0", IPv4Network("192.168.1.0/24")), ("tun0", IPv4Network("0.0.0.0/1"))),
+)
+RECORD = Record(data_dir=str(paths.DATA), node=NODE)
+OLD_UNIT = """\
+[Unit]
+Description=Wherry: master and node
+After=network-online.target containerd.service
+Wants=network-online.target containerd.service
+
+[Service]
+ExecStart=/opt/wherry/.venv/bin/wherry up --role master --role node --runtime cri --name m \
+--address 192.168.1.10 --master m=192.168.1.10 --data-dir /var/lib/wherry \
+--runtime-endpoint unix:///run/containerd/containerd.sock
+Restart=always
+RestartSec=2
+# Pods outlive the processes that started them.
+KillMode=mixed
+Delegate=yes
+OOMScoreAdjust=-900
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def having(**installed) -> Facts:
+    return replace(FACTS, installed=Installed(**installed))
+
+
+def with_unit(text: str, **more) -> Facts:
+    return having(unit=text, files={paths.UNIT: digest(text.encode())}, **more)
+
+
+def paths_of(steps, kind) -> set[Path]:
+    return {step.path for step in steps if isinstance(step, kind)}
+
+
+def after(steps) -> Installed:
+    """The machine after an installation, as far as its files go."""
+    record, files = steps[0].record, {}
+    for step in steps:
+        if isinstance(step, do.Write):
+            files[step.path] = digest(step.text.encode())
+            record = record.with_file(step.path, files[step.path])
+    return Installed(record=parse_record(format_record(record)), files=files)
+
+
+@pytest.mark.parametrize(
+    ("facts", "name", "fatal", "remedy"),
+    [
+        (replace(FACTS, no_memory_cgroup="add it"), "memory-cgroup", True, "add it"),
+        (replace(FACTS, missing_modules=("vxlan",)), "modules", True, "linux-modules-extra"),
+        (
+            replace(FACTS, missing_modules=("vxlan",), knows_modules=False),
+            "modules",
+            False,
+            "reboot",
+        ),
+        (replace(FACTS, taken={2379: "in use"}), "ports", True, "sport = :2379"),
+        (replace(FACTS, holder="'wherry up' (pid 7)"), "ports", True, "pid 7"),
+        (replace(FACTS, addresses=()), "address", True, "--address"),
+        (replace(FACTS, routes=(("eth0", IPv4Network("10.100.0.0/24")),)), "ranges", True, "10.96"),
+        (replace(FACTS, swap=True), "swap", False, "swapoff"),
+        (replace(FACTS, now=86400), "clock", True, "1970-01-02"),
+        (replace(FACTS, synchronised=False), "clock", False, "set-ntp"),
+        (replace(FACTS, space={paths.DATA: (GIB // 2, GIB)}), "space", True, "--data-dir"),
+        (replace(FACTS, space={paths.DATA: (2 * GIB, 50 * GIB)}), "space", False, "evicts"),
+        (replace(FACTS, devices=frozenset({"cni0"})), "other-cluster", True, "k3s-killall.sh"),
+        (replace(FACTS, cni_files=("10-flannel.conflist",)), "other-cluster", True, "--disable"),
+        (having(other_kubelet="k3s-server"), "other-cluster", True, "k3s-server"),
+        (replace(FACTS, manager=None, programs={}), "programs", True, "containerd, runc"),
+        (having(data=frozenset({"overlay"})), "runtime", True, "containerd.sock"),
+        (having(record=Record(data_dir="/srv", node=NODE)), "runtime", True, "/srv"),
+        (with_unit(OLD_UNIT + "Alias=k8s.service\n"), "unit", True, "drop-in"),
+        (having(overrides=(Path("override.conf"),)), "unit", True, "override.conf"),
+    ],
+)
+def test_what_would_fail_later_is_found_with_its_remedy(facts, name, fatal, remedy) -> None:
+    (found,) = check(WANTED, facts)
+    assert (found.check, found.fatal) == (name, fatal)
+    assert remedy in found.message
+
+
+def test_an_installation_is_not_in_its_own_way() -> None:
+    assert check(WANTED, FACTS) == []
+    running = replace(
+        having(record=RECORD, running=True),
+        taken={6443: "in use"},
+        devices=frozenset({"cni0"}),
+        routes=(("cni0", IPv4Network("10.244.0.0/24")),),
+        cni_files=(paths.CNI_FILE.name, "87-podman.conflist"),
+    )
+    assert check(WANTED, running) == []
+
+
+@pytest.mark.parametrize(
+    ("controllers", "missing"), [("cpuset cpu io pids", True), ("cpu memory", False), (None, True)]
+)
+def test_the_memory_cgroup_is_looked_for(tmp_path, controllers, missing) -> None:
+    if controllers:
+        (tmp_path / "cgroup.controllers").write_text(controllers)
+    assert ("cgroup_enable=memory" in preflight.why_no_memory_cgroup(tmp_path)) == missing
+
+
+@pytest.mark.parametrize(
+    ("release", "lacks", "names"),
+    [
+        ("ID=debian", {"nft", "kubectl"}, ("nftables", "kubernetes-client")),
+        ("ID=ubuntu\nID_LIKE=debian", {"containerd", "kubectl"}, ("containerd",)),
+        ('ID=raspbian\nID_LIKE="debian"', {"wg"}, ("wireguard-tools",)),
+        ("ID=fedora", {"iptables", "conntrack"}, ("iptables-nft", "conntrack-tools")),
+    ],
+)
+def test_packages_are_installed_for_missing_programs_only(release, lacks, names) -> None:
+    system, manager = packages.distribution(release)
+    programs = {name: at for name, at in FACTS.programs.items() if name not in lacks}
+    steps = plan(WANTED, replace(FACTS, system=system, manager=manager, programs=programs))
+    assert [s.names for s in steps if isinstance(s, do.InstallPackages)] == [names]
+    assert "--no-remove" in packages.install_commands("apt", names)[-1]
+
+
+def test_containerd_shares_no_directory_with_the_machines() -> None:
+    odd = Path('/srv/my "data" 100%')
+    config = tomllib.loads(texts.containerd_config(odd, systemd_cgroup=True, restrict_oom=False))
+    assert config["root"] == f"{odd}/containerd"
+    assert not {"/run/containerd", "/etc/containerd", "/var/lib/containerd"} & {
+        "/".join(word.split("/")[:depth]) for word in str(config).split("'") for depth in (3, 4)
+    }
+    assert 'RequiresMountsFor="/srv/my \\"data\\" 100%%"' in texts.unit(None, odd)
+
+
+def test_an_upgrade_rewrites_its_own_files_and_keeps_the_owners() -> None:
+    was = after(plan(WANTED, FACTS))
+    edited = {paths.CONTAINERD_CONFIG: "edited", paths.COMMAND: "pipx's"}
+    old = replace(was, files={**was.files, **edited}, environments=(FACTS.software.directory,))
+    newer = replace(FACTS.software, directory=paths.LIB / "newer")
+    steps = plan(replace(WANTED, settings=None), replace(FACTS, installed=old, software=newer))
+    assert paths_of(steps, do.Write) == {paths.LAUNCHER}
+    assert steps[-2:] == [do.WaitReady(), do.Remove(FACTS.software.directory)]
+
+
+def test_a_provisioned_host_keeps_its_flags_and_its_runtime() -> None:
+    unit = OLD_UNIT.replace(" --name m ", " --name m --ingress \\\n --tls-san 'a b' ")
+    kept = settings.adopted(up_settings.parse(provisioned.unit_flags(unit)))
+    assert settings.complete(kept, address="10.0.2.15", joined=None) == {
+        "role": ["master", "node"],
+        "runtime": "cri",
+        "name": "m",
+        "address": "192.168.1.10",
+        "data-dir": "/var/lib/wherry",
+        "runtime-endpoint": paths.MACHINE_ENDPOINT,
+        "ingress": True,
+        "tls-san": ["a b"],
+    }
+    wanted = replace(WANTED, node=Node(endpoint=paths.MACHINE_ENDPOINT))
+    facts = with_unit(unit, running=True, data=frozenset({"overlay"}))
+    assert check(wanted, facts) == []
+    steps = plan(wanted, facts)
+    assert [s.service for s in steps if isinstance(s, do.Restart)] == ["wherry"]
+    assert paths.UNIT in paths_of(steps, do.Write)
+    assert not [path for path in paths_of(steps, do.Write) if "containerd" in str(path)]
+
+
+@pytest.mark.parametrize(
+    ("kept", "given", "result"),
+    [
+        ({"enable": ["ingress"]}, "", {"enable": ["ingress"]}),
+        ({"enable": ["ingress"]}, "--enable logs", {"enable": ["ingress", "logs"]}),
+        ({"enable": ["ingress"]}, "--enable=", {}),
+        ({"dns-arg": ["a=1", "b=1"]}, "--dns-arg a=2", {"dns-arg": ["b=1", "a=2"]}),
+        ({"dns-arg": ["a=1", "b=1"]}, "--dns-arg a=1", {"dns-arg": ["a=1", "b=1"]}),
+        ({"role": ["master", "node"]}, "--role master", {"role": ["master"]}),
+        ({"name": "a"}, "--name 0012 --disable dns", {"name": "0012", "disable": ["dns"]}),
+        ({"data-dir": "/srv"}, "--data-dir=", {}),
+    ],
+)
+def test_settings_are_kept_and_read_back_by_up(kept, given, result) -> None:
+    assert settings.merge(kept, up_settings.parse(given.split())) == result
+    text = settings.format_settings(result, "name: a  # the owner's\n")
+    assert text.startswith("# the owner's\n")
+    read = parse_flags(up.command, text, home="/")
+    assert {name.replace("_", "-"): value for name, value in read.items()} == result
+
+
+def test_a_joined_machine_leaves_name_and_address_to_its_machine_file() -> None:
+    joined = {"role": ["node"], "name": "n", "address": "192.168.1.11"}
+    assert not joined.keys() & settings.complete(joined, address="10.0.2.15", joined=joined).keys()
+
+
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [
+        ("--join 127.0.0.1", "--token"),
+        ("--token x", "--join"),
+        ("--ephemeral", "only"),
+        ("--no-such-flag", "No such option"),
+        ('--registry-mirror a"b', "HOST:PORT"),
+    ],
+)
+def test_wrong_flags_are_refused_before_the_machine_is_looked_at(flags, message) -> None:
+    done = CliRunner().invoke(install.command, ["--dry-run", *flags.split()], standalone_mode=False)
+    assert isinstance(done.exception, click.UsageError | ConfigError)
+    assert message in str(done.exception)
+
+
+def test_the_firewall_gets_what_it_lacks_and_loses_only_that() -> None:
+    shown = "Added user rules:\nufw allow 22/tcp\nufw allow from 10.244.0.0/16 comment 'mine'\n"
+    facts = replace(FACTS, firewall=firewall.Firewall("ufw", firewall.parse_ufw(shown)))
+    added = [s.rule for s in plan(WANTED, facts) if isinstance(s, do.ChangeFirewall)]
+    assert [" ".join(firewall.commands(rule, "remove")[0]) for rule in added] == [
+        "ufw delete allow from 192.168.1.0/24 to any port 6443 proto tcp",
+        "ufw route delete allow from 10.244.0.0/16",
+        "ufw route delete allow to 10.244.0.0/16",
+    ]
+    record = Record(data_dir=str(paths.DATA), node=NODE, firewall=tuple(added))
+    without = plan(
+        replace(WANTED, firewall=False), replace(facts, installed=Installed(record=record))
+    )
+    for steps in (without, plan_removal(record, Installed(), purge=False)):
+        changes = [s for s in steps if isinstance(s, do.ChangeFirewall)]
+        assert changes == [do.ChangeFirewall(rule, add=False) for rule in added]
+
+
+def test_a_removal_takes_what_was_made_and_data_only_with_purge() -> None:
+    was = after(plan(WANTED, having(present=frozenset({paths.KUBELET}))))
+    names = frozenset({"store", "agent", "photos"})
+    now = replace(was, files={**was.files, paths.MODULES: "edited"}, data=names)
+    plain, purge = (plan_removal(now.record, now, purge=each) for each in (False, True))
+    program = {paths.UNIT, paths.RUNTIME_UNIT, paths.COMMAND, paths.LIB}
+    assert paths_of(plain, do.Remove) == {*program, paths.RUN, paths.CNI_FILE, paths.CNI_ADDRESSES}
+    assert do.Note("volumes stay in /var/lib/wherry/agent/storage") in plain
+    assert paths_of(purge, do.Remove) - paths_of(plain, do.Remove) == {
+        *(paths.DATA / "store", paths.DATA / "agent", *paths.POD_TREES[1:]),
+        *(paths.SETTINGS, paths.CONTAINERD_CONFIG, paths.CERTS, paths.RECORD),
+    }
+    kinds = [type(step) for step in purge]
+    assert kinds.index(do.EndPods) < kinds.index(do.Unmount) < kinds.index(do.Remove)
+
+
+def test_a_removal_spares_the_k3s_that_has_taken_over() -> None:
+    record = Record(data_dir="/srv", node=NODE, directories=(str(paths.KUBELET),))
+    steps = plan_removal(record, Installed(other_kubelet="k3s-server"), purge=True)
+    assert do.EndPods(NODE, cgroups=False) in steps
+    assert not [s for s in steps if isinstance(s, do.RemoveNetwork)]
+    assert not [s for s in steps if isinstance(s, do.Remove | do.Unmount) and "kubelet" in str(s)]
+
+
+@pytest.mark.parametrize("podman", [False, True])
+def test_only_our_chains_are_removed(podman) -> None:
+    def table(*networks: str, overlay: bool = False) -> str:
+        lines = ["*nat", ":DOCKER -", "-A PREROUTING -j DOCKER"]
+        lines += [":FLANNEL-POSTRTG -", "-A POSTROUTING -j FLANNEL-POSTRTG"] * overlay
+        lines += [":CNI-HOSTPORT-DNAT -", "-A OUTPUT -j CNI-HOSTPORT-DNAT"] * bool(networks)
+        for name in networks:
+            comment = f'--comment "dnat name: \\"{name}\\" id: \\"1\\""'
+            lines += [f":CNI-DN-{name} -", f"-A CNI-HOSTPORT-DNAT {comment} -j CNI-DN-{name}"]
+        return "\n".join([*lines, "COMMIT", ""])
+
+    actual, expected, others = FakeIptables(), FakeIptables(), ["podman"] * podman
+    actual.take(saved := table("wherry", *others, overlay=True))
+    expected.take(table(*others))
+    for text in rules.removal(parse_save(saved)):
+        actual.take(text)
+    assert actual.chains == expected.chains
+
+
+def test_empty_tables_go_unless_they_were_there_or_act() -> None:
+    def chain(name: str, policy: str = "accept", rule: str = "") -> str:
+        return f"\tchain {name} {{\n\t\ttype filter hook x; policy {policy};\n{rule}\t}}\n"
+
+    ruleset = (
+        f"table ip filter {{\n{chain('FORWARD', 'drop')}{chain('INPUT')}}}\n"
+        f"table ip nat {{\n{chain('OUTPUT')}}}\n"
+        f"table ip6 nat {{\n{chain('OUTPUT')}}}\n"
+        f"table ip raw {{\n{chain('OUTPUT', rule=chr(9) * 2 + 'notrack' + chr(10))}}}\n"
+        "table inet mine {\n}\n"
+    )
+    assert rules.leftovers(ruleset, ["table ip6 nat", "chain ip6 nat OUTPUT"]) == [
+        "chain ip filter INPUT",
+        "chain ip nat OUTPUT",
+        "table ip nat",
+    ]
