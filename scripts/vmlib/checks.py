@@ -105,7 +105,7 @@ def pods_run_on_every_node(on: Cluster) -> None:
 
 def everybody_answers(on: Cluster) -> None:
     """From inside each pod, ask every pod by its address, and the Service by its name."""
-    until(lambda: _answers(on), "an answer from every pod", timeout_s=ANSWERS_S, interval_s=1)
+    until(lambda: _answers(on), "an answer from every pod", timeout_s=ANSWERS_S, interval_s=5)
 
 
 def _answers(on: Cluster) -> bool:
@@ -170,7 +170,7 @@ def outside_names_resolve(on: Cluster, machine: Machine) -> None:
             partial(_resolves, on, name),
             f"{OUTSIDE_NAME} resolving in {name}",
             timeout_s=ANSWERS_S,
-            interval_s=1,
+            interval_s=5,
         )
 
 
@@ -257,7 +257,7 @@ def wait_for_pods(on: Cluster, before: Mapping[str, Instance]) -> None:
         all_ready,
         "every pod being ready",
         timeout_s=PODS_S,
-        interval_s=1,
+        interval_s=5,
         details=lambda: on.kubectl.attempt("describe", "pods", "-n", NAMESPACE).stdout[-4000:],
     )
 
@@ -274,7 +274,7 @@ def _wait_for_processes(machine: Machine) -> None:
         lambda: machine.attempt("sh", "-c", ready).returncode == 0,
         f"the processes of {machine.guest.name} being ready",
         timeout_s=cluster.READY_S,
-        interval_s=1,
+        interval_s=5,
     )
 
 

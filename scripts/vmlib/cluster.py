@@ -151,7 +151,7 @@ def wait_for_nodes(layout: Layout, names: Sequence[str], *, timeout_s: float = R
         lambda: set(names) <= kubectl.taking_pods(asking),
         f"{', '.join(names)} being Ready",
         timeout_s=timeout_s,
-        interval_s=1,
+        interval_s=5,
         details=conditions,
     )
 
