@@ -1,19 +1,24 @@
 """The ingress controller and a real HAProxy while objects change and processes end."""
 
 import asyncio
+import os
 import signal
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, closing, suppress
+from pathlib import Path
 
 import grpc
 import pytest
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
-from support.network.ingress_rig import CLOCK, change_under_load, ingress_rig, until
+from support.network.ingress_rig import CLOCK, Rig, change_under_load, ingress_rig, until
 from wherry.addons.ingress import views
-from wherry.addons.ingress.annotations import PREFIX
+from wherry.addons.ingress.foreign import PREFIX
+from wherry.addons.ingress.haproxy.archive import pack
+from wherry.addons.ingress.table import STANDARD_PORTS, Certificate
 from wherry.api import kinds
 from wherry.client.fake import FakeApi
+from wherry.process.files import atomic_write
 
 pytestmark = [pytest.mark.integration, pytest.mark.needs("haproxy")]
 WEBSOCKET = {
@@ -27,11 +32,21 @@ def to(service: str) -> dict:
     return {"service": {"name": service, "port": {"number": 80}}}
 
 
+def processes(rig: Rig) -> list[Path]:
+    """Return the HAProxy processes, which run in the rig's directory."""
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (process / "cwd").readlink() == rig.directory:
+                found += [process] * ((process / "exe").readlink().name == "haproxy")
+    return found
+
+
 def test_no_connection_is_dropped_and_none_keeps_the_old_rules():
     async def main():
-        async with ingress_rig() as rig, rig.running() as haproxy:
+        async with ingress_rig() as rig, rig.running():
             await rig.switch("c")
-            await until(lambda: sum(each.alive() for each in haproxy._processes) == 1)
+            await until(lambda: len(processes(rig)) == 1)
             with (
                 closing(await rig.connect()) as socket,
                 closing(await rig.connect(443, "switch")) as idle,
@@ -52,7 +67,7 @@ def test_no_connection_is_dropped_and_none_keeps_the_old_rules():
     asyncio.run(main())
 
 
-def test_haproxy_and_the_controller_restart_while_every_master_is_dead():
+def test_haproxy_and_the_controller_restart_while_every_master_is_dead(capfd):
     class DeadApi(FakeApi):
         async def list(self, *_args, **_kwargs):
             await asyncio.Event().wait()
@@ -65,10 +80,74 @@ def test_haproxy_and_the_controller_restart_while_every_master_is_dead():
             rig.api = DeadApi(CLOCK)
             async with rig.running() as haproxy:
                 assert (await rig.ask("switch/"))["to"] == "b"
-                killed = haproxy._current
-                killed.send(signal.SIGKILL)
-                await killed.wait()
+                killed = haproxy.pid
+                os.kill(killed, signal.SIGKILL)
+                await until(lambda: haproxy.pid not in (None, killed))
+                assert f"HAProxy {killed} has ended unexpectedly" in capfd.readouterr().err
                 assert (await rig.ask("switch/"))["to"] == "b"
+
+    asyncio.run(main())
+
+
+def test_the_last_rules_stay_while_the_archive_is_torn_or_refused(capfd):
+    async def main():
+        async with ingress_rig() as rig, rig.running() as haproxy:
+            await rig.switch("a")
+            part, said = rig.directory / "part-0", []
+            refused = pack((*STANDARD_PORTS, Certificate("", 443, "x", "no PEM")), rig.setup).data
+            for data in (part.read_bytes()[:-9], refused):
+                atomic_write(part, data)
+                killed = haproxy.pid
+                os.kill(killed, signal.SIGKILL)
+                await until(lambda: haproxy.pid not in (None, killed))  # noqa: B023
+                assert (await rig.ask("switch/"))["to"] == "a"
+            await until(lambda: said.append(capfd.readouterr().err) or "rules stay" in str(said))
+            await rig.switch("b")
+
+    asyncio.run(main())
+
+
+def test_only_trusted_proxies_name_the_client_and_the_scheme():
+    async def main():
+        async with ingress_rig() as rig:
+            data = {"trustedProxies": "127.0.0.1, 198.51.100.0/24\nnonsense"}
+            await rig.put("ConfigMap", "kube-system/wherry-ingress", data=data)
+            asked = {"force-ssl-redirect": "true", "denylist-source-range": "192.0.2.66"}
+            meta = {"annotations": {PREFIX + name: value for name, value in asked.items()}}
+            await rig.put("Ingress", "a", metadata=meta, spec={"defaultBackend": to("a")})
+            async with rig.running():
+                with closing(await rig.connect()) as proxy:
+                    assert (await proxy.ask("x"))["status"] == "308"
+                    for chain, client in (
+                        ("192.0.2.66, 192.0.2.1, 198.51.100.9", "192.0.2.1"),
+                        ("2001:db8::1", "2001:db8::1"),
+                        ("192.0.2.7, 192.0.2.8, unknown", "127.0.0.1"),
+                        ("192.0.2.1, 192.0.2.66", None),
+                    ):
+                        headers = {"x-forwarded-for": chain, "x-forwarded-proto": "https"}
+                        seen = await proxy.ask("x", headers=headers)
+                        assert seen.get(">x-real-ip") == client
+                        assert seen.get(">x-forwarded-proto") == (client and "https")
+                await until(lambda: "'nonsense' is not" in str(rig.api.objects(kinds.EVENT)))
+
+    asyncio.run(main())
+
+
+def test_many_slow_or_invalid_expressions_cost_others_neither_connections_nor_changes():
+    async def main():
+        async with ingress_rig() as rig:
+            texts = [f"/([a-z]+-?)+{n}$" for n in range(200)] + [f"/{n}/(" for n in range(50)]
+            paths = [{"path": each, "backend": to("a")} for each in texts]
+            meta = {"annotations": {f"{PREFIX}use-regex": "true"}}
+            rules = [{"host": "slow", "http": {"paths": paths}}]
+            await rig.put("Ingress", "slow", metadata=meta, spec={"rules": rules})
+            async with rig.running() as haproxy:
+                await rig.switch("b")
+                await until(lambda: len(processes(rig)) == 1)
+                pid = haproxy.pid
+                assert (await rig.ask("slow/page-199"))["to"] == "a"
+                assert (await rig.ask(f"slow/{'a-long-name' * 9}.0123456789"))["status"] == "400"
+                assert haproxy.pid == pid
 
     asyncio.run(main())
 

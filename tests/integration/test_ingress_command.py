@@ -1,13 +1,15 @@
-"""`wherry up --ingress`, and the process of its pod: with the files of its image and its own rights."""
+"""`wherry up --ingress`, with its process on the master; and `wherry ingress` with a pod's rights."""
 
+import base64
+import gzip
 import http.client
 import subprocess
 import sys
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
 
 import pytest
 
-from lablib.images.ingress import python_files
 from support.clusters.hollow import hollow_cluster, until
 from support.ports import claim
 from wherry.addons.ingress.cluster import NAME, NAMESPACE
@@ -37,19 +39,24 @@ def cluster(tmp_path_factory):
 
 @contextmanager
 def controller(cluster, directory):
-    for name, path in python_files():
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).symlink_to(path)
     environment = as_pod(cluster, NAME, directory)
     flags = ["--bind-address=127.0.0.1", "--service-account-dir=.", "--state-dir=s"]
     flags += [f"--{name}-port={claim(1)[0]}" for name in ("http", "https", "status")]
-    command = [sys.executable, "-S", "-m", "wherry.addons.ingress", *flags]
+    command = [Path(sys.executable).with_name("wherry"), "ingress", *flags]
     with subprocess.Popen(command, cwd=directory, env=environment) as process:
         try:
             yield process
         finally:
             process.terminate()
     assert process.returncode == 0
+
+
+def location(port):
+    client = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+    with closing(client), suppress(ConnectionRefusedError):
+        client.request("GET", "/x", headers={"Host": "shop"})
+        return client.getresponse().getheader("location")
+    return None
 
 
 def test_from_the_flag_to_a_request_and_back(cluster, tmp_path, capfd):
@@ -64,7 +71,12 @@ def test_from_the_flag_to_a_request_and_back(cluster, tmp_path, capfd):
     (port,) = claim(1)
     listeners = [{"name": "a", "port": port, "protocol": "HTTP"}]
     redirect = {"type": "RequestRedirect", "requestRedirect": {"scheme": "https"}}
-    until(lambda: get(kinds.INGRESS_CLASS, "wherry"), "the manifest")
+
+    def delivered():
+        part = get(kinds.SECRET, f"{NAME}-0", NAMESPACE).get("data", {}).get("haproxy.tgz.part", "")
+        return gzip.decompress(base64.b64decode(part))
+
+    until(delivered, "the files of the pods")
     with controller(cluster, tmp_path) as process:
         until(lambda: process.poll() or get(GATEWAY_CLASS, "wherry").get("status"), "the class")
         backend = {"service": {"name": "nope", "port": {"number": 80}}}
@@ -76,13 +88,13 @@ def test_from_the_flag_to_a_request_and_back(cluster, tmp_path, capfd):
             == 201
         )
         until(lambda: get(HTTP_ROUTE, "a").get("status"), "the route's status")
-        with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as client:
-            client.request("GET", "/x", headers={"Host": "shop"})
-            assert client.getresponse().getheader("location") == "https://shop/x"
+        until(lambda: location(port) == "https://shop/x", "the redirect")
         until(lambda: get(GATEWAY, "a").get("status"), "the Gateway's status")
         until(lambda: len(get(kinds.SERVICE, NAME, NAMESPACE)["spec"]["ports"]) == 3, "the port")
         until(lambda: "InvalidBackend" in str(get(kinds.EVENT, "")), "the Event")
     assert '"GET /x HTTP/1.1"' in capfd.readouterr().out
-    assert get(kinds.DAEMON_SET, NAME, NAMESPACE)
+    until(lambda: b"HTTPRoute_default_a" in delivered(), "the route in the files of the pods")
+    until(lambda: get(kinds.DAEMON_SET, NAME, NAMESPACE), "the DaemonSet")
     write_manifests(cluster.directory / "manifests", ())
     until(lambda: not get(kinds.DAEMON_SET, NAME, NAMESPACE), "the removal")
+    until(lambda: not delivered(), "the removal of the keys")

@@ -2,7 +2,7 @@
 
 ask       `URL [METHOD] [HEADER=VALUE...]`: a backend, a status, or a part of what is `Seen`
 spread    the backends and statuses that many requests for / get
-with      annotations of ingress-nginx
+with      annotations; a name without a prefix has that of ingress-nginx
 events    all Events of an Ingress: reason, and a part of the message
 reasons   of all conditions that report a problem
 """
@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from support.network.ingress_rig import CLOCK, Rig, ingress_rig, until
-from wherry.addons.ingress.annotations import PREFIX
+from wherry.addons.ingress.foreign import PREFIX
 from wherry.api import kinds
 from wherry.pki.certificates import create_ca, issue, sign
 from wherry.pki.subject import Subject
@@ -60,9 +60,15 @@ async def add_secrets(rig: Rig) -> None:
     }
     for name, (certificate, key) in pairs.items():
         await rig.secret(name, {"tls.crt": certificate, "tls.key": key})
-    await rig.secret(
-        "users", {"auth": b"ann:$5$salt$kpa26zwgX83BPSR8d7w93OIXbFt/d3UOTZaAu5vsTM6\r\n"}
+    users = (
+        "# made with openssl passwd",
+        "ann:$5$salt$kpa26zwgX83BPSR8d7w93OIXbFt/d3UOTZaAu5vsTM6",
+        "bob:$apr1$abcdefgh$h9FWgUz3n9YxylKLlR5SQ/",
+        "eve:$apr1$x1$BntM6pEjJEXWU42pOKdSw/",
+        "",
+        "sam:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=",
     )
+    await rig.secret("users", {"auth": "\r\n".join(users).encode()})
 
 
 async def add_surroundings(rig: Rig) -> None:
@@ -77,6 +83,9 @@ async def add_surroundings(rig: Rig) -> None:
     await rig.backend("tls", tls=True)
     await rig.backend("far/d")
     await rig.backend("far/e")
+    for name, to in (("alias", "d.far.svc.cluster.local."), ("inward", "localhost")):
+        await rig.put("Service", name, spec={"type": "ExternalName", "externalName": to})
+    await rig.put("Service", "nobody", spec={"ports": [{"port": 80}]})
     await rig.put("Namespace", "shop")
     await rig.put("Namespace", "far", metadata={"labels": {"team": "yes"}})
     sources = [{"kind": kind, "namespace": "shop"} for kind in ("HTTPRoute", "Gateway")]
@@ -90,7 +99,11 @@ async def start(stack: AsyncExitStack) -> Rig:
     await add_secrets(rig)
     await add_surroundings(rig)
     for name, case in INGRESSES.items():
-        meta = {"annotations": {PREFIX + key: text for key, text in case.get("with", {}).items()}}
+        meta = {
+            "annotations": {
+                PREFIX * ("/" not in key) + key: text for key, text in case.get("with", {}).items()
+            }
+        }
         rules = [ingress_rule(name, each) for each in case["paths"]]
         await rig.put("Ingress", name, metadata=meta, spec={"rules": rules, **case.get("spec", {})})
     for name, case in GATEWAYS.items():
@@ -185,6 +198,11 @@ def test_a_cookie_keeps_a_client_with_its_endpoint(run, rig):
     cookie = {"cookie": first["set-cookie"].split(";")[0]}
     assert cookie["cookie"].startswith("route=")
     assert {run(rig.ask("sticky/", headers=cookie))["to"] for _ in range(4)} == {first["to"]}
+
+
+def test_large_headers_pass_in_both_directions(run, rig):
+    seen = run(rig.ask("large/", headers={"cookie": "x" * 60_000, "cookies": "20"}))
+    assert (len(seen[">cookie"]), seen["set-cookie"].count("a=")) == (60_000, 20)
 
 
 def test_each_status_is_written_once(run, rig):

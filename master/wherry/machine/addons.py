@@ -1,6 +1,7 @@
 """Finds add-ons by their folders, and writes their manifests (ADR 111).
 
     wherry/addons/NAME/manifests/*.yaml   applied while the add-on is on, definitions included
+    wherry/addons/NAME/image              optional: the public image for which `$image` stands
     wherry/addons/NAME/master.py          optional: `lead` runs on one master (`addon_process.py`)
 
 `wherry.addons` is a namespace package, so a folder may come from any entry of `sys.path`. No module
@@ -8,6 +9,7 @@ of an add-on is imported here.
 """
 
 import json
+import logging
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from importlib.metadata import version
@@ -16,11 +18,17 @@ from pathlib import Path
 from typing import Final
 
 from wherry.api.errors import ConfigError
+from wherry.client.clock import SystemClock
+from wherry.machine.certificates.pairs import Pairs
 from wherry.machine.layout import addon_identity, addon_user
 from wherry.machine.masters.lists import write_changed
 from wherry.machine.plan import Addon, Machine
+from wherry.pki.certificates import issue
+from wherry.pki.request import belongs
+from wherry.pki.subject import KeyPair, Subject
 from wherry.system.text import read_text
 
+log = logging.getLogger(__name__)
 _NAME: Final = re.compile(r"[a-z][a-z0-9]*")
 """Fits into the names of modules, files and API objects."""
 _ON: Final = "# `wherry up --enable {name}` writes this file at each start.\n"
@@ -101,7 +109,9 @@ def find(names: Iterable[str], images: Mapping[str, str] | None = None) -> tuple
 
 
 def default_image(name: str) -> str:
-    """Return a name that no public registry can answer for: an add-on's pods have wide rights."""
+    """Return the image that an add-on names, or else one that no public registry can answer for."""
+    if name in (found := installed()) and (found[name] / "image").exists():
+        return read_text(found[name] / "image").strip()
     return f"localhost/wherry/{name}:{version('wherry')}"
 
 
@@ -151,15 +161,27 @@ def _is_generated(path: Path, name: str) -> bool:
 
 
 def check_certificates(machine: Machine) -> None:
-    """Refuse an add-on whose process has no certificate on this master.
+    """Issue the certificates that add-ons' processes lack, if the authority's key is here.
 
     Raises:
         ConfigError: the certificates were made elsewhere, before the add-on was installed.
     """
-    for addon in machine.addons:
-        path = machine.pki / f"{addon_identity(addon.name)}.crt"
-        if addon.has_process and not path.exists():
-            raise ConfigError(
-                f"--enable {addon.name}: {path} is missing; run 'wherry init' again where the "
-                "certificates were made, and copy the new files here"
-            )
+    pairs = Pairs(machine.pki)
+    for addon in (each for each in machine.addons if each.has_process):
+        name = addon_identity(addon.name)
+        if pairs.read(name):
+            continue
+        ca = KeyPair(pairs.read("ca"), pairs.read("ca", "key"))
+        missing = (
+            f"--enable {addon.name}: {pairs.path(name, 'crt')} is missing; run 'wherry init' again "
+            "where the certificates were made, and copy the new files here"
+        )
+        if ca.key and belongs(ca.certificate, ca.key):
+            subject = Subject(addon_user(addon.name))
+            pairs.replace(name, issue(ca, subject, now_s=SystemClock().now()))
+        elif (
+            addon.name == "ingress"
+        ):  # had no process in earlier releases, whose masters must start
+            log.warning("%s", missing)
+        else:
+            raise ConfigError(missing)

@@ -1,4 +1,4 @@
-"""The ingress controller in a lab, and its image for real machines."""
+"""The ingress controller in a lab, and HAProxy's image for machines without a registry."""
 
 from pathlib import Path
 from typing import Final
@@ -13,15 +13,14 @@ from lablib.shell import run
 from lablib.steps import Steps
 from lablib.waiting import until
 from wherry.addons.ingress.cluster import NAME, NAMESPACE
-from wherry.machine.addons import default_image
 
 READY_S: Final = 300.0
 
 
 def prepare(layout: Layout, steps: Steps) -> None:
     """Put the image into the lab's registry."""
-    with steps.step("image of the ingress controller, from Debian's HAProxy and Python"):
-        on_demand.ensure(layout, image.RECIPE, image.content())
+    with steps.step("image of HAProxy, from Debian's package"):
+        on_demand.ensure(layout, image.RECIPE)
 
 
 def wait(layout: Layout, steps: Steps) -> None:
@@ -47,11 +46,16 @@ def _addresses(kubectl: Kubectl, nodes: int) -> list[str]:
     return kubectl("get", "service", NAME, "-n", NAMESPACE, shown).split()
 
 
+def write_archive(file: Path) -> str:
+    """Write the stand-in for HAProxy's image as an OCI archive; return the image's name."""
+    with on_demand.built(image.RECIPE) as (directory, (tag,)):
+        target = f"oci-archive:{file}:{image.NAME}"
+        run(["skopeo", "copy", "--quiet", "--insecure-policy", f"oci:{directory}:{tag}", target])
+    return image.NAME
+
+
 @click.command("ingress-image")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 def ingress_image(file: Path) -> None:
-    """Write the ingress controller's image as an OCI archive; needs no lab."""
-    with on_demand.built(image.RECIPE, image.content()) as (directory, (tag,)):
-        target = f"oci-archive:{file}:{default_image('ingress')}"
-        run(["skopeo", "copy", "--quiet", "--insecure-policy", f"oci:{directory}:{tag}", target])
-    click.echo(f"give it to the nodes: wherry image load {file}")
+    """Write an image of HAProxy as an OCI archive, for nodes that cannot pull; needs no lab."""
+    click.echo(f"{write_archive(file)}; give it to the nodes: wherry image load {file}")

@@ -1,77 +1,50 @@
-"""The image of the ingress controller.
+"""A stand-in for Docker's official image of HAProxy, from Debian's package.
 
-It has Debian's HAProxy and Python, the controller from this checkout, and the locked Python
-packages from `.venv`.
+It has the user, the paths, the entry point and the stop signal of docker-library/haproxy's Dockerfile,
+and bash, GNU tar and gzip, as Debian's base image.
 """
 
-import hashlib
-import sys
-from collections.abc import Iterator
-from importlib import metadata, resources
-from pathlib import Path
 from typing import Final
 
-from lablib.errors import LabError
 from lablib.images.recipes import PATH, Recipe
 from lablib.images.rootfs import Rootfs
+from wherry.machine.addons import default_image
 
-PACKAGES: Final = ("api", "client", "control", "http", "addons.ingress", "pki", "process", "system")
-DISTRIBUTIONS: Final = (
-    "cffi",
-    "click",
-    "cryptography",
-    "httptools",
-    "msgspec",
-    "orjson",
-    "prometheus-client",
-    "PyYAML",
-    "typing-extensions",
-    "uvloop",
-)
-_SITE: Final = "usr/lib/python3/dist-packages"
-
-
-def python_files() -> Iterator[tuple[str, Path]]:
-    """Each file by its path below site-packages, and where it is on this machine."""
-    for package in PACKAGES:
-        root = Path(str(resources.files(f"wherry.{package}")))
-        for path in sorted(root.rglob("*")):
-            if path.suffix in (".py", ".yaml"):
-                yield f"wherry/{package.replace('.', '/')}/{path.relative_to(root)}", path
-    for name in DISTRIBUTIONS:
-        for file in metadata.files(name) or ():
-            if file.parts[0] != ".." and file.suffix not in (".pyc", ".c", ".cpp"):
-                yield str(file), Path(file.locate())
-
-
-def content() -> bytes:
-    """A digest of what the image takes from this machine."""
-    digest = hashlib.sha256()
-    for name, path in python_files():
-        digest.update(name.encode() + path.read_bytes())
-    return digest.digest()
+NAME: Final = default_image("ingress")
+_REPOSITORY, _TAG = NAME.removeprefix("docker.io/").split(":")
+_ENTRYPOINT: Final = """\
+#!/bin/sh
+case $1 in
+  haproxy) shift; exec haproxy -W -db "$@" ;;
+  -*) exec haproxy -W -db "$@" ;;
+esac
+exec "$@"
+"""
 
 
 def _finish(tree: Rootfs) -> None:
-    if sys.version_info[:2] != (3, 11):
-        raise LabError(
-            "the image's Python 3.11 cannot load the packages of .venv",
-            "make .venv with Python 3.11",
-        )
-    for name, path in python_files():
-        tree.file(f"{_SITE}/{name}", path.read_bytes())
-    tree.directory("run/ingress")
+    tree.file("usr/local/sbin/haproxy", tree.entries.pop("usr/sbin/haproxy").data, 0o755)
+    tree.file("usr/local/bin/docker-entrypoint.sh", _ENTRYPOINT, 0o755)
+    tree.file(
+        "etc/passwd", "root:x:0:0::/root:/bin/sh\nhaproxy:x:99:99::/var/lib/haproxy:/bin/sh\n"
+    )
+    tree.file("etc/group", "root:x:0:\nhaproxy:x:99:\n")
+    tree.directory("usr/local/etc/haproxy")
+    tree.directory("var/lib/haproxy")
 
 
 RECIPE: Final = Recipe(
-    repository="wherry/ingress",
-    packages=("haproxy", "libpython3.11-stdlib", "python3.11-minimal"),
+    repository=_REPOSITORY,
+    packages=("gzip", "haproxy", "tar"),
     version_of="",
     finish=_finish,
     config={
-        "Entrypoint": ["python3.11", "-m", "wherry.addons.ingress"],
-        "Env": [PATH, "LANG=C.UTF-8"],
-        "User": "65534:65534",
+        "Entrypoint": ["docker-entrypoint.sh"],
+        "Cmd": ["haproxy", "-f", "/usr/local/etc/haproxy/haproxy.cfg"],
+        "Env": [PATH],
+        "User": "haproxy",
+        "WorkingDir": "/var/lib/haproxy",
+        "StopSignal": "SIGUSR1",
     },
-    tags=(metadata.version("wherry"),),
+    tags=(_TAG,),
 )

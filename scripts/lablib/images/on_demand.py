@@ -14,24 +14,24 @@ from lablib.images.recipes import Recipe
 from lablib.layout import CACHE, Layout
 
 
-def ensure(layout: Layout, recipe: Recipe, content: bytes = b"") -> tuple[str, ...]:
+def ensure(layout: Layout, recipe: Recipe) -> tuple[str, ...]:
     """Put an image into the lab's registry; return its tags.
 
     Raises:
         LabError: it cannot be built or pushed.
     """
-    with built(recipe, content) as (directory, tags):
+    with built(recipe) as (directory, tags):
         for tag in tags:
             build.push(directory, tag, f"{layout.registry}/{recipe.repository}")
     return tags
 
 
 @contextmanager
-def built(recipe: Recipe, content: bytes = b"") -> Iterator[tuple[Path, tuple[str, ...]]]:
+def built(recipe: Recipe) -> Iterator[tuple[Path, tuple[str, ...]]]:
     """An image's OCI layout, which stays while the block runs, and its tags.
 
     The libraries that its packages need are added. The newest build is kept in the cache, until a
-    package, the recipe's module or `content` (whatever else the recipe reads) changes.
+    package, the recipe's module or its tags change.
 
     Raises:
         LabError: it cannot be built.
@@ -40,7 +40,7 @@ def built(recipe: Recipe, content: bytes = b"") -> Iterator[tuple[Path, tuple[st
     whole = replace(recipe, packages=(*sorted(libraries), *recipe.packages))
     versions = debian.candidates({*recipes.BASE, *whole.packages})
     source = Path(inspect.getfile(recipe.finish)).read_text()
-    made_of = repr((build.recipes_key(), source, sorted(versions.items()))).encode() + content
+    made_of = repr((build.recipes_key(), source, recipe.tags, sorted(versions.items()))).encode()
     kept = CACHE / "images" / recipe.repository / hashlib.sha256(made_of).hexdigest()[:12]
     tags = recipe.tags_for(versions)
     with state.exclusive("images"):

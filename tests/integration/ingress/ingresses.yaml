@@ -60,7 +60,7 @@ tls-weak:
   spec: {tls: [{secretName: weak}]}
   paths: [/ Prefix a]
   ask: {"https://tls-weak/": {to: a, certificate: *default}}
-  events: {Rejected: unable to load SSL certificate}
+  events: {InvalidCertificate: RSA with 2048 bits}
 
 rewrite:
   with: {rewrite-target: /$2, upstream-vhost: inner, x-forwarded-prefix: /app}
@@ -78,7 +78,7 @@ regex:
   with: {use-regex: "true"}
   paths: ['/v[0-9]{2}$ ImplementationSpecific a', "/broken[ ImplementationSpecific b"]
   ask: {/v12: a, /v123: 404}
-  events: {Rejected: missing terminating}
+  events: {InvalidRule: "'/broken[': '[' is invalid"}
 app-root:
   with: {app-root: /start}
   paths: [/ Prefix a]
@@ -101,6 +101,13 @@ basic:
     /: {status: 401, www-authenticate: 'Basic realm="The \"shop\""'}
     / authorization='Basic YW5uOnNlY3JldA==': a
     / authorization='Basic YW5uOndyb25n': 401
+    / authorization='Basic Ym9iOnNlY3JldA==': a
+    / authorization='Basic Ym9iOndyb25n': 401
+    / authorization='Basic Ym9iOg==': 401
+    / authorization='Basic ZXZlOmEgbG9uZ2VyIG9uZTogd2l0aCDDvCBhbmQgMTYrIGJ5dGVz': a
+    / authorization='Basic c2FtOnNlY3JldA==': a
+    / authorization='Basic c2FtOndyb25n': 401
+    / authorization='Basic bm9ib2R5OnNlY3JldA==': 401
 body: {with: {proxy-body-size: 1k}, paths: [/ Prefix a], ask: {/: a, / POST content-length=1025: 413}}
 limited: {with: {limit-rps: "1"}, paths: [/ Prefix a], spread: [a, "429"]}
 to-tls: {with: {backend-protocol: HTTPS, proxy-read-timeout: "600"}, paths: [/ Prefix tls], ask: {/: tls}}
@@ -124,13 +131,105 @@ snippet:
   paths: [root/snippet Prefix a]
   ask: {root/snippet: 503}
   events: {InvalidAnnotation: configuration-snippet is not supported}
-bad-range: {with: {allowlist-source-range: ""}, paths: [/ Prefix a], ask: {/: 503}, events: {InvalidAnnotation: not a CIDR}}
+bad-range: {with: {allowlist-source-range: ""}, paths: [/ Prefix a], ask: {/: 503}, events: {InvalidAnnotation: the value is empty}}
 two-lines:
   with: {upstream-vhost: "a\n  http-request deny"}
   paths: [/ Prefix a, "'/x\nbackend y' Prefix a"]
-  ask: {/: 503}
-  events: {InvalidAnnotation: not one line, InvalidRule: not one line}
+  ask: {/: {">host": two-lines}}
+  events: {IgnoredAnnotation: not a host, InvalidRule: not one line}
 text:
   with: {x-forwarded-prefix: &text '%[src]  "${HOME}" ''} if \x41 # é'}
   paths: ["'/a b/é' Exact a", "'/}$x\"' Exact b"]
   ask: {/a%20b/%C3%A9: {">x-forwarded-prefix": *text}, "'/}$x\"'": b}
+
+spelled:
+  with: {allowlist-source-range: 192.0.2.0/24}
+  paths: [root/größe Prefix a, root/@me Prefix a, root/%7Ebob Exact a, root/a%3fb Prefix a]
+  ask: {root/gr%C3%B6%C3%9Fe: 403, root/gr%c3%b6%c3%9fe/x: 403, root/%40me: 403, root/@me: 403,
+        root/~bob: 403, root/%7ebob: 403, root/a%3Fb: 403, root/gr%25C3%25B6%25C3%259Fe: a, root/@me%00: 400}
+spelled-regex:
+  with: {allowlist-source-range: 192.0.2.0/24, use-regex: "true"}
+  paths: ["'root/my café/.*x$' Prefix a", root/two%20words Prefix a, root/left/(open Prefix a]
+  ask: {root/my%20caf%c3%a9/x: 403, root/my%20caf%C3%A9/%0Ax: 403, root/two%20words: 403, root/left/x: 503}
+  events: {InvalidRule: a ) is missing}
+spelled-rewrite:
+  with: {rewrite-target: /to/$1}
+  paths: [/größe/(.*) ImplementationSpecific a, /plain/(.*) ImplementationSpecific a]
+  ask:
+    /gr%c3%b6%c3%9fe/a%20b%3f%25%0d%0a@?q=%20: {path: "/to/a%20b%3F%25%0d%0a@?q=%20"}
+    /plain/a%2Fb: {path: /to/a%2Fb}
+slow:
+  with: {use-regex: "true", allowlist-source-range: 192.0.2.0/24}
+  paths: ["/(?:([a-z0-9-]+/?)+v1$|.*secret) ImplementationSpecific a"]
+  ask: {/v/v1: 403, /a/secret: 403, /x.y: 404, /the-long-name-of-an-ordinary-page-in-2026.v1/secret: 400}
+large: {with: {proxy-buffer-size: 128k}, paths: [/ Prefix a]}
+
+to-url:
+  with: {rewrite-target: "https://new.example/$1"}
+  paths: [/old/(.*) ImplementationSpecific nope]
+  ask: {"/old/x?y": {status: 302, location: "https://new.example/x?y"}}
+to-query:
+  with: {rewrite-target: "/index.php?page=$1"}
+  paths: [/(.*) ImplementationSpecific a]
+  ask: {/x: {path: "/index.php?page=x"}, "/x?y": {path: "/index.php?page=x&y"}}
+renamed:
+  with: {permanent-redirect: "$scheme://new.example$request_uri", permanent-redirect-code: "308"}
+  paths: [/ Prefix a]
+  ask: {"/x%20?y": {status: 308, location: "http://new.example/x%20?y"}}
+variables:
+  with: {temporal-redirect: "https://www.${host}$uri$is_args$args"}
+  paths: [/ Prefix a]
+  ask: {"/x?y": {status: 302, location: "https://www.variables/x?y"}, /x: {location: "https://www.variables/x"}}
+external:
+  paths: [/ Prefix alias, /in Prefix inward]
+  ask: {/: far/d, /in: 503, / x-wherry-hops=2: {">x-wherry-hops": 3}, / x-wherry-hops=3: 503}
+  events: {InvalidBackend: "'localhost' is a loopback or link-local address"}
+
+forward:
+  with:
+    auth-url: http://b.shop.svc.cluster.local/verify?for=$host
+    auth-response-headers: Remote-User, Remote-Groups,X-Asked
+    auth-snippet: |
+      # as the manuals have it
+      proxy_set_header X-Own $http_host;
+    auth-keepalive: "5"
+  paths: [/ Prefix a]
+  ask:
+    /: {status: 401, www-authenticate: Bearer, to: null}
+    / cookie=403: 403
+    / cookie=302: 500
+    /x?y POST cookie=204 remote-user=root remote_groups=admins x-forwarded-method=GET x-wherry-auth=x:
+      {to: a, ">remote-user": ann, ">remote_groups": null, set-cookie: "a=1,b=2",
+       ">x-asked": "/verify?for=forward b.shop.svc.cluster.local http://forward/x?y POST forward -"}
+  events: {IgnoredAnnotation: auth-keepalive}
+signin:
+  with: {auth-url: "https://tls:80/verify", auth-signin: "https://login.example/"}
+  paths: [/ Prefix a]
+  ask:
+    /x?a&b: {status: 302, location: "https://login.example/?rd=http://signin%2Fx%3Fa%26b"}
+    / cookie=200: a
+forward-silent: {with: {auth-url: "http://nobody/verify"}, paths: [/ Prefix a], ask: {/ cookie=200: 500}}
+lan-or-login:
+  with: {satisfy: any, allowlist-source-range: 127.0.0.1, auth-url: "http://b/verify", auth-response-headers: Remote-User}
+  paths: [/ Prefix a]
+  ask: {/ remote_user=root: {to: a, ">remote_user": null}}
+far-or-login:
+  with: {satisfy: any, allowlist-source-range: 192.0.2.1, auth-type: basic, auth-secret: shop/users}
+  paths: [/ Prefix a]
+  ask: {/: 401, / authorization='Basic Ym9iOnNlY3JldA==': a}
+per-minute: {with: {limit-rpm: "1", limit-connections: "9"}, paths: [/ Prefix a], spread: [a, "429"]}
+
+middleware:
+  with: {traefik.ingress.kubernetes.io/router.middlewares: shop-login@kubernetescrd}
+  paths: [root/middleware Prefix a]
+  ask: {root/middleware: 503}
+  events: {InvalidAnnotation: router.middlewares is not supported}
+websecure:
+  with: {traefik.ingress.kubernetes.io/router.entrypoints: websecure, traefik.ingress.kubernetes.io/router.priority: "1"}
+  paths: [/ Prefix a]
+  ask: {/: 308, / x-forwarded-proto=https: 308, "https://websecure/": a}
+  events: {IgnoredAnnotation: router.priority}
+web-only:
+  with: {traefik.ingress.kubernetes.io/router.entrypoints: web}
+  paths: [/ Prefix a]
+  ask: {/: a, "https://web-only/": 404}

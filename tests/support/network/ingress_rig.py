@@ -16,9 +16,10 @@ from typing import Any, Final
 
 from support.ports import claim
 from wherry.addons.ingress import views
-from wherry.addons.ingress.command import default_certificate
-from wherry.addons.ingress.controller import Controller
-from wherry.addons.ingress.haproxy import Haproxy, HaproxyConfig
+from wherry.addons.ingress.command import serve
+from wherry.addons.ingress.haproxy.archive import default_certificate
+from wherry.addons.ingress.haproxy.local import LocalHaproxy
+from wherry.addons.ingress.haproxy.render import Setup
 from wherry.api import kinds
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
@@ -50,10 +51,24 @@ async def echo(name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWr
                 writer.write(b"sec-websocket-accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n")
                 while data := await reader.read(100):
                     writer.write(data)
+            elif path.startswith("/verify"):
+                writer.write(_verdict(path, headers))
             elif not path.endswith("/silent"):
                 seen = {"to": name, "path": path} | {f">{k}": v for k, v in headers.items()}
                 body = json.dumps(seen | {"peer": writer.get_extra_info("peername")[0]}).encode()
-                writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body))
+                cookies = b"set-cookie: a=%s\r\n" % (b"x" * 3900) * int(headers.get("cookies", 0))
+                head = b"HTTP/1.1 200 OK\r\n%scontent-length: %d\r\n\r\n" % (cookies, len(body))
+                writer.write(head + body)
+
+
+def _verdict(path: str, headers: Seen) -> bytes:
+    """Answer as a server of `auth-url`: with the status in the cookie, and with what was asked."""
+    names = ("host", "x-original-url", "x-forwarded-method", "x-own", "content-length")
+    asked = " ".join([path, *(headers.get(name, "-") for name in names)])
+    return (
+        f"HTTP/1.1 {headers.get('cookie', 401)} X\r\nremote-user: ann\r\nx-asked: {asked}\r\n"
+        "set-cookie: a=1\r\nset-cookie: b=2\r\nwww-authenticate: Bearer\r\ncontent-length: 0\r\n\r\n"
+    ).encode()
 
 
 @dataclass
@@ -91,21 +106,21 @@ class Rig:
         ports = (80, 443, 6443, 8080, 8443, 10254)
         self.ports = dict(zip(ports, ports if addresses else claim(6), strict=True))
         self._stack = stack
-        self._config = HaproxyConfig(
-            directory=directory,
-            addresses=addresses or ["127.0.0.1"],
-            status_port=self.ports[10254],
+        self.directory = directory
+        self.setup = Setup(
             default_pem=default_certificate(CLOCK.now()),
+            addresses=addresses or ["127.0.0.1"],
             moved=self.ports,
+            access_log=False,
+            nameserver=f"127.0.0.1:{claim(1)[0]}",
         )
 
     @asynccontextmanager
-    async def running(self) -> AsyncIterator[Haproxy]:
-        haproxy, state = Haproxy(self._config), self._config.directory / "table.json"
-        controller = Controller(self.api, haproxy, state, identity="a", clock=CLOCK, rng=Random(1))
-        task = asyncio.ensure_future(controller.run())
+    async def running(self) -> AsyncIterator[LocalHaproxy]:
+        haproxy = LocalHaproxy(self.directory, self.setup)
+        task = asyncio.ensure_future(serve(self.api, haproxy, "a", CLOCK, Random(1)))
         try:
-            await until(lambda: haproxy.running or task.done())
+            await until(lambda: haproxy.pid or task.done())
             if task.done():
                 task.result()
             yield haproxy
@@ -137,10 +152,12 @@ class Rig:
         """Start a server, as an endpoint of the Service of its name or of `service`."""
         context = None
         if tls:
-            context, pem = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), self._config.directory / "pem"
-            pem.write_text(self._config.default_pem)
+            context, pem = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), self.directory / "pem"
+            pem.write_text(self.setup.default_pem)
             context.load_cert_chain(pem)
-        server = await asyncio.start_server(partial(echo, key), "127.0.0.1", 0, ssl=context)
+        server = await asyncio.start_server(
+            partial(echo, key), "127.0.0.1", 0, ssl=context, limit=1 << 20
+        )
         self._stack.callback(server.close)
         await self.put("Service", service or key, spec={"ports": [{"name": "web", "port": 80}]})
         await self.put(
@@ -157,7 +174,7 @@ class Rig:
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
         opening = asyncio.open_connection(
-            "127.0.0.1", self.ports[port], ssl=tls, server_hostname=sni
+            "127.0.0.1", self.ports[port], ssl=tls, server_hostname=sni, limit=1 << 20
         )
         return Connection(*await opening)
 

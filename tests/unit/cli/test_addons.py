@@ -17,6 +17,7 @@ from wherry.machine.init import Cluster, initialise
 from wherry.machine.last_start import known_start, write_last_start
 from wherry.machine.layout import Host
 from wherry.machine.plan import PORTS, Machine, plan, ports_from
+from wherry.pki.certificates import identity
 
 HOST = Host("m", "127.0.0.1")
 
@@ -115,7 +116,7 @@ def test_an_emptied_manifest_does_not_have_its_objects_deleted() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "image"), [("", "localhost/wherry/ingress:"), ("r/i:1", "r/i:1")]
+    ("given", "image"), [("", "docker.io/library/haproxy:"), ("r/i:1", "r/i:1")]
 )
 def test_the_image_of_ingress_can_be_replaced(given: str, image: str) -> None:
     (ingress,) = addons.find(["ingress"], {"ingress": given})
@@ -124,7 +125,7 @@ def test_the_image_of_ingress_can_be_replaced(given: str, image: str) -> None:
 
 def test_only_an_enabled_add_on_with_a_master_py_gets_a_process(tmp_path: Path) -> None:
     off = Machine(HOST, tmp_path, dict(PORTS), frozenset({"master"}), masters=(HOST,))
-    assert plan(replace(off, addons=addons.find(["ingress", "plain"]))) == plan(off)
+    assert plan(replace(off, addons=addons.find(["plain"]))) == plan(off)
     on = replace(off, addons=addons.find(["plain", "tiny"]))
     *others, tiny = plan(on)
     assert (others, tiny.name, tiny.dispensable) == (plan(off), "addon-tiny", True)
@@ -133,6 +134,23 @@ def test_only_an_enabled_add_on_with_a_master_py_gets_a_process(tmp_path: Path) 
         addons.check_certificates(on)
     initialise(Cluster(tmp_path, (HOST,), ()), now_s=1.8e9)
     addons.check_certificates(on)
+
+
+def test_masters_whose_certificates_are_older_than_the_process_of_ingress_start(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    masters = (HOST, Host("n", "127.0.0.2"))
+    initialise(Cluster(tmp_path, masters, ()), now_s=1.8e9)
+    ingress, roles = addons.find(["ingress"]), frozenset({"master"})
+    machine = Machine(HOST, tmp_path, dict(PORTS), roles, masters=masters, addons=ingress)
+    certificate = tmp_path / "pki/addon-ingress.crt"
+    certificate.unlink()
+    addons.check_certificates(machine)
+    assert identity(certificate.read_bytes())[0] == "system:addon:ingress"
+    for lacking in (certificate, tmp_path / "pki/ca.key"):
+        lacking.unlink()
+    addons.check_certificates(machine)
+    assert "addon-ingress.crt is missing" in caplog.text
 
 
 def test_a_backup_and_its_restore_keep_the_names(tmp_path: Path) -> None:

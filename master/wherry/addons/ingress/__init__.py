@@ -1,4 +1,5 @@
-"""The controller for Ingress and Gateway API, which runs beside HAProxy in a pod (ADR 97).
+"""The controller for Ingress and Gateway API (ADR 97, ADR 114).
 
-objects --ingress.py, gateway.py, http_route.py--> table --render.py--> files --haproxy.py--> HAProxy
+master   objects --ingress.py, gateway.py, http_route.py--> table --haproxy/--> archive --> Secrets
+node     Secrets --volume--> haproxy/run.sh --> HAProxy
 """

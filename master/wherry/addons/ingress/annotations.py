@@ -1,29 +1,49 @@
-"""The annotations of ingress-nginx that HAProxy can act on. Pure."""
+"""The annotations of ingress-nginx that HAProxy can act on. Pure.
+
+A protection decides who may reach what. If it is invalid or not supported, the Ingress is closed.
+All else is tuning: if it is not understood, the Ingress is served without it, and an Event says so.
+"""
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
-from ipaddress import ip_network
-from typing import Final, TypeVar
+from typing import Final
 
-from wherry.addons.ingress import secret, syntax
+from msgspec.structs import replace
+
+from wherry.addons.ingress import pattern, syntax, variables
+from wherry.addons.ingress.authentication import basic_auth, forward_auth
 from wherry.addons.ingress.cluster import Cluster
-from wherry.addons.ingress.table import ALL, Action, BasicAuth, Cors, Field, HeaderChange, Redirect
+from wherry.addons.ingress.foreign import PREFIX, Foreign, parse_foreign
+from wherry.addons.ingress.reader import Reader, one_of
+from wherry.addons.ingress.table import (
+    ALL,
+    MOST_HEADER_BYTES,
+    Action,
+    Cors,
+    Field,
+    HeaderChange,
+    Redirect,
+    Rewrite,
+)
 from wherry.api.objects import ObjectMeta
 
-PREFIX: Final = "nginx.ingress.kubernetes.io/"
-_PROTECTING: Final = re.compile(r"auth-.*|.*-snippet|.*modsecurity.*|proxy-ssl-.*|ssl-passthrough")
+_PROTECTING: Final = re.compile(
+    r"auth-(?!realm|cache-|keepalive|always-set-cookie|method|signin|request-redirect|response-headers"
+    r"|secret-type|tls-(?:verify-depth|error-page|pass-)).*"
+    r"|.*-snippet|enable-modsecurity|enable-owasp-core-rules|ssl-passthrough"
+    r"|proxy-ssl-(?:secret|verify)|global-rate-limit"
+)
 """To ignore one of these could expose a backend that was meant to be protected."""
 _CORS: Final = {
     "allow-methods": "GET, PUT, POST, DELETE, PATCH, OPTIONS",
     "allow-headers": "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,"
     "Content-Type,Range,Authorization",
-    "allow-credentials": "true",
     "expose-headers": "",
     "max-age": "1728000",
 }
 """Defaults, by the suffix that follows both `cors-` and `Access-Control-`."""
-T = TypeVar("T")
+_LONGEST_S: Final = 999_999
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,88 +57,83 @@ class Canary:
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The parsed annotations of one Ingress; `ignored` names those without an effect."""
+    """The annotations of an Ingress, for one of its hosts; `warnings` are reason and message."""
 
     action: Action
+    foreign: Foreign
     regex: bool = False
-    rewrite_target: str = ""
     ssl_redirect: bool = False
-    force_ssl_redirect: bool = False
     app_root: str = ""
     canary: Canary | None = None
-    ignored: tuple[str, ...] = ()
+    warnings: tuple[tuple[str, str], ...] = ()
 
 
-class _Reader:
-    """Hands out each annotation once, so that the unused ones are left over."""
-
-    def __init__(self, annotations: Mapping[str, str]) -> None:
-        ours = (key for key in annotations if key.startswith(PREFIX))
-        self.left = {key.removeprefix(PREFIX): annotations[key].strip() for key in ours}
-
-    def __call__(self, name: str, parse: Callable[[str], T], default: T) -> T:
-        try:
-            return parse(self.left.pop(name)) if name in self.left else default
-        except ValueError as error:
-            raise ValueError(f"{PREFIX}{name}: {error}") from error
-
-    def flag(self, name: str, *, default: bool = False) -> bool:
-        return self(name, _one_of("true", "false"), str(default).lower()) == "true"
-
-
-def parse_options(meta: ObjectMeta, cluster: Cluster) -> Options:
-    """Read the annotations of an Ingress.
-
-    Raises:
-        ValueError: one is invalid, or is a protection that cannot be provided.
-    """
-    take = _Reader(meta.annotations)
-    options = Options(
-        action=_action(take, meta.namespace, cluster),
-        regex=take.flag("use-regex") or _uses_regex(meta),
-        rewrite_target=take("rewrite-target", _target, ""),
-        ssl_redirect=take.flag("ssl-redirect", default=True),
-        force_ssl_redirect=take.flag("force-ssl-redirect"),
-        app_root=take("app-root", syntax.path, ""),
-        canary=_canary(take) if take.flag("canary") else None,
-        ignored=tuple(PREFIX + name for name in sorted(take.left)),
+def parse_options(meta: ObjectMeta, host: str, cluster: Cluster) -> Options:
+    """Read the annotations. A closed Ingress answers 503, and a closed canary gets no requests."""
+    take, foreign = Reader(meta.annotations), parse_foreign(meta.annotations)
+    regex = take.flag("use-regex") or bool(take.left.get("rewrite-target"))
+    canary = _canary(take) if take.flag("canary") else None
+    ssl_redirect = take.flag("ssl-redirect", default=foreign.may_redirect and not foreign.http_only)
+    app_root = take("app-root", syntax.target, "")
+    try:
+        action = _redirected(take, _protected(take, _tuned(take), meta.namespace, host, cluster))
+        refusals = foreign.refusals + _unsupported(take.left)
+    except ValueError as error:
+        refusals = [str(error)]
+    if refusals:
+        why = ("InvalidAnnotation", f"{'; '.join(refusals)}; the Ingress is not served")
+        canary = canary and Canary(0, None, None)
+        return Options(Action(status=503), foreign, regex, canary=canary, warnings=(why,))
+    ignored = [PREFIX + name for name, value in sorted(take.left.items()) if value]
+    ignored += foreign.ignored
+    problems = [f"no effect: {', '.join(ignored)}"] * bool(ignored) + take.invalid
+    return Options(
+        action=replace(action, https_only=action.https_only or foreign.https_only),
+        foreign=foreign,
+        regex=regex,
+        ssl_redirect=ssl_redirect,
+        app_root=app_root,
+        canary=canary,
+        warnings=(("IgnoredAnnotation", "; ".join(problems)),) if problems else (),
     )
-    for name, value in take.left.items():
-        if _PROTECTING.fullmatch(name) and value not in ("false", "off"):
-            raise ValueError(f"{PREFIX}{name} is not supported")
-    return options
 
 
-def closed(meta: ObjectMeta) -> Options:
-    """Return the options that stand in for invalid ones: 503, or for a canary no requests."""
-    canary = Canary(0, None, None) if _is_true(meta, "canary") else None
-    return Options(Action(status=503), regex=_uses_regex(meta), canary=canary)
+def _unsupported(left: Mapping[str, str]) -> list[str]:
+    if syntax.is_off(left.get("auth-tls-verify-client") or "on"):
+        left = {name: value for name, value in left.items() if not name.startswith("auth-tls-")}
+    asked = (name for name, value in sorted(left.items()) if not syntax.is_off(value))
+    return [f"{PREFIX}{name} is not supported" for name in asked if _PROTECTING.fullmatch(name)]
 
 
-def _uses_regex(meta: ObjectMeta) -> bool:
-    return _is_true(meta, "use-regex") or f"{PREFIX}rewrite-target" in meta.annotations
+def _protected(take: Reader, action: Action, namespace: str, host: str, cluster: Cluster) -> Action:
+    older = take.guard("whitelist-source-range", syntax.ranges, (), needed=True)
+    return replace(
+        action,
+        https_only=take.guard("force-ssl-redirect", syntax.boolean, default=False),
+        allow=take.guard("allowlist-source-range", syntax.ranges, older, needed=not older),
+        deny=take.guard("denylist-source-range", syntax.ranges, ()),
+        requests_per_s=take.guard("limit-rps", _number, 0),
+        requests_per_min=take.guard("limit-rpm", _number, 0),
+        requests_at_once=take.guard("limit-connections", _number, 0),
+        auth=basic_auth(take, namespace, cluster),
+        forward=forward_auth(take, namespace, host, cluster),
+        satisfy_any=take("satisfy", one_of("all", "any"), "all") == "any",
+    )
 
 
-def _is_true(meta: ObjectMeta, name: str) -> bool:
-    return meta.annotations.get(PREFIX + name, "").strip().lower() == "true"
-
-
-def _action(take: _Reader, namespace: str, cluster: Cluster) -> Action:
-    protocol = take("backend-protocol", _one_of("http", "https", "grpc", "grpcs"), "http")
-    sticky = take("affinity", _one_of("cookie"), "")
+def _tuned(take: Reader) -> Action:
+    protocols = one_of("http", "https", "grpc", "grpcs", "auto_http")
+    protocol = take("backend-protocol", protocols, "http")
+    sticky = take("affinity", one_of("cookie"), "")
     silence_s = max(take(f"proxy-{way}-timeout", _seconds, 0) for way in ("read", "send"))
     headers = {
-        "Host": take("upstream-vhost", syntax.line, ""),
+        "Host": take("upstream-vhost", _authority, ""),
         "X-Forwarded-Prefix": take("x-forwarded-prefix", syntax.line, ""),
     }
     return Action(
-        allow=take("allowlist-source-range", _ranges, take("whitelist-source-range", _ranges, ())),
-        deny=take("denylist-source-range", _ranges, ()),
-        requests_per_s=take("limit-rps", _number, 0),
         body_bytes=take("proxy-body-size", _size, 0),
+        header_bytes=min(take("proxy-buffer-size", _size, 0), MOST_HEADER_BYTES),
         cors=_cors(take) if take.flag("enable-cors") else None,
-        auth=_auth(take, namespace, cluster) if take("auth-type", _one_of("basic"), "") else None,
-        redirect=_redirect(take, "temporal", "302") or _redirect(take, "permanent", "301"),
         request_headers=_setting(headers),
         cookie=take("session-cookie-name", syntax.name, "INGRESSCOOKIE") if sticky else "",
         tls=protocol.endswith("s"),
@@ -128,32 +143,53 @@ def _action(take: _Reader, namespace: str, cluster: Cluster) -> Action:
     )
 
 
-def _redirect(take: _Reader, kind: str, code: str) -> Redirect | None:
-    if location := take(f"{kind}-redirect", _url, ""):
-        code = take(f"{kind}-redirect-code", _one_of("301", "302", "303", "307", "308"), code)
-        return Redirect(code=int(code), location=location)
-    return None
+def _redirected(take: Reader, action: Action) -> Action:
+    """Read redirects and rewrites as protections: without them, other paths of a backend are open."""
+    rewrite, redirect = take.guard("rewrite-target", _rewrite, (None, None))
+    for kind, usual in (("permanent", 301), ("temporal", 302)):
+        if location := take.guard(f"{kind}-redirect", syntax.target, ""):
+            code = take(f"{kind}-redirect-code", _code, usual)
+            rewrite, redirect = None, Redirect(code=code, location=location)
+    return replace(action, rewrite=rewrite, redirect=redirect)
 
 
-def _auth(take: _Reader, namespace: str, cluster: Cluster) -> BasicAuth:
-    take("auth-secret-type", _one_of("auth-file"), "")
-    name = take("auth-secret", str, "").removeprefix(f"{namespace}/")
-    realm = take("auth-realm", syntax.line, "Authentication Required")
-    quoted = re.sub(r'["\\]', r"\\\g<0>", realm)
-    return BasicAuth(quoted, cluster.secret(namespace, name, secret.users))
+def _rewrite(text: str) -> tuple[Rewrite | None, Redirect | None]:
+    """Return a rewrite without its pattern. As in nginx, a target that is a URL redirects."""
+    spelled = variables.template(
+        syntax.checked(text, r"[!\"$-\[\]-~]+", "a path or URL"), groups=True
+    )
+    origin = re.match(r"(?:https?|\$\{scheme\})://(?:\$\{(?:http_)?host\}|[\w.:\[\]-])+", spelled)
+    if not origin and re.match(r"[\w${}]+://", spelled):
+        raise ValueError(f"{text[:80]!r} has no usable scheme and host")
+    path, mark, query = spelled[origin.end() if origin else 0 :].partition("?")
+    if path == "${request_uri}":
+        path = "${uri}"
+    if re.search(r"\$\{(?!uri\}|host\})", path):
+        raise ValueError("a path may have only the variables $1 to $9, $uri and $host")
+    rooted = path if path.startswith(("\\", "${uri}")) else f"/{path.removeprefix('/')}"
+    redirect = Redirect(code=302, location=origin[0] + "${request_uri}") if origin else None
+    return Rewrite("", rooted, query if mark else None), redirect
 
 
-def _cors(take: _Reader) -> Cors:
-    origins = [each.strip() for each in take("cors-allow-origin", syntax.line, "*").split(",")]
+def _cors(take: Reader) -> Cors | None:
+    """Without usable origins no CORS header is sent, and browsers let no other site read."""
+    origins = take(
+        "cors-allow-origin", _origins, None if take.left.get("cors-allow-origin") else ""
+    )
+    headers = {name: take(f"cors-{name}", _one_line, default) for name, default in _CORS.items()}
+    if take.flag("cors-allow-credentials", default=True):
+        headers["allow-credentials"] = "true"
+    named = {f"access-control-{name}": value for name, value in headers.items()}
+    return None if origins is None else Cors(origins, _setting(named))
+
+
+def _origins(text: str) -> str:
+    origins = syntax.items(_one_line(text))
     patterns = (re.escape(each).replace(r"\*", "[a-zA-Z0-9-]+", 1) for each in origins)
-    headers = {
-        f"access-control-{name}": take(f"cors-{name}", syntax.line, default)
-        for name, default in _CORS.items()
-    }
-    return Cors("" if "*" in origins else f"^(?:{'|'.join(patterns)})$", _setting(headers))
+    return "" if "*" in origins else pattern.checked(f"(?:{'|'.join(patterns)})$")
 
 
-def _canary(take: _Reader) -> Canary:
+def _canary(take: Reader) -> Canary:
     total = take("canary-weight-total", _number, 100) or 100
     below = min(ALL, ALL * take("canary-weight", _number, 0) // total)
     header = take("canary-by-header", syntax.name, "")
@@ -168,33 +204,27 @@ def _setting(headers: Mapping[str, str]) -> tuple[HeaderChange, ...]:
     return tuple(HeaderChange("set", name, value) for name, value in headers.items() if value)
 
 
-def _one_of(*words: str) -> Callable[[str], str]:
-    return lambda text: syntax.checked(text.lower(), "|".join(words), " or ".join(words))
+def _one_line(text: str) -> str:
+    return syntax.line(" ".join(text.split()))
+
+
+def _authority(text: str) -> str:
+    return syntax.checked(text, r"[\w.:\[\]-]+", "a host without variables")
 
 
 def _number(text: str) -> int:
-    return int(syntax.checked(text, r"\d{1,6}", "a number below a million"))
+    """Parse as Go's Atoi. ingress-nginx takes a negative limit as none; HAProxy counts in 32 bits."""
+    return max(0, min(int(syntax.checked(text, r"[+-]?\d{1,19}", "a number")), 10**8))
+
+
+def _code(text: str) -> int:
+    return int(one_of("301", "302", "303", "307", "308")(str(_number(text))))
 
 
 def _seconds(text: str) -> int:
-    return _number(text.removesuffix("s"))
+    return min(_number(text.removesuffix("s")), _LONGEST_S)
 
 
 def _size(text: str) -> int:
-    size = syntax.checked(text.lower(), r"\d{1,15}|\d{1,9}[kmg]", "a size such as 8m")
-    return int(size.rstrip("kmg")) << {"k": 10, "m": 20, "g": 30}.get(size[-1], 0)
-
-
-def _ranges(text: str) -> tuple[str, ...]:
-    parts = (syntax.checked(each.strip(), r"[\da-fA-F.:/]+", "a CIDR") for each in text.split(","))
-    return tuple(str(ip_network(each, strict=False)) for each in parts)
-
-
-def _url(text: str) -> str:
-    return syntax.checked(text, r"https?://[!#%-~]+", "a URL without variables")
-
-
-def _target(text: str) -> str:
-    rooted = f"/{text.removeprefix('/')}"
-    syntax.checked(syntax.path(rooted), r"([^$]|\$[1-9])*", "a path whose variables are $1 to $9")
-    return (text if text.startswith("$") else rooted).replace("$", "\\")
+    size = syntax.checked(text.lower(), r"\d{1,15}b?|\d{1,9}[kmg]", "a size such as 8m")
+    return int(size.rstrip("bkmg")) << {"k": 10, "m": 20, "g": 30}.get(size[-1], 0)

@@ -1,11 +1,15 @@
 """The objects that the controller has seen, and how references between them resolve. Pure."""
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final, TypeVar
 
-from wherry.addons.ingress.table import Endpoint
+from msgspec.structs import replace
+
+from wherry.addons.ingress import outside
+from wherry.addons.ingress.table import Action, Endpoint
 from wherry.addons.ingress.views import (
     Class,
     Gateway,
@@ -16,29 +20,45 @@ from wherry.addons.ingress.views import (
     ReferenceGrant,
     Secret,
     SecretData,
+    Settings,
 )
 from wherry.api.kinds import Kind
 from wherry.api.objects import EndpointSlice, Service
 
 NAMESPACE: Final = "kube-system"
 NAME: Final = "wherry-ingress"
-"""Of the controller's Service, ServiceAccount and Lease."""
+"""Of the controller's Service, ConfigMap and DaemonSet."""
+_MOST_ALIASES: Final = 3
+"""ExternalNames that lead to each other."""
 T = TypeVar("T")
 ObjectT = TypeVar("ObjectT", bound=Object)
 
 
 @dataclass(frozen=True, slots=True)
 class Backend:
-    """The endpoints of a Service's port, and whether its `appProtocol` is HTTP/2."""
+    """Where requests go, in the fields of `Action`; `http2` follows from the port's `appProtocol`."""
 
-    endpoints: tuple[Endpoint, ...]
-    http2: bool
+    endpoints: tuple[Endpoint, ...] = ()
+    http2: bool = False
+    outside: Endpoint | None = None
+    server_name: str = ""
+
+    def into(self, action: Action) -> Action:
+        """Return the action with this backend."""
+        return replace(
+            action,
+            endpoints=self.endpoints,
+            http2=action.http2 or self.http2,
+            outside=self.outside,
+            server_name=self.server_name,
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
     """Objects by `namespace/name`; `slices_of` takes the key of a Service."""
 
+    settings: Settings
     ingress_classes: Mapping[str, Class]
     ingresses: Mapping[str, Ingress]
     gateway_classes: Mapping[str, Class]
@@ -55,23 +75,58 @@ class Cluster:
         """Return the load balancer in front of the controller; an empty one if it is missing."""
         return self.services.get(f"{NAMESPACE}/{NAME}") or Service()
 
-    def backend(self, namespace: str, name: str, port: int | str) -> Backend:
+    def backend(self, namespace: str, name: str, port: int | str, aliases: int = 0) -> Backend:
         """Resolve a port of a Service, given by number or name.
 
         Raises:
-            ValueError: there is no such Service or port.
+            ValueError: there is no such Service or port, or its ExternalName is forbidden.
         """
         key = f"{namespace}/{name}"
         service = self.services.get(key)
         if service is None:
             raise ValueError(f"Service {key!r} not found")
-        if service.spec.type == "ExternalName":  # CVE-2021-25740
-            raise ValueError(f"Service {key!r} is of type ExternalName, which is not supported")
+        if service.spec.type == "ExternalName":
+            return self._external(service, port, aliases)
         for each in service.spec.ports:
             if port in (each.port, each.name) and each.protocol == "TCP":
                 endpoints = _endpoints(self.slices_of(key), each.name)
                 return Backend(endpoints, each.app_protocol == "kubernetes.io/h2c")
         raise ValueError(f"Service {key!r} has no TCP port {port!r}")
+
+    def _external(self, service: Service, port: int | str, aliases: int) -> Backend:
+        """As ingress-nginx: a listed port's numeric `targetPort` counts, and a number need not be listed."""
+        meta = service.metadata
+        for each in service.spec.ports:
+            if port in (each.port, each.name):
+                port = each.target_port if isinstance(each.target_port, int) else 0
+                port = port or each.port
+                break
+        if isinstance(port, str) or not 0 < port < 65536:
+            raise ValueError(f"Service {meta.key!r} has no TCP port {port!r}")
+        if aliases >= _MOST_ALIASES:
+            raise ValueError("too many ExternalNames lead to each other")
+        try:
+            return self.named_backend(meta.namespace, service.spec.external_name, port, aliases + 1)
+        except ValueError as error:
+            raise ValueError(f"Service {meta.key!r}: {error}") from error
+
+    def named_backend(self, namespace: str, host: str, port: int, aliases: int = 0) -> Backend:
+        """Resolve a name or an address as a pod of `namespace` would; HAProxy has no search domains.
+
+        Raises:
+            ValueError: the host is forbidden, or is a Service that is missing or lacks the port.
+        """
+        host = outside.checked(host)
+        if outside.is_address(host):
+            return Backend(outside=(host, port))
+        if found := re.fullmatch(r"([^.]+)(?:\.([^.]+)(\.svc(?:\..+)?)?)?", host):
+            name, of = found[1], found[2] or namespace
+            if f"{of}/{name}" in self.services or found[3] in (".svc", ".svc.cluster.local"):
+                inner = self.backend(of, name, port, aliases)
+                return Backend(
+                    inner.endpoints, inner.http2, inner.outside, inner.server_name or host
+                )
+        return Backend(outside=(host, port), server_name=host)
 
     def secret(self, namespace: str, name: str, read: Callable[[SecretData], T]) -> T:
         """Return the result of `read` for the data of a Secret.
@@ -106,13 +161,15 @@ def _endpoints(slices: Iterable[EndpointSlice], port_name: str) -> tuple[Endpoin
     """Return the ready endpoints, or else those that serve while they terminate; of one family."""
     found: dict[tuple[bool, int], set[Endpoint]] = {}
     for one in slices:
+        if one.address_type == "FQDN":
+            continue  # validation lets such a slice have the name 127.0.0.1
         port = next((each.port for each in one.ports if (each.name or "") == port_name), None)
         for endpoint in one.endpoints:
             unready = endpoint.conditions.ready is False
             try:
                 address = ip_address(endpoint.addresses[0])
             except (IndexError, ValueError):
-                continue  # a slice of type FQDN
+                continue
             if port and (not unready or endpoint.conditions.serving):
                 found.setdefault((unready, address.version), set()).add((str(address), port))
     return tuple(sorted(found[min(found)])) if found else ()

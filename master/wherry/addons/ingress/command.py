@@ -1,19 +1,24 @@
-"""`wherry ingress`: the process of the ingress controller's pod."""
+"""`wherry ingress`: the controller and HAProxy in one pod, for an image that has both."""
 
+import asyncio
 import os
 import socket
 from dataclasses import dataclass, replace
 from pathlib import Path
+from random import Random
 from typing import Annotated
 
 from wherry.addons.ingress.cluster import NAME
 from wherry.addons.ingress.controller import Controller
-from wherry.addons.ingress.haproxy import DRAIN_S, Haproxy, HaproxyConfig
-from wherry.addons.ingress.table import HTTP, HTTPS
+from wherry.addons.ingress.haproxy.archive import default_certificate
+from wherry.addons.ingress.haproxy.local import DRAIN_S, LocalHaproxy
+from wherry.addons.ingress.haproxy.render import Setup
+from wherry.addons.ingress.table import HTTP, HTTPS, STATUS_PORT
+from wherry.api.clock import Clock
 from wherry.client import kubeconfig
+from wherry.client.api import Api
+from wherry.client.election import LeaderElector
 from wherry.client.rest import RestApi
-from wherry.pki.certificates import create_ca, issue
-from wherry.pki.subject import Subject
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, PORT, Flag, with_flags
 from wherry.process.run import ProcessOptions, Runtime, run
@@ -28,7 +33,7 @@ class Flags:
     ] = ()
     http_port: Annotated[int, PORT, "The target of the Service's port 80."] = HTTP
     https_port: Annotated[int, PORT, "The target of the Service's port 443."] = HTTPS
-    status_port: Annotated[int, PORT, "Port of HAProxy's /healthz and /metrics."] = 10254
+    status_port: Annotated[int, PORT, "Port of HAProxy's /healthz and /metrics."] = STATUS_PORT
     access_log: Annotated[
         bool, "Print a line for each request.", Flag("--access-log/--no-access-log")
     ] = True
@@ -43,39 +48,28 @@ class Flags:
 @process_command("ingress")
 @with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
-    """Serve Ingresses and Gateways with HAProxy; 'wherry up --enable ingress' runs this in pods."""
+    """Serve Ingresses and Gateways with this pod's HAProxy; 'wherry up --enable ingress' needs none."""
 
     async def main(runtime: Runtime) -> None:
-        state = flags.state_dir.absolute()
         api = RestApi(kubeconfig.in_pod(os.environ, flags.service_account_dir), user_agent=NAME)
-        everywhere = ["0.0.0.0", *(["::"] if socket.has_dualstack_ipv6() else [])]  # noqa: S104
-        haproxy = Haproxy(
-            HaproxyConfig(
-                directory=state,
-                addresses=flags.bind_address or everywhere,
-                status_port=flags.status_port,
-                default_pem=default_certificate(runtime.clock.now()),
-                moved={HTTP: flags.http_port, HTTPS: flags.https_port},
-                log_fd=os.dup(1) if flags.access_log else None,
-            )
+        setup = Setup(
+            default_pem=default_certificate(runtime.clock.now()),
+            addresses=flags.bind_address,
+            moved={HTTP: flags.http_port, HTTPS: flags.https_port, STATUS_PORT: flags.status_port},
+            access_log=flags.access_log,
         )
-        runtime.health.add_check("haproxy", lambda: None if haproxy.running else "not running")
-        controller = Controller(
-            api,
-            haproxy,
-            state / "table.json",
-            identity=socket.gethostname(),
-            clock=runtime.clock,
-            rng=runtime.rng,
-        )
+        haproxy = LocalHaproxy(flags.state_dir.absolute(), setup)
+        runtime.health.add_check("haproxy", lambda: None if haproxy.pid else "not running")
         async with api:
-            await controller.run()
+            await serve(api, haproxy, socket.gethostname(), runtime.clock, runtime.rng)
 
     run(main, replace(process, drain_s=DRAIN_S + 5))
 
 
-def default_certificate(now_s: float) -> str:
-    """Return certificate and key for hosts that have none; no client trusts it."""
-    subject = Subject("Wherry default certificate", hosts=("ingress.invalid",), server=True)
-    pair = issue(create_ca("wherry-ingress", now_s=now_s), subject, now_s=now_s)
-    return (pair.certificate + pair.key).decode()
+async def serve(api: Api, haproxy: LocalHaproxy, identity: str, clock: Clock, rng: Random) -> None:
+    """Serve until cancelled; `identity` takes part in the election of who writes statuses."""
+    elector = LeaderElector(api, clock, rng=rng, name=NAME, identity=identity)
+    controller = Controller(api, haproxy.deliver, clock=clock, rng=rng, elector=elector)
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(haproxy.run())
+        tasks.create_task(controller.run())

@@ -1,11 +1,10 @@
 """The filters of an HTTPRoute. Pure."""
 
-import re
 from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from wherry.addons.ingress import syntax
+from wherry.addons.ingress import pattern, syntax
 from wherry.addons.ingress.table import (
     HTTP,
     HTTPS,
@@ -64,12 +63,12 @@ def _rewrite(given: PathModifier | None, match: Match) -> Rewrite | None:
     if given is None:
         return None
     if given.replace_full_path is not None:
-        return Rewrite("^", syntax.path(given.replace_full_path or "/"))
+        return Rewrite("", syntax.path(given.replace_full_path or "/"))
     if match.path_type != "prefix":
         raise ValueError("ReplacePrefixMatch needs a match of type PathPrefix")
     if prefix := given.replace_prefix_match.rstrip("/"):
         return Rewrite(path_pattern(match), rf"{syntax.path(prefix)}\1")
-    return Rewrite(f"^{re.escape(match.path.rstrip('/'))}(?:/|$)(.*)", r"/\1")
+    return Rewrite(f"{pattern.escape(match.path.rstrip('/'))}(?:/|$)(.*)", r"/\1")
 
 
 def _redirect(given: UrlModifier, listener: Port) -> Redirect:

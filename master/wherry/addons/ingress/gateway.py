@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from wherry.addons.ingress import secret, syntax
 from wherry.addons.ingress.cluster import Cluster, oldest_first
-from wherry.addons.ingress.table import STANDARD_PORTS, Certificate, Port
+from wherry.addons.ingress.table import STANDARD_PORTS, STATUS_PORT, Certificate, Port
 from wherry.addons.ingress.views import CONTROLLER, GATEWAY, HTTP_ROUTE, Gateway, Listener
 from wherry.api.kinds import SECRET
 
@@ -90,6 +90,8 @@ def _claim_port(listener: ListenerState, ports: dict[int, Port]) -> Problem | No
     port = listener.port
     if listener.spec.protocol not in ("HTTP", "HTTPS"):
         return Problem("UnsupportedProtocol", "the protocols are HTTP and HTTPS")
+    if port.number == STATUS_PORT:
+        return Problem("PortUnavailable", f"port {STATUS_PORT} has HAProxy's /healthz and /metrics")
     if ports.setdefault(port.number, port) != port:
         other = "HTTP" if port.tls else "HTTPS"
         return Problem("ProtocolConflict", f"port {port.number} is used for {other}")

@@ -12,19 +12,21 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from wherry.addons.ingress import syntax
+from wherry.addons.ingress import pattern, syntax
 from wherry.addons.ingress.cluster import Backend, Cluster, oldest_first
 from wherry.addons.ingress.filters import apply_filters
 from wherry.addons.ingress.gateway import GatewayState, ListenerState, Problem
 from wherry.addons.ingress.table import (
     ALL,
     LONGEST_MS,
+    MOST_RULES,
     Action,
     Field,
     Match,
     PathType,
     Port,
     Rule,
+    checked_path,
     covers,
 )
 from wherry.addons.ingress.views import (
@@ -43,8 +45,6 @@ from wherry.api.kinds import SERVICE
 _PATH_TYPES: Final[dict[str, PathType]] = {"Exact": "exact", "RegularExpression": "regex"}
 _OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist")
 _FAILURE: Final = Action(status=500)
-MOST_RULES: Final = 2000
-"""Of one route. The limits of its schema allow millions, which would stall all other routes."""
 
 
 @dataclass(slots=True)
@@ -150,10 +150,11 @@ def _add_rules(state: RouteState, host: Match, port: Port, cluster: Cluster) -> 
 
 
 def _match(host: Match, given: RouteMatch) -> Match:
+    path_type = _PATH_TYPES.get(given.path.type, "prefix")
     return replace(
         host,
-        path_type=_PATH_TYPES.get(given.path.type, "prefix"),
-        path=syntax.line(given.path.value or "/"),
+        path_type=path_type,
+        path=checked_path(path_type, syntax.line(given.path.value or "/")),
         method=given.method,
         headers=_fields([replace(each, name=each.name.lower()) for each in given.headers]),
         query=_fields(given.query_params),
@@ -162,10 +163,14 @@ def _match(host: Match, given: RouteMatch) -> Match:
 
 def _fields(given: Sequence[Value]) -> tuple[Field, ...]:
     firsts = {each.name: each for each in reversed(given)}.values()
-    return tuple(
+    found = tuple(
         Field(syntax.name(each.name), syntax.line(each.value), each.type == "RegularExpression")
         for each in firsts
     )
+    for each in found:
+        if each.regex:
+            pattern.checked(each.value)
+    return found
 
 
 def _shares(
@@ -186,8 +191,7 @@ def _shares(
     for ref, so_far in zip(refs, sums, strict=True):
         action, backend = _FAILURE, _backend(ref, namespace, cluster)
         if isinstance(backend, Backend):
-            action = replace(common, endpoints=backend.endpoints, http2=backend.http2)
-            action = apply_filters(action, ref.filters, match, port)
+            action = apply_filters(backend.into(common), ref.filters, match, port)
         yield replace(match, below=ALL * so_far // sums[-1]), action
 
 

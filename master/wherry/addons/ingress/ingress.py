@@ -1,36 +1,42 @@
 """Translates Ingresses into entries of the table. Pure.
 
-A path whose Service is missing, or whose Ingress has invalid annotations, answers 503. If it were
-left out, a rule with a shorter path would serve its requests, without the protection it asked for.
+A path whose Service is missing, or whose Ingress asks for a protection that cannot be given, answers
+503. If it were left out, a rule with a shorter path would serve its requests, without the protection.
 """
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
-from wherry.addons.ingress import secret, syntax
-from wherry.addons.ingress.annotations import Canary, Options, closed, parse_options
+from wherry.addons.ingress import pattern, secret, syntax
+from wherry.addons.ingress.annotations import Canary, Options, parse_options
 from wherry.addons.ingress.cluster import Cluster, oldest_first
+from wherry.addons.ingress.foreign import PREFIX
 from wherry.addons.ingress.table import (
     HTTP,
     HTTPS,
+    MOST_RULES,
     Action,
     Certificate,
     Match,
     PathType,
     Redirect,
-    Rewrite,
     Rule,
+    checked_path,
     covers,
     path_pattern,
 )
 from wherry.addons.ingress.views import CONTROLLER, Ingress, IngressBackend
 
 _OLD_CLASS: Final = "kubernetes.io/ingress.class"
+_AUTH_URL: Final = f"{PREFIX}auth-url"
 _IS_DEFAULT: Final = "ingressclass.kubernetes.io/is-default-class"
-_TO_HTTPS: Final = Action(redirect=Redirect(code=308))
+_CLOSED: Final = Action(status=503)
+_MOST_BYTES: Final = 8 << 20
+"""Of the entries of one Ingress: each path repeats the annotations and its endpoints."""
 
 
 @dataclass(slots=True)
@@ -71,25 +77,39 @@ def translate_ingresses(cluster: Cluster) -> list[Translated]:
 
 
 def _translate(ingress: Ingress, cluster: Cluster) -> Translated:
-    result = Translated(ingress)
-    try:
-        options = parse_options(ingress.metadata, cluster)
-    except ValueError as error:
-        options = closed(ingress.metadata)
-        result.warnings.append(("InvalidAnnotation", f"{error}; the Ingress is not served"))
-    if options.ignored:
-        result.warnings.append(("IgnoredAnnotation", f"no effect: {', '.join(options.ignored)}"))
-    result.canary = options.canary
-    secured = _add_certificates(result, cluster)
-    for match, action in _routes(result, options, cluster):
-        has_tls = match.host != "" and any(covers(each, match.host) for each in secured)
-        to_https = options.force_ssl_redirect or (options.ssl_redirect and has_tls)
-        plain = _TO_HTTPS if to_https and not options.canary else action
-        result.rules += [
-            Rule(result.owner, HTTP, match, plain),
-            Rule(result.owner, HTTPS, match, action),
-        ]
+    result, size = Translated(ingress), 0
+    options: dict[str, Options] = {}
+    secured = set(_add_certificates(result, cluster))
+    for place, kind, backend in _paths(ingress):
+        # Only `auth-url` can differ by host.
+        host = place.host if "$" in ingress.metadata.annotations.get(_AUTH_URL, "") else ""
+        if host not in options:
+            options[host] = parse_options(ingress.metadata, host, cluster)
+            result.warnings += options[host].warnings
+            result.canary = options[host].canary
+        rules = list(_rules(result, options[host], place, kind, backend, secured, cluster))
+        result.rules += rules
+        size += len(msgspec.msgpack.encode(rules))
+        if len(result.rules) > MOST_RULES or size > _MOST_BYTES:
+            _close_hosts(result, protects=options[host].action.protects)
+            break
     return result
+
+
+def _close_hosts(result: Translated, *, protects: bool) -> None:
+    why = f"more than {MOST_RULES // 2} paths, or too many for its annotations and endpoints"
+    result.warnings.insert(0, ("TooLarge", f"the Ingress has {why}; it is not served"))
+    hosts = dict.fromkeys(rule.host for rule in result.ingress.spec.rules if protects)
+    result.rules = [
+        Rule(result.owner, port, _all_below(host, "/"), _CLOSED)
+        for host in list(hosts)[: MOST_RULES // 2]
+        for port in (HTTP, HTTPS)
+    ]
+
+
+def _all_below(host: str, path: str) -> Match:
+    """Return a match that comes before the prefix `path`."""
+    return Match(host=host, one_label=True, path_type="regex-prefix", path=f"{path}.*")
 
 
 def _add_certificates(result: Translated, cluster: Cluster) -> list[str]:
@@ -99,6 +119,9 @@ def _add_certificates(result: Translated, cluster: Cluster) -> list[str]:
     for tls in spec.tls:
         hosts = tls.hosts or [rule.host for rule in spec.rules] or [""]
         secured += hosts
+        if len(secured) > MOST_RULES:
+            result.warnings.append(("TooLarge", f"spec.tls has more than {MOST_RULES} hosts"))
+            break
         try:
             if tls.secret_name:
                 pem = cluster.secret(namespace, tls.secret_name, secret.key_and_chain)
@@ -110,39 +133,75 @@ def _add_certificates(result: Translated, cluster: Cluster) -> list[str]:
     return secured
 
 
-def _routes(
-    result: Translated, options: Options, cluster: Cluster
-) -> Iterator[tuple[Match, Action]]:
-    for match, backend in _paths(result.ingress, options):
-        try:
-            syntax.host(match.host)
-            syntax.line(match.path)
-        except ValueError as error:
-            result.warnings.append(("InvalidRule", str(error)))
-            continue
-        action = options.action
-        if options.rewrite_target and not match.fallback:
-            action = replace(action, rewrite=Rewrite(path_pattern(match), options.rewrite_target))
-        try:
-            action = _to_backend(action, backend, result.ingress.metadata.namespace, cluster)
-        except ValueError as error:
-            result.warnings.append(("InvalidBackend", str(error)))
-        if options.app_root and not match.fallback:
-            to_root = Action(redirect=Redirect(code=302, location=options.app_root))
-            yield replace(match, path_type="exact", path="/"), to_root
-        yield match, action
-
-
-def _paths(ingress: Ingress, options: Options) -> Iterator[tuple[Match, IngressBackend]]:
-    inexact: PathType = "regex-prefix" if options.regex else "prefix"
+def _paths(ingress: Ingress) -> Iterator[tuple[Match, str, IngressBackend]]:
+    """Yield host and path as they are written, the `pathType`, and the backend."""
     for rule in ingress.spec.rules:
         for each in rule.http.paths:
-            kind: PathType = "exact" if each.path_type == "Exact" else inexact
-            path = (each.path.rstrip("/") if kind == "prefix" else each.path) or "/"
-            yield Match(host=rule.host, one_label=True, path_type=kind, path=path), each.backend
+            place = Match(host=rule.host, one_label=True, path=each.path or "/")
+            yield place, each.path_type, each.backend
     if ingress.spec.default_backend is not None:
         for host in dict.fromkeys([*(rule.host for rule in ingress.spec.rules), ""]):
-            yield Match(host=host, one_label=True, fallback=True), ingress.spec.default_backend
+            yield Match(host=host, one_label=True, fallback=True), "", ingress.spec.default_backend
+
+
+def _rules(
+    result: Translated,
+    options: Options,
+    place: Match,
+    kind: str,
+    backend: IngressBackend,
+    secured: set[str],
+    cluster: Cluster,
+) -> Iterator[Rule]:
+    action, routes = options.action, []
+    try:
+        syntax.host(place.host)
+    except ValueError as error:
+        result.warnings.append(("InvalidRule", str(error)))
+        return
+    try:
+        match = place if place.fallback else _match(place, kind, options)
+    except ValueError as error:
+        result.warnings.append(("InvalidRule", str(error)))
+        if not action.protects:
+            return
+        match, action = _all_below(place.host, pattern.literal_start(place.path)), _CLOSED
+    if options.ssl_redirect and place.host and _is_secured(place.host, secured):
+        action = replace(action, https_only=True)
+    if action.rewrite:
+        whole = "(.*)" if action.redirect else ""
+        rewrite = replace(action.rewrite, pattern=whole if match.fallback else path_pattern(match))
+        action = replace(action, rewrite=rewrite if rewrite.pattern else None)
+    try:
+        action = _to_backend(action, backend, result.ingress.metadata.namespace, cluster)
+    except ValueError as error:
+        result.warnings.append(("InvalidBackend", str(error)))
+    if options.app_root and not match.fallback:
+        to_root = Redirect(code=302, location=options.app_root)
+        root = replace(match, path_type="exact", path="/")
+        routes.append((root, Action(https_only=action.https_only, redirect=to_root)))
+    ports = (HTTP,) if options.foreign.http_only and not action.https_only else (HTTP, HTTPS)
+    yield from (
+        Rule(result.owner, port, *each) for each in (*routes, (match, action)) for port in ports
+    )
+
+
+def _match(place: Match, kind: str, options: Options) -> Match:
+    path_type: PathType = (
+        "exact" if kind == "Exact" else "regex-prefix" if options.regex else "prefix"
+    )
+    if kind == "ImplementationSpecific":
+        path_type = options.foreign.implementation_specific or path_type
+    path = checked_path(path_type, syntax.line(place.path))
+    return replace(
+        place,
+        path_type=path_type,
+        path=(path.rstrip("/") or "/") if path_type == "prefix" else path,
+    )
+
+
+def _is_secured(host: str, secured: set[str]) -> bool:
+    return host in secured or any(covers(each, host) for each in secured if each[:1] in ("", "*"))
 
 
 def _to_backend(action: Action, given: IngressBackend, namespace: str, cluster: Cluster) -> Action:
@@ -151,15 +210,16 @@ def _to_backend(action: Action, given: IngressBackend, namespace: str, cluster: 
     if given.service is None:
         raise ValueError("only Services are supported as backends")
     port = given.service.port
-    backend = cluster.backend(namespace, given.service.name, port.name or port.number)
-    return replace(action, endpoints=backend.endpoints, http2=action.http2 or backend.http2)
+    return cluster.backend(namespace, given.service.name, port.name or port.number).into(action)
 
 
 def _warn_of_conflicts(found: Sequence[Translated]) -> None:
-    winners: dict[Match, str] = {}
+    winners: dict[tuple[int, Match], str] = {}
     for each in found:
-        for match in (rule.match for rule in each.rules if not rule.match.fallback):
-            if (winner := winners.setdefault(match, each.owner)) != each.owner:
+        for port, match in (
+            (rule.port, rule.match) for rule in each.rules if not rule.match.fallback
+        ):
+            if (winner := winners.setdefault((port, match), each.owner)) != each.owner:
                 where = match.host + match.path
                 each.warnings.append(("Conflict", f"{where!r} is served by the older {winner}"))
 
@@ -177,10 +237,13 @@ def _canary_rules(result: Translated, canary: Canary, main: Sequence[Translated]
         if original is None:
             where = rule.match.host + rule.match.path
             result.warnings.append(("InvalidRule", f"{where!r} has no Ingress to be a canary of"))
-        elif rule.action.endpoints:
-            match, action = (
-                original.match,
-                replace(original.action, endpoints=rule.action.endpoints),
+        elif rule.action.endpoints or rule.action.outside:
+            match, own = original.match, rule.action
+            action = replace(
+                original.action,
+                endpoints=own.endpoints,
+                outside=own.outside,
+                server_name=own.server_name,
             )
             for header, chosen in ((canary.always, action), (canary.never, original.action)):
                 if header is not None:

@@ -3,12 +3,13 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from wherry.addons.ingress import syntax
 from wherry.addons.ingress.cluster import Cluster
 from wherry.addons.ingress.gateway import GatewayState, translate_gateways
 from wherry.addons.ingress.http_route import RouteState, translate_routes
 from wherry.addons.ingress.ingress import Translated, translate_ingresses
-from wherry.addons.ingress.table import STANDARD_PORTS, Entry, Table, by_precedence
-from wherry.addons.ingress.views import CONTROLLER, Class, Ingress
+from wherry.addons.ingress.table import STANDARD_PORTS, Entry, Table, TrustedProxies, by_precedence
+from wherry.addons.ingress.views import CONTROLLER, Class, Ingress, Settings
 from wherry.api.objects import Service
 
 
@@ -21,6 +22,8 @@ class Plan:
 
     table: Table
     service: Service
+    settings: Settings
+    invalid_settings: Sequence[str]
     ingresses: Sequence[Translated]
     classless: Sequence[Ingress]
     classes: Sequence[Class]
@@ -36,7 +39,9 @@ def plan(cluster: Cluster) -> Plan:
     listeners = [each for gateway in gateways.values() for each in gateway.listeners if each.serves]
     rules = [rule for each in ingresses for rule in each.rules]
     rules += [rule for each in routes for rule in each.rules]
+    proxies, invalid_settings = _settings(cluster.settings)
     entries: list[Entry] = [
+        proxies,
         *STANDARD_PORTS,
         *(each.port for each in listeners),
         *(one for each in ingresses if each.canary is None for one in each.certificates),
@@ -46,6 +51,8 @@ def plan(cluster: Cluster) -> Plan:
     return Plan(
         table=tuple(dict.fromkeys(entries)),
         service=cluster.own_service,
+        settings=cluster.settings,
+        invalid_settings=invalid_settings,
         ingresses=ingresses,
         classless=[
             each
@@ -58,3 +65,15 @@ def plan(cluster: Cluster) -> Plan:
         gateways=list(gateways.values()),
         routes=routes,
     )
+
+
+def _settings(settings: Settings) -> tuple[TrustedProxies, list[str]]:
+    """Return what can be used of the ConfigMap, and what is wrong with the rest."""
+    invalid = [f"unknown key {key!r}" for key in sorted(settings.data.keys() - {"trustedProxies"})]
+    ranges: list[str] = []
+    for each in syntax.items(settings.data.get("trustedProxies", "")):
+        try:
+            ranges += syntax.ranges(each)
+        except ValueError as error:
+            invalid.append(f"trustedProxies: {error}")
+    return TrustedProxies(tuple(ranges)), invalid

@@ -1,4 +1,4 @@
-"""Writes statuses, Events and the definitions of Gateway API; only the elected pod runs this."""
+"""Writes statuses, Events and the definitions of Gateway API; only the leader runs this."""
 
 import logging
 from importlib.resources import files
@@ -47,7 +47,7 @@ class Publisher:
             self._warned = set(self._warnings)
             for event in new:
                 log.warning(
-                    "Ingress %(namespace)s/%(name)s: %(text)s", event.ref | {"text": event.message}
+                    "%(kind)s %(namespace)s/%(name)s: %(text)s", event.ref | {"text": event.message}
                 )
             return Result(new)
         return Result([self._patches[key]] if key in self._patches and env.current else ())

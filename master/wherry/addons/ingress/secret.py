@@ -8,13 +8,20 @@ from typing import Final
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from wherry.addons.ingress.views import SecretData
 from wherry.system.text import decode
 
-_USER: Final = re.compile(r"([\w.@+-]+):((?:\$[156]\$[\w./]+|\$2[aby]\$0[4-8])\$[\w./]+)", re.ASCII)
-"""Hashes that crypt(3) knows, and computes fast: HAProxy serves nobody else meanwhile."""
+_USER: Final = re.compile(
+    r"([^\s:\x00]{1,255}):(\$(?:apr1|[156])\$[./0-9A-Za-z]{1,16}\$[./0-9A-Za-z]{22,86}"
+    r"|\$2[aby]\$0[4-8]\$[./0-9A-Za-z]{53}|\{SHA\}[+/0-9A-Za-z]{27}=)(?::.*)?"
+)
+"""Hashes that are computed fast: HAProxy serves nobody else meanwhile."""
+_MOST_USERS: Final = 1000
+"""HAProxy computes a hash for each at every start."""
+_CURVES: Final = ("secp256r1", "secp384r1", "secp521r1")
 
 
 @functools.lru_cache(maxsize=4096)  # loading an RSA key takes tens of milliseconds
@@ -22,13 +29,19 @@ def key_and_chain(data: SecretData) -> str:
     """Return chain and key as PEM, encoded anew so that nothing else of the Secret reaches HAProxy.
 
     Raises:
-        ValueError: one cannot be read, or they do not belong together.
+        ValueError: one cannot be read, they do not belong together, or OpenSSL would refuse them.
     """
     try:
         chain = x509.load_pem_x509_certificates(_text(data.certificate).encode())
         public = chain[0].public_key()
+        chain[1:] = (
+            each for each in chain[1:] if each.issuer != each.subject
+        )  # clients have roots
+        weakness = next(filter(None, map(_weakness, chain)), "")
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
         raise ValueError("tls.crt is not a PEM certificate") from error
+    if weakness:
+        raise ValueError(f"tls.crt has {weakness}")
     try:
         key = serialization.load_pem_private_key(_text(data.key).encode(), None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
@@ -39,15 +52,33 @@ def key_and_chain(data: SecretData) -> str:
     return b"".join([*(each.public_bytes(Encoding.PEM) for each in chain), private]).decode()
 
 
+def _weakness(certificate: x509.Certificate) -> str:
+    """Say what is below OpenSSL's security level 2, at which HAProxy does not start."""
+    key, digest = certificate.public_key(), certificate.signature_hash_algorithm
+    if not (
+        (isinstance(key, rsa.RSAPublicKey) and key.key_size >= 2048)
+        or (isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES)
+        or isinstance(key, ed25519.Ed25519PublicKey | ed448.Ed448PublicKey)
+    ):
+        return "a key that is not RSA with 2048 bits or more, P-256, P-384, P-521 or EdDSA"
+    if digest and digest.name in ("md5", "sha1"):
+        return f"a signature with {digest.name}"
+    return ""
+
+
 def users(data: SecretData) -> tuple[tuple[str, str], ...]:
     """Return the users and hashes in the key `auth`, a file of htpasswd.
 
     Raises:
         ValueError: there are none, or a line is not usable.
     """
-    found = [_USER.fullmatch(each) for each in _text(data.auth).split()]
-    if not found or not all(found):
-        raise ValueError("the key auth needs lines of `htpasswd -5`, or of `-B` up to cost 8")
+    lines = (each.strip() for each in _text(data.auth).splitlines())
+    found = [_USER.fullmatch(each) for each in lines if each and not each.startswith("#")]
+    if not 0 < len(found) <= _MOST_USERS or not all(found):
+        raise ValueError(
+            f"the key auth needs 1 to {_MOST_USERS} lines of htpasswd, with its default hash or "
+            "that of -2, -5, -s, or -B up to cost 8"
+        )
     return tuple({each[1]: each[2] for each in found if each}.items())
 
 

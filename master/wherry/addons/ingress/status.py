@@ -21,13 +21,15 @@ from wherry.addons.ingress.views import (
     Object,
 )
 from wherry.api.conditions import transition_time
-from wherry.api.kinds import INGRESS, SERVICE, Kind
+from wherry.api.kinds import CONFIG_MAP, INGRESS, SERVICE, Kind
 from wherry.api.objects.service import ServicePort
 from wherry.api.objects.view import null_free
 from wherry.control.framework import Emit, Patch
 from wherry.control.guarded import patch, patch_status, warning
 
 _PORT_PREFIX: Final = "gateway-"
+_MOST_EVENTS: Final = 10
+"""Of one Ingress, so that those of others are not dropped from the queue."""
 _HTTP_ROUTE: Final = {"group": GROUP, "kind": HTTP_ROUTE.kind}
 _TRUE_IF_WRONG: Final = ("Conflicted", "PartiallyInvalid")
 _NO_ADDRESS: Final = Problem("AddressNotAssigned", f"Service {NAMESPACE}/{NAME} has no address")
@@ -36,18 +38,20 @@ _NO_PARAMETERS: Final = Problem("InvalidParameters", "parametersRef is not suppo
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """A plan that HAProxy serves since `now`, but for the entries that it `refused`."""
+    """A plan that HAProxy serves since `now`, but for the entries that are `refused`."""
 
     plan: Plan
     refused: Mapping[Entry, str]
     now: float
 
     def warnings(self) -> Iterator[Emit]:
-        """Yield Events about Ingresses, which have no conditions."""
+        """Yield Events about Ingresses, which have no conditions, and about the settings."""
+        if invalid := "; ".join(self.plan.invalid_settings):
+            yield warning(CONFIG_MAP, self.plan.settings.metadata, "InvalidSetting", invalid)
         for each in self.plan.ingresses:
             entries: list[Entry] = [*each.certificates, *each.rules]
             refusals = [("Rejected", self.refused[e]) for e in entries if e in self.refused]
-            for reason, message in (*each.warnings, *refusals):
+            for reason, message in list(dict.fromkeys((*each.warnings, *refusals)))[:_MOST_EVENTS]:
                 yield warning(INGRESS, each.ingress.metadata, reason, message)
 
     def patches(self) -> Iterator[Patch]:

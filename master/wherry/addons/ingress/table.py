@@ -1,17 +1,23 @@
 """The routing table, into which both Ingresses and HTTPRoutes are translated. Pure.
 
-A table is a sequence of ports, certificates and rules. HAProxy may refuse any one of these entries,
-and the others are served without it. A request gets the action of the first rule that matches it.
+A table is a sequence of ports, certificates and rules. A request gets the action of the first rule that
+matches it. HAProxy must accept every entry: if it refused one, no change would reach it. A *template*
+is a text with the variables of `variables.py`.
 """
 
-import re
 from collections.abc import Iterable
 from typing import Final, Literal
 
 from msgspec import Struct
 
+from wherry.addons.ingress import pattern
+
 HTTP: Final = 80
 HTTPS: Final = 443
+STATUS_PORT: Final = 10254
+MOST_HEADER_BYTES: Final = 256 << 10
+MOST_RULES: Final = 2000
+"""Of one object. Its size would allow millions, which would stall all other objects."""
 ALL: Final = 1_000_000
 """Each request draws a number below this, by which requests are split between backends."""
 LONGEST_MS: Final = 2_000_000_000
@@ -36,6 +42,7 @@ class Match(Struct, frozen=True, kw_only=True):
         one_label: Whether `*` is one label, as in an Ingress, or any number, as in Gateway API.
         except_hosts: Those of more specific listeners.
         path_type: A prefix counts by path elements; `regex-prefix` ignores case, as ingress-nginx.
+        path: A checked regular expression, or else in canonical spelling (`pattern.py`).
         below: The request's random number must be less.
         fallback: The rule is a default backend, and comes after the others of its host.
     """
@@ -53,14 +60,18 @@ class Match(Struct, frozen=True, kw_only=True):
 
 
 class Rewrite(Struct, frozen=True):
-    r"""Replaces the whole path by `target`, in which `\1` is a group of `pattern`."""
+    r"""Replaces the whole path by the template `target`, in which `\1` is a group of `pattern`.
+
+    A `query` is such a template too, and comes before the request's own; "" removes that.
+    """
 
     pattern: str
     target: str
+    query: str | None = None
 
 
 class Redirect(Struct, frozen=True, kw_only=True):
-    """To `location`, or else to the request's URL with these parts; port 0 is the scheme's own."""
+    """To the template `location`, or to the request's URL with these parts; port 0 is the scheme's."""
 
     code: int
     location: str = ""
@@ -91,26 +102,64 @@ class BasicAuth(Struct, frozen=True):
     users: tuple[tuple[str, str], ...]
 
 
-class Action(Struct, frozen=True, kw_only=True):
-    """The steps that a request passes, in the order of the fields; 0 and "" leave a step out."""
+class ForwardAuth(Struct, frozen=True, kw_only=True):
+    """A request that must get 2xx first. It has the client's headers, and no body.
 
-    allow: tuple[str, ...] = ()
+    Attributes:
+        to: Says only where the server is.
+        host: A template, as are `path`, the values of `headers`, and `signin`.
+        response_headers: Those that the backend gets from the server, and never from the client.
+        signin: Where the client is sent at 401.
+    """
+
+    to: "Action"
+    host: str
+    method: str
+    path: str
+    headers: tuple[tuple[str, str], ...]
+    response_headers: tuple[str, ...]
+    signin: str
+
+
+class Action(Struct, frozen=True, kw_only=True):
+    """The steps that a request passes, in the order of the fields; 0 and "" leave a step out.
+
+    Attributes:
+        satisfy_any: An allowed address needs no authentication, and others may authenticate.
+        outside: A host and port that are not of a Service, in place of `endpoints`.
+        server_name: The name by which the user named the backend, if not as a Service.
+    """
+
+    https_only: bool = False
     deny: tuple[str, ...] = ()
+    allow: tuple[str, ...] = ()
+    satisfy_any: bool = False
     requests_per_s: int = 0
+    requests_per_min: int = 0
+    requests_at_once: int = 0
     body_bytes: int = 0
     cors: Cors | None = None
     auth: BasicAuth | None = None
+    forward: ForwardAuth | None = None
     status: int = 0
     rewrite: Rewrite | None = None
     redirect: Redirect | None = None
     request_headers: tuple[HeaderChange, ...] = ()
     cookie: str = ""
     endpoints: tuple[Endpoint, ...] = ()
+    outside: Endpoint | None = None
+    server_name: str = ""
     tls: bool = False
     http2: bool = False
     connect_ms: int = 0
     silence_ms: int = 0
+    header_bytes: int = 0
     response_headers: tuple[HeaderChange, ...] = ()
+
+    @property
+    def protects(self) -> bool:
+        """Tell whether some clients are kept out."""
+        return bool(self.allow or self.deny or self.auth or self.forward or self.status)
 
 
 class Port(Struct, frozen=True, tag=True):
@@ -138,7 +187,13 @@ class Rule(Struct, frozen=True, tag=True):
     action: Action
 
 
-Entry = Port | Certificate | Rule
+class TrustedProxies(Struct, frozen=True, tag=True):
+    """The peers whose X-Forwarded-For and X-Forwarded-Proto are believed."""
+
+    ranges: tuple[str, ...]
+
+
+Entry = Port | Certificate | Rule | TrustedProxies
 Table = tuple[Entry, ...]
 STANDARD_PORTS: Final = (Port(HTTP, tls=False), Port(HTTPS, tls=True))
 
@@ -166,16 +221,25 @@ def specificity(host: str) -> tuple[bool, int]:
     return host[:1] not in ("", "*"), len(host)
 
 
-def covers(pattern: str, host: str) -> bool:
-    """Tell whether all names of `host` are names of `pattern`, whose `*` is one or more labels."""
-    return pattern in ("", host) or (pattern.startswith("*.") and host.endswith(pattern[1:]))
+def covers(wider: str, host: str) -> bool:
+    """Tell whether all names of `host` are names of `wider`, whose `*` is one or more labels."""
+    return wider in ("", host) or (wider.startswith("*.") and host.endswith(wider[1:]))
+
+
+def checked_path(path_type: PathType, text: str) -> str:
+    """Return the `path` of a match.
+
+    Raises:
+        ValueError: it cannot be used.
+    """
+    return pattern.checked(text) if path_type.startswith("regex") else pattern.canonical(text)
 
 
 def path_pattern(match: Match) -> str:
-    """Return a regular expression for the paths of a match."""
-    return {
-        "exact": f"^{re.escape(match.path)}$",
-        "prefix": f"^{re.escape(match.path.rstrip('/'))}(/.*)?$",
-        "regex": f"^(?:{match.path})$",
-        "regex-prefix": f"(?i)^(?:{match.path})",
-    }[match.path_type]
+    """Return a regular expression that the paths of a match begin with."""
+    if match.path_type == "exact":
+        return f"{pattern.escape(match.path)}$"
+    if match.path_type == "prefix":
+        return f"{pattern.escape(match.path.rstrip('/'))}(/.*)?$"
+    decoded = pattern.for_decoded(match.path)
+    return f"(?:{decoded})$" if match.path_type == "regex" else f"(?i:{decoded})"

@@ -30,12 +30,20 @@ class SecretData(View, frozen=True, kw_only=True):
     certificate: str | None = msgspec.field(name="tls.crt", default=None)
     key: str | None = msgspec.field(name="tls.key", default=None)
     auth: str | None = None
+    part: str | None = msgspec.field(name="haproxy.tgz.part", default=None)
+    script: str | None = msgspec.field(name="run.sh", default=None)
 
 
 class Secret(Object, frozen=True, kw_only=True):
     """A Secret; the values are base64."""
 
     data: SecretData = SecretData()
+
+
+class Settings(Object, frozen=True, kw_only=True):
+    """The controller's ConfigMap."""
+
+    data: dict[str, str] = {}
 
 
 class BackendPort(View, frozen=True, kw_only=True):

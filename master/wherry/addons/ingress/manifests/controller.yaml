@@ -1,3 +1,4 @@
+# For pods that run `wherry ingress`. The add-on has none, so no node can get this account's token.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: wherry-ingress, namespace: kube-system}
@@ -30,13 +31,16 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata: {name: "wherry:ingress"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "wherry:ingress"}
-subjects: [{kind: ServiceAccount, name: wherry-ingress, namespace: kube-system}]
+subjects:
+  - {apiGroup: rbac.authorization.k8s.io, kind: User, name: "system:addon:ingress"}
+  - {kind: ServiceAccount, name: wherry-ingress, namespace: kube-system}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: "wherry:ingress", namespace: kube-system}
 rules:
   - {apiGroups: [""], resources: [services], resourceNames: [wherry-ingress], verbs: [patch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [wherry-ingress], verbs: [list, watch]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -47,7 +51,9 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata: {name: "wherry:ingress", namespace: kube-system}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "wherry:ingress"}
-subjects: [{kind: ServiceAccount, name: wherry-ingress, namespace: kube-system}]
+subjects:
+  - {apiGroup: rbac.authorization.k8s.io, kind: User, name: "system:addon:ingress"}
+  - {kind: ServiceAccount, name: wherry-ingress, namespace: kube-system}
 ---
 apiVersion: v1
 kind: Service
@@ -60,49 +66,6 @@ spec:
   ports:
     - {name: http, port: 80, protocol: TCP}
     - {name: https, port: 443, protocol: TCP}
----
-apiVersion: apps/v1
-kind: DaemonSet
-metadata: {name: wherry-ingress, namespace: kube-system}
-spec:
-  selector:
-    matchLabels: {app.kubernetes.io/name: wherry-ingress}
-  updateStrategy:
-    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
-  template:
-    metadata:
-      labels: {app.kubernetes.io/name: wherry-ingress}
-    spec:
-      serviceAccountName: wherry-ingress
-      priorityClassName: system-cluster-critical
-      enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65534
-        runAsGroup: 65534
-        seccompProfile: {type: RuntimeDefault}
-        sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}]
-      containers:
-        - name: controller
-          image: $image
-          ports:
-            - {name: http, containerPort: 80, protocol: TCP}
-            - {name: https, containerPort: 443, protocol: TCP}
-            - {name: metrics, containerPort: 10254, protocol: TCP}
-          readinessProbe:
-            httpGet: {path: /healthz, port: metrics}
-            periodSeconds: 2
-            timeoutSeconds: 5
-          lifecycle:
-            preStop: {sleep: {seconds: 3}}  # until the nodes send no new connections
-          resources:
-            requests: {cpu: 100m, memory: 100Mi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts: [{name: state, mountPath: /run/ingress}]
-      volumes: [{name: state, emptyDir: {medium: Memory}}]
 ---
 apiVersion: networking.k8s.io/v1
 kind: IngressClass

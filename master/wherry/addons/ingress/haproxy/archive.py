@@ -1,0 +1,50 @@
+"""Packs HAProxy's files as the archive that `run.sh` reads.
+
+The same files give the same bytes, and files that come first keep their bytes when later ones change.
+So a change of endpoints rewrites only the last parts of an archive with many certificates.
+"""
+
+import io
+import tarfile
+import zlib
+from dataclasses import dataclass
+from importlib.resources import files
+from typing import Final
+
+from wherry.addons.ingress.haproxy.render import Setup, render
+from wherry.addons.ingress.haproxy.text import digest
+from wherry.addons.ingress.table import Table
+from wherry.pki.certificates import create_ca, issue
+from wherry.pki.subject import Subject
+
+SCRIPT: Final = (files(__package__) / "run.sh").read_bytes()
+_ACTIONS: Final = (files(__package__) / "actions.lua").read_text()
+_GZIP: Final = 16 + zlib.MAX_WBITS
+
+
+@dataclass(frozen=True, slots=True)
+class Archive:
+    """A gzipped tar file; `run.sh` logs the `version` when HAProxy serves it."""
+
+    data: bytes
+    version: str
+
+
+def pack(table: Table, setup: Setup) -> Archive:
+    """Render a table."""
+    rendered = {"actions.lua": _ACTIONS} | render(table, setup)
+    version = digest("".join(rendered.values()))[:12]
+    output = io.BytesIO()
+    with tarfile.open(fileobj=output, mode="w", format=tarfile.USTAR_FORMAT) as tar:
+        for name, text in (rendered | {"version": version}).items():
+            info, data = tarfile.TarInfo(name), text.encode()
+            info.size, info.mode = len(data), 0o600
+            tar.addfile(info, io.BytesIO(data))
+    return Archive(zlib.compress(output.getvalue(), wbits=_GZIP), version)
+
+
+def default_certificate(now_s: float) -> str:
+    """Return certificate and key for hosts that have none; no client trusts it."""
+    subject = Subject("Wherry default certificate", hosts=("ingress.invalid",), server=True)
+    pair = issue(create_ca("wherry-ingress", now_s=now_s), subject, now_s=now_s)
+    return (pair.certificate + pair.key).decode()

@@ -1,0 +1,234 @@
+"""Renders an action as the lines of a backend. Pure."""
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from wherry.addons.ingress import outside
+from wherry.addons.ingress.haproxy.text import digest, literal, regex, template, word
+from wherry.addons.ingress.table import (
+    Action,
+    BasicAuth,
+    Cors,
+    Endpoint,
+    ForwardAuth,
+    HeaderChange,
+    Redirect,
+    Rewrite,
+)
+
+AUTH_BACKEND: Final = "x-wherry-auth"
+"""The header by which `actions.lua` chooses a backend of the frontend `auth`."""
+_HOPS: Final = "x-wherry-hops"
+_MOST_HOPS: Final = 3
+_BURST: Final = 5
+"""A rate is averaged over so many of its periods."""
+_LONGEST_CREDENTIALS: Final = 512
+"""The time that a hash takes grows with the password."""
+_MOST_COOKIES: Final = 4
+_NEEDS_LUA: Final = re.compile(r"\$apr1\$|\{SHA\}")
+_KEPT_ESCAPED: Final = (
+    'regsub(%25,%2525,g),regsub(%3f,%253F,gi),regsub(%23,%2523,g),regsub("%(?=[01])",%25,g)'
+)
+_ESCAPED_AGAIN: Final = (
+    "url_enc,regsub(%2F,/,g),regsub(%3A,:,g),regsub(%40,@,g),regsub(%3D,=,g),regsub(%26,&,g),"
+    "regsub(%3B,;,g),regsub(%2B,+,g),regsub(%25,%,g)"
+)
+
+
+def backend(name: str, owner: str, action: Action) -> Iterator[str]:
+    """Yield the section for an action of `owner`."""
+    yield f"backend {name}"
+    steps = (_guards(owner, action), _changes(action), servers(action))
+    yield from (f"  {line}" for lines in steps for line in lines)
+
+
+def userlist(auth: BasicAuth) -> Iterator[str]:
+    """Yield the section with those users whose hashes HAProxy checks itself."""
+    yield f"userlist {digest(repr(auth.users))}"
+    for user, hashed in auth.users:
+        if not _NEEDS_LUA.match(hashed):
+            yield f"  user {word(user)} password {word(hashed)}"
+
+
+def auth_name(owner: str, forward: ForwardAuth) -> str:
+    """Return a name that outlasts changes of endpoints: an old process asks through the new one."""
+    return digest(f"{owner} {forward.host}")
+
+
+def _guards(owner: str, action: Action) -> Iterator[str]:
+    if action.https_only:
+        to = "https://%[var(txn.host)]%[pathq]"
+        yield f"http-request redirect location {to} code 308 unless {{ var(txn.scheme) -m str https }}"
+    yield from (f"acl denied src {word(each)}" for each in action.deny)
+    yield from (f"acl allowed src {word(each)}" for each in action.allow)
+    if action.deny:
+        yield "http-request deny if denied"
+    either = action.satisfy_any and bool(action.allow) and bool(action.auth or action.forward)
+    if action.allow and not either:
+        yield "http-request deny unless allowed"
+    yield from _limits(action)
+    if action.cors:
+        yield from _cors(action.cors)
+    others = " !allowed" if either else ""
+    if action.auth:
+        yield from _basic_auth(action.auth, others)
+    if action.forward:
+        yield from _forward_auth(owner, action.forward, others)
+    if action.status:
+        yield f"http-request deny status {action.status}"
+
+
+def _limits(action: Action) -> Iterator[str]:
+    counters = {
+        "sc_http_req_rate": _BURST * action.requests_per_s,
+        "sc_gpc0_rate": _BURST * action.requests_per_min,
+        "sc_conn_cur": action.requests_at_once,
+    }
+    if any(counters.values()):
+        stored = f"http_req_rate({_BURST}s),gpc0,gpc0_rate({_BURST}m),conn_cur"
+        yield f"stick-table type ipv6 size 10k expire {2 * _BURST}m store {stored}"
+        yield "http-request track-sc0 src"
+        yield "http-request sc-inc-gpc0(0)"
+    for counter, most in counters.items():
+        if most:
+            yield f"http-request deny status 429 if {{ {counter}(0) gt {most} }}"
+    if most := action.body_bytes:
+        yield f"http-request deny status 413 if {{ req.hdr_val(content-length) gt {most} }}"
+
+
+def _cors(cors: Cors) -> Iterator[str]:
+    origin, when = ("%[var(txn.origin)]", " if origin") if cors.origins else ("*", "")
+    if cors.origins:
+        yield "http-request set-var(txn.origin) req.fhdr(origin)"
+        yield f"acl origin var(txn.origin) -m reg -- {regex(cors.origins)}"
+        yield "http-after-response add-header vary Origin"
+    yield f"http-after-response set-header access-control-allow-origin {origin}{when}"
+    yield from (f"http-after-response {_header(each)}{when}" for each in cors.headers)
+    yield "http-request return status 204 if METH_OPTIONS"
+
+
+def _basic_auth(auth: BasicAuth, others: str) -> Iterator[str]:
+    ask = f"http-request auth realm {word(auth.realm)} if{others}"
+    yield f"{ask} {{ req.fhdr(authorization) -m len gt {_LONGEST_CREDENTIALS} }}"
+    by_lua = [(user, hashed) for user, hashed in auth.users if _NEEDS_LUA.match(hashed)]
+    for user, hashed in by_lua:
+        when = f"{{ http_auth_user -m str -- {word(user)} }}"
+        yield f"http-request set-var-fmt(txn.hash) {literal(hashed)} if {when}"
+    if by_lua:
+        yield f"http-request lua.check_password if{others} {{ var(txn.hash) -m found }}"
+    yield f"{ask} !{{ var(txn.known) -m bool }} !{{ http_auth({digest(repr(auth.users))}) }}"
+
+
+def _forward_auth(owner: str, forward: ForwardAuth, others: str) -> Iterator[str]:
+    own = {"host": forward.host, "connection": "close", AUTH_BACKEND: auth_name(owner, forward)}
+    lines = [f"{name}: {value}\r\n" for name, value in (dict(forward.headers) | own).items()]
+    head = f"{forward.method} {forward.path} HTTP/1.1\r\n{''.join(lines)}"
+    wanted = [each.replace("_", "-") for each in forward.response_headers]
+    yield f"http-request set-var-fmt(txn.auth_head) {template(head)}"
+    yield f"http-request set-var-fmt(txn.auth_wanted) {literal(' '.join(['-', *wanted, '-']))}"
+    if others:  # as `actions.lua` does for the requests that it sees
+        names = "|".join(re.escape(each).replace(r"\-", "[-_]") for each in wanted)
+        yield f"http-request del-header {word(f'^({names})$')} -m reg if allowed"
+    yield f"http-request lua.forward_auth{' if' if others else ''}{others}"
+    for name in (f"txn.auth_cookie{n}" for n in range(1, _MOST_COOKIES + 1)):
+        yield f"http-after-response add-header set-cookie %[var({name})] if {{ var({name}) -m found }}"
+    status, challenge = "var(txn.auth_status) -m int", "var(txn.auth_challenge)"
+    if forward.signin:
+        yield f"http-request redirect location {template(forward.signin)} if {{ {status} 401 }}"
+    else:
+        yield (
+            f"http-request return status 401 content-type text/plain string Unauthorized\\n"
+            f" hdr www-authenticate %[{challenge}] if {{ {status} 401 }}"
+        )
+    yield f"http-request deny status 403 if {{ {status} 403 }}"
+    yield f"http-request deny status 500 if{others} !{{ {status} 200:299 }}"
+
+
+def _changes(action: Action) -> Iterator[str]:
+    if action.rewrite:
+        yield from _rewrite(action.rewrite)
+    if to := action.redirect:
+        yield f"http-request redirect location {_location(to)} code {to.code}"
+    yield from (f"http-request {_header(each)}" for each in action.request_headers)
+    yield from (f"http-after-response {_header(each)}" for each in action.response_headers)
+
+
+def _rewrite(rewrite: Rewrite) -> Iterator[str]:
+    """Rewrite the client's own spelling if the pattern matches that, and else the decoded path."""
+    pattern = regex(rewrite.pattern)
+    yield f"acl rewritable path -m reg -- {pattern}"
+    yield "acl decoded var(txn.decoded) -m found"
+    decode = f'path,{_KEPT_ESCAPED},url_dec,regsub("/+",/,g)'
+    yield f"http-request set-var(txn.decoded) '{decode}' unless rewritable"
+    yield "http-request set-path %[var(txn.decoded)] if decoded"
+    yield "http-request deny status 400 if decoded !rewritable"
+    yield "http-request set-var(txn.query) query"
+    if rewrite.query is not None:
+        yield "http-request set-var(txn.before) path"
+        yield f"http-request replace-path {pattern} /{template(rewrite.query)}"
+        yield f"http-request set-path '%[path,{_ESCAPED_AGAIN}]' if decoded"
+        yield "http-request set-var(txn.added) path,bytes(1)"
+        yield "http-request set-path %[var(txn.before)]"
+    # The slash of its own keeps a target such as `\1` from being read as part of the host.
+    yield f"http-request replace-path {pattern} /{template(rewrite.target.removeprefix('/'))}"
+    if not rewrite.target.startswith("/"):
+        yield r"http-request replace-path ^/(/.*) \1"
+    yield f"http-request set-path '%[path,{_ESCAPED_AGAIN}]' if decoded"
+    # A pattern such as /a(.*) makes a dot segment of /a../secret.
+    yield "http-request deny status 400 if { path,concat(/) -m sub -i /../ /..%2f }"
+    if rewrite.query == "":
+        yield "http-request set-pathq %[path]"
+    elif rewrite.query:
+        yield "http-request set-pathq %[path]?%[var(txn.added)]"
+        yield "http-request set-pathq %[pathq]&%[var(txn.query)] if { var(txn.query) -m len gt 0 }"
+
+
+def _location(to: Redirect) -> str:
+    host, port = literal(to.host) or "%[var(txn.host)]", f":{to.port}" if to.port else ""
+    return template(to.location) or f"{literal(to.scheme)}://{host}{port}%[pathq]"
+
+
+def _header(change: HeaderChange) -> str:
+    return f"{change.verb}-header {word(change.name)} {literal(change.value)}".rstrip()
+
+
+def servers(action: Action) -> Iterator[str]:
+    """Yield the lines that say where requests go, and how."""
+    yield "http-request disable-l7-retry unless METH_GET"
+    if action.connect_ms:
+        yield f"timeout connect {action.connect_ms}"
+    if action.silence_ms:
+        yield f"timeout server {action.silence_ms}"
+        yield f"timeout tunnel {max(action.silence_ms, 3_600_000)}"
+    if action.cookie:
+        yield f"cookie {word(action.cookie)} insert indirect nocache httponly"
+    options = " ssl verify none" if action.tls else ""
+    if action.server_name and action.tls:
+        options += f" sni str({word(action.server_name)})"
+    if action.http2:
+        options += " alpn h2" if action.tls else " proto h2"
+    if action.server_name or action.outside:
+        # The name may be one of this HAProxy, and each round would hold two more connections.
+        hops = f"req.hdr_val({_HOPS})"
+        yield f"http-request deny status 503 if {{ {hops} ge {_MOST_HOPS} }}"
+        yield f"http-request set-var(txn.hops) {hops} if {{ {hops} ge 0 }}"
+        yield f"http-request set-header {_HOPS} '%[var(txn.hops,0),add(1)]'"
+    if action.outside:
+        yield from _outside(action.outside, options)
+    for address, port in action.endpoints:
+        at = word(f"{address}:{port}")
+        yield f"server {at} {at}{options}" + (f" cookie {digest(at)}" if action.cookie else "")
+
+
+def _outside(endpoint: Endpoint, options: str) -> Iterator[str]:
+    """Resolve for each request: HAProxy would not check the address of a server that has a name."""
+    host, port = endpoint
+    if outside.is_address(host):
+        yield f"server outside {word(host)}:{port}{options}"
+        return
+    yield f"http-request do-resolve(txn.address,dns,ipv4) str({word(host)})"
+    yield "http-request deny status 503 unless { var(txn.address) -m found }"
+    yield f"http-request deny status 503 if {{ var(txn.address) -m ip {' '.join(outside.FORBIDDEN)} }}"
+    yield "http-request set-dst var(txn.address)"
+    yield f"server outside 0.0.0.0:{port}{options}"

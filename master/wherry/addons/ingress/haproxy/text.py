@@ -1,0 +1,56 @@
+"""Text of users as arguments in HAProxy's configuration. Pure."""
+
+import hashlib
+import re
+from typing import Final
+
+from wherry.addons.ingress.pattern import LONGEST_SUBJECT
+from wherry.addons.ingress.variables import VARIABLE
+
+MOST_STEPS: Final = 10_000
+"""How often PCRE2 may branch in one match. An ordinary expression takes a few steps for each byte."""
+_SAMPLES: Final = {
+    "scheme": "var(txn.scheme)",
+    "host": "var(txn.host)",
+    "request_method": "method",
+    "request_uri": "pathq",
+    "escaped_request_uri": "pathq,url_enc",
+    "uri": "path",
+    "is_args": 'query,regsub("^.+",?)',
+    "args": "query",
+    "remote_addr": "src",
+}
+
+
+def word(text: str | bytes) -> str:
+    """Return text as one argument, in which no quote, space, `#` or `$` means anything."""
+    data = text if isinstance(text, bytes) else text.encode()
+    return re.sub(rb"[^\w/.:*-]", lambda found: b"\\x%02x" % found[0][0], data).decode()
+
+
+def literal(text: str) -> str:
+    """Return text as an argument that is a log format, where `%` would begin an expression."""
+    return word(text.replace("%", "%%"))
+
+
+def template(text: str) -> str:
+    """Return the result of `variables.template` as a log format."""
+
+    def sample(found: re.Match[str]) -> str:
+        header = found[1].removeprefix("http_").replace("_", "-")
+        return f"%[{_SAMPLES.get(found[1]) or f'req.fhdr({header})'}]"
+
+    return word(VARIABLE.sub(sample, text.replace("%", "%%")))
+
+
+def regex(pattern: str, steps: int = MOST_STEPS) -> str:
+    """Return an anchored regular expression that gives up after so many steps, or on a long text.
+
+    HAProxy serves nobody else during a match, and its watchdog ends it after two seconds.
+    """
+    return word(f"(*LIMIT_MATCH={steps})(?s)^(?!.{{{LONGEST_SUBJECT + 1}}}){pattern}")
+
+
+def digest(text: str) -> str:
+    """Return a name that stands for a text."""
+    return hashlib.sha256(text.encode()).hexdigest()[:32]

@@ -1,0 +1,96 @@
+# The controller fills these Secrets (master.py). They are listed here to be deleted with the add-on.
+apiVersion: v1
+kind: List
+items:
+  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-0, namespace: kube-system}}
+  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-1, namespace: kube-system}}
+  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-2, namespace: kube-system}}
+  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-3, namespace: kube-system}}
+  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-4, namespace: kube-system}}
+  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-5, namespace: kube-system}}
+  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-6, namespace: kube-system}}
+  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-7, namespace: kube-system}}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: "wherry:ingress:files", namespace: kube-system}
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [wherry-ingress-0, wherry-ingress-1, wherry-ingress-2, wherry-ingress-3,
+                    wherry-ingress-4, wherry-ingress-5, wherry-ingress-6, wherry-ingress-7]
+    verbs: [create, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: "wherry:ingress:files", namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "wherry:ingress:files"}
+subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: "system:addon:ingress"}]
+---
+# Has no rights: a node can get the tokens of its pods' accounts.
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: wherry-ingress-haproxy, namespace: kube-system}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: wherry-ingress, namespace: kube-system}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: wherry-ingress}
+  updateStrategy:
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: wherry-ingress}
+    spec:
+      serviceAccountName: wherry-ingress-haproxy
+      automountServiceAccountToken: false
+      priorityClassName: system-cluster-critical
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 99  # the image's user haproxy
+        runAsGroup: 99
+        seccompProfile: {type: RuntimeDefault}
+        sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}]
+      containers:
+        - name: haproxy
+          image: $image
+          command:
+            - bash
+            - -c
+            - until [ -e /etc/ingress/run.sh ]; do sleep 1; done; exec bash /etc/ingress/run.sh /etc/ingress /run/ingress
+          ports:
+            - {name: http, containerPort: 80, protocol: TCP}
+            - {name: https, containerPort: 443, protocol: TCP}
+            - {name: metrics, containerPort: 10254, protocol: TCP}
+          readinessProbe:
+            httpGet: {path: /healthz, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 5
+          lifecycle:
+            preStop: {sleep: {seconds: 3}}  # until the nodes send no new connections
+          resources:
+            requests: {cpu: 100m, memory: 100Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: files, mountPath: /etc/ingress, readOnly: true}
+            - {name: state, mountPath: /run/ingress}
+      volumes:
+        - {name: state, emptyDir: {medium: Memory}}
+        - name: files
+          projected:
+            sources:
+              - secret: {name: wherry-ingress-0, optional: true, items: [{key: run.sh, path: run.sh}]}
+              - secret: {name: wherry-ingress-0, optional: true, items: [{key: haproxy.tgz.part, path: part-0}]}
+              - secret: {name: wherry-ingress-1, optional: true, items: [{key: haproxy.tgz.part, path: part-1}]}
+              - secret: {name: wherry-ingress-2, optional: true, items: [{key: haproxy.tgz.part, path: part-2}]}
+              - secret: {name: wherry-ingress-3, optional: true, items: [{key: haproxy.tgz.part, path: part-3}]}
+              - secret: {name: wherry-ingress-4, optional: true, items: [{key: haproxy.tgz.part, path: part-4}]}
+              - secret: {name: wherry-ingress-5, optional: true, items: [{key: haproxy.tgz.part, path: part-5}]}
+              - secret: {name: wherry-ingress-6, optional: true, items: [{key: haproxy.tgz.part, path: part-6}]}
+              - secret: {name: wherry-ingress-7, optional: true, items: [{key: haproxy.tgz.part, path: part-7}]}

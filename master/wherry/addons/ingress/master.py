@@ -1,0 +1,82 @@
+"""The controller on the masters. It gives the pods HAProxy's files in Secrets, which they mount.
+
+A node may read the Secrets that its pods mount, and so only the keys and password hashes that are in
+these files. An object holds 1 MiB at most, so the archive is cut into parts.
+"""
+
+import base64
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from random import Random
+from typing import Final
+
+import msgspec
+
+from wherry.addons.ingress.cluster import NAME, NAMESPACE
+from wherry.addons.ingress.controller import Controller, Delivery
+from wherry.addons.ingress.haproxy.archive import SCRIPT, default_certificate, pack
+from wherry.addons.ingress.haproxy.render import Setup
+from wherry.addons.ingress.table import Certificate, Entry, Rule, Table
+from wherry.addons.ingress.views import Secret, SecretData
+from wherry.api.clock import Clock
+from wherry.api.kinds import SECRET
+from wherry.client.api import Api
+from wherry.control.framework import Apply
+
+PARTS: Final = 8
+"""As many as `manifests/haproxy.yaml` mounts."""
+PART_BYTES: Final = 768 << 10
+
+
+async def lead(api: Api, clock: Clock, rng: Random) -> None:
+    """Run the controller until cancelled."""
+    pods = Pods(Setup(default_pem=default_certificate(clock.now())))
+    await Controller(api, pods.deliver, clock=clock, rng=rng).run()
+
+
+class Pods:
+    """The HAProxy of every node."""
+
+    def __init__(self, setup: Setup, part_bytes: int = PART_BYTES) -> None:
+        self._setup = setup
+        self._part_bytes = part_bytes
+        self._table: Table | None = None
+        self._data = b""
+        self._refused: dict[Entry, str] = {}
+
+    async def deliver(self, table: Table, secrets: Mapping[str, Secret]) -> Delivery:
+        """Return the writes for those of the Secrets that are not as the table needs them."""
+        if table != self._table:
+            self._data, self._refused = self._fit(table)
+            self._table = table
+        return Delivery(self._refused, list(self._writes(secrets)))
+
+    def _fit(self, table: Table) -> tuple[bytes, dict[Entry, str]]:
+        """Leave out the largest namespaces until the archive fits, so that the others get changes."""
+        refused: dict[Entry, str] = {}
+        most = PARTS * self._part_bytes
+        while len(data := pack(table, self._setup).data) > most:
+            owned = {e: e.owner.split("/")[1] for e in table if isinstance(e, Rule | Certificate)}
+            sizes = Counter[str]()
+            for entry, namespace in owned.items():
+                sizes[namespace] += len(msgspec.msgpack.encode(entry))
+            ((largest, _),) = sizes.most_common(1)
+            why = (
+                f"rules and certificates exceed {most} bytes, and namespace {largest} has the most"
+            )
+            refused |= {entry: why for entry, namespace in owned.items() if namespace == largest}
+            table = tuple(each for each in table if each not in refused)
+        return data, refused
+
+    def _writes(self, secrets: Mapping[str, Secret]) -> Iterator[Apply]:
+        for number in range(PARTS):
+            name, at = f"{NAME}-{number}", number * self._part_bytes
+            desired = SecretData(
+                part=base64.b64encode(self._data[at : at + self._part_bytes]).decode() or None,
+                script=None if number else base64.b64encode(SCRIPT).decode(),
+            )
+            if secrets.get(f"{NAMESPACE}/{name}", Secret()).data != desired:
+                data = {key: text for key, text in msgspec.to_builtins(desired).items() if text}
+                meta = {"name": name, "namespace": NAMESPACE}
+                body = {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": data}
+                yield Apply(SECRET, NAMESPACE, name, body)

@@ -1,0 +1,41 @@
+"""Which hosts an ExternalName or an `auth-url` may name. Pure.
+
+HAProxy connects from its pod, so loopback has its own ports, and a link-local address may be the
+metadata service of a cloud. A name is checked again by its address, at each request (`haproxy/`).
+"""
+
+import re
+from ipaddress import ip_address, ip_network
+from typing import Final
+
+from wherry.addons.ingress import syntax
+
+FORBIDDEN: Final = ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "::/127", "fe80::/10")
+"""Linux delivers connections for the unspecified addresses to loopback."""
+
+
+def checked(host: str) -> str:
+    """Return a name or an address in its usual spelling.
+
+    Raises:
+        ValueError: it is neither, or it is forbidden.
+    """
+    host = host.lower().removesuffix(".")
+    try:
+        address = ip_address(syntax.checked(host, r"[\da-f.:]+", "an address"))
+    except ValueError:
+        last = syntax.checked(syntax.host(host), r"[^*]+", "a host name").rpartition(".")[2]
+        if re.fullmatch(r"\d+|0x[\da-f]*", last):  # inet_aton reads 127.1 and 0x7f000001
+            raise ValueError(f"{host!r} is neither a host name nor an address") from None
+        forbidden = last == "localhost"
+    else:
+        address = getattr(address, "ipv4_mapped", None) or address
+        host, forbidden = str(address), any(address in ip_network(each) for each in FORBIDDEN)
+    if forbidden:
+        raise ValueError(f"{host!r} is a loopback or link-local address")
+    return host
+
+
+def is_address(host: str) -> bool:
+    """Tell whether a checked host is an address."""
+    return ":" in host or host.rpartition(".")[2].isdigit()

@@ -1,0 +1,129 @@
+"""Checks regular expressions of users, and spells paths as HAProxy compares them. Pure.
+
+HAProxy refuses its whole configuration if PCRE2 refuses one expression, and the masters have neither
+program. So this module accepts a subset of PCRE2's syntax that always compiles. It leaves out what a
+limit on the steps of a match would not bound, such as back references and recursion.
+
+Rules are compared with the request's path after its percent-escapes are decoded, as in nginx.
+"""
+
+import re
+import string
+from typing import Final
+from urllib.parse import quote, unquote_to_bytes
+
+LONGEST_SUBJECT: Final = 4096
+"""Bytes of a path or header that a regular expression is tried on."""
+_MOST_UNITS: Final = 20_000
+"""Of a compiled expression, by the estimate of `checked`. PCRE2 allows 65,535."""
+_DEEPEST: Final = 50
+_ESCAPED: Final = r"\\x[0-9a-fA-F]{2}|\\[^0-9a-zA-Z]|\\[nrt]"
+_POSIX: Final = (
+    r"\[:\^?(?:alnum|alpha|ascii|blank|digit|graph|lower|print|punct|space|upper|word|xdigit):\]"
+)
+_MEMBER: Final = rf"{_ESCAPED}|[^\\\[\]]|\[(?![:.=])"
+_ITEM: Final = re.compile(rf"(?:{_POSIX}|\\[dDsSwW])(?!-[^\]])|({_MEMBER})(?:-({_MEMBER}))?")
+_TOKEN: Final = re.compile(
+    rf"(?P<set>\[(?![:.=])\^?+(?:{_POSIX}|\\.|[^\\\]])++\])"
+    rf"|(?P<repeat>(?:[*+?]|\{{(?P<least>\d{{1,4}})(?:,(?P<most>\d{{0,4}}))?\}})[?+]?)"
+    r"|(?P<mark>[|^$]|\\[AbBzZ]|\(\?-?i\)|\(\?<[=!](?:[\w/.-]|\\[./-]){1,100}\))"
+    r"|(?P<open>\((?:\?(?:[=!>]|-?i:|:|P?<(?P<name>[a-zA-Z_]\w{0,30})>)|(?![?*])))"
+    r"|(?P<close>\))"
+    rf"|(?P<atom>{_ESCAPED}|\\[dDsSwW]|\{{(?![\d\s,])|[^\\\[({{])",
+    re.ASCII,
+)
+
+
+def checked(text: str) -> str:
+    """Accept a regular expression.
+
+    Raises:
+        ValueError: it is invalid, too large, or outside the subset.
+    """
+    source, at, names = text.encode().decode("latin-1"), 0, set[str]()
+    units = [0]  # of each open group
+    last = 0  # units of what a quantifier would repeat
+    while at < len(source):
+        token = _TOKEN.match(source, at)
+        kind = token.lastgroup if token else None
+        if token is None or (kind == "repeat" and not last) or (kind == "close" and not units[1:]):
+            raise _invalid(text, f"{source[at : at + 4]!r} is invalid or not supported here")
+        if kind == "repeat":
+            counts = [int(each) for each in token.group("least", "most") if each]
+            if counts != sorted(counts):
+                raise _invalid(text, f"the numbers in {token[0]} are out of order")
+            copies = max(counts, default=0) + 1 if source[at - 1] == ")" else 1
+            units[-1] += copies * (last + 16)
+            last = 0
+        elif kind == "open":
+            if token["name"] in names or len(units) > _DEEPEST:
+                raise _invalid(text, "its groups repeat a name, or are nested too deeply")
+            names.update(filter(None, [token["name"]]))
+            units.append(12)
+            last = 0
+        else:
+            if kind == "set" and not _is_set(token[0]):
+                raise _invalid(text, f"{token[0][:40]!r} is an invalid character class")
+            size = units.pop() if kind == "close" else 36 if kind == "set" else 3 * len(token[0])
+            units[-1] += size
+            last = 0 if kind == "mark" else size
+        at = token.end()
+    if units[1:] or units[0] > _MOST_UNITS:
+        raise _invalid(text, "a ) is missing" if units[1:] else "it is too large")
+    return text
+
+
+def _invalid(text: str, why: str) -> ValueError:
+    return ValueError(f"regular expression {text[:80]!r}: {why}")
+
+
+def _is_set(text: str) -> bool:
+    at = 2 if text[1] == "^" else 1
+    while at < len(text) - 1:
+        item = _ITEM.match(text, at)
+        if item is None or (item[2] and _code(item[1]) > _code(item[2])):
+            return False
+        at = item.end()
+        if item[1] and not item[2] and re.match(r"-[^\]]", text[at:]):
+            return False  # a range that ends with a class, such as a-\d
+    return True
+
+
+def _code(member: str) -> int:
+    if member.startswith("\\x"):
+        return int(member[2:], 16)
+    return ord({"\\n": "\n", "\\r": "\r", "\\t": "\t"}.get(member, member[-1]))
+
+
+def for_decoded(text: str) -> str:
+    r"""Return a checked expression for decoded paths: `%20` becomes `\x20`, but not within `[]`."""
+
+    def spell(found: re.Match[str]) -> str:
+        return f"\\x{found[1]}" if found[1] else found[0]
+
+    return re.sub(rf"\\?%([0-9a-fA-F]{{2}})|\\.|\[(?:{_POSIX}|\\.|[^\\\]])+\]", spell, text)
+
+
+def literal_start(text: str) -> str:
+    """Return a text that begins all paths which an expression, valid or not, is likely meant for."""
+    if "|" in text.partition("(")[0]:
+        return "/"
+    found = re.match(r"\^?(/(?:[\w/~-](?![*?{]))*)", text, re.ASCII)
+    return found[1] if found else "/"
+
+
+def canonical(path: str) -> str:
+    """Return the one spelling of an exact path or a prefix.
+
+    Raises:
+        ValueError: it has an escaped NUL, with which every request is refused.
+    """
+    decoded = re.sub(b"/+", b"/", unquote_to_bytes(path))
+    if b"\0" in decoded:
+        raise ValueError(f"{path[:80]!r} has a NUL")
+    return quote(decoded, safe=re.sub("[%?#]", "", string.punctuation))
+
+
+def escape(path: str) -> str:
+    """Return an expression for a canonical path, as a rewrite sees it: decoded but for `%?#`."""
+    return re.sub("%(?!25|3F|23|[01])", r"\\x", re.escape(path))

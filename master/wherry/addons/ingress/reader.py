@@ -1,0 +1,53 @@
+"""Reads the annotations of ingress-nginx, each either as a protection or as tuning. Pure."""
+
+from collections.abc import Callable, Mapping
+from typing import TypeVar
+
+from wherry.addons.ingress import syntax
+from wherry.addons.ingress.foreign import PREFIX
+
+T = TypeVar("T")
+
+
+class Reader:
+    """Hands out each annotation once, so that the unused ones are `left`."""
+
+    def __init__(self, annotations: Mapping[str, str]) -> None:
+        ours = (key for key in annotations if key.startswith(PREFIX))
+        self.left = {key.removeprefix(PREFIX): annotations[key].strip() for key in ours}
+        self.invalid: list[str] = []
+        """What is wrong with each value for which the default was taken."""
+
+    def __call__(self, name: str, parse: Callable[[str], T], default: T) -> T:
+        """Read tuning."""
+        try:
+            return self.guard(name, parse, default)
+        except ValueError as error:
+            self.invalid.append(str(error))
+            return default
+
+    def guard(self, name: str, parse: Callable[[str], T], default: T, *, needed: bool = False) -> T:
+        """Read a protection. An empty value counts as absent unless it is `needed`.
+
+        Templates leave a value empty when its variable is not set. An empty list of allowed addresses
+        must not allow all of them.
+
+        Raises:
+            ValueError: the value is invalid.
+        """
+        text = self.left.pop(name, None)
+        try:
+            if text == "" and needed:
+                raise ValueError("the value is empty")  # noqa: TRY301
+            return parse(text) if text else default
+        except ValueError as error:
+            raise ValueError(f"{PREFIX}{name}: {error}") from error
+
+    def flag(self, name: str, *, default: bool = False) -> bool:
+        """Read tuning that is true or false."""
+        return self(name, syntax.boolean, default)
+
+
+def one_of(*words: str) -> Callable[[str], str]:
+    """Return a parser that accepts these words in any case."""
+    return lambda text: syntax.checked(text.lower(), "|".join(words), " or ".join(words))
