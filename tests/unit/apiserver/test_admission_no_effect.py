@@ -75,6 +75,14 @@ async def warnings(w: World, kind: Kind, text: str, *, dry_run: bool = True) -> 
             (kinds.SERVICE_CIDR, "spec: {cidrs: [10.43.0.0/16]}"),
         ),
         (
+            kinds.DAEMON_SET,
+            deployment("i")[1].replace(
+                "containers", "nodeSelector: {kubernetes.io/hostname: pi}, containers"
+            ),
+            "no node has the value 'pi', so the DaemonSet has no pods",
+            (kinds.NODE, "metadata: {labels: {kubernetes.io/hostname: pi}}"),
+        ),
+        (
             kinds.INGRESS,
             "spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}",
             "only with --enable ingress",

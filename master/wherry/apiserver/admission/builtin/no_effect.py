@@ -76,6 +76,7 @@ _K3S_RANGES: Final = {
     "10.43.0.10": "the address of k3s' DNS",
 }
 _K3S_RANGE: Final = re.compile(rf"({'|'.join(map(re.escape, _K3S_RANGES))})(?!\d)".encode())
+_HOSTNAME: Final = "kubernetes.io/hostname"
 _ROLES: Final = tuple(f"node-role.kubernetes.io/{r}" for r in ("control-plane", "master", "etcd"))
 
 
@@ -101,7 +102,7 @@ def _warnings(kind: Kind, namespace: str, obj: Object, view: View) -> Iterator[s
             yield f"{what} has no effect without {product.name}; {remedy}"
     spec = obj.get("spec") or {}
     if kind in _POD_SPECS:
-        yield from _of_pod(_POD_SPECS[kind], obj, view)
+        yield from _of_pod(kind, obj, view)
     elif kind == kinds.SERVICE:
         yield from _of_service(spec, obj["metadata"].get("annotations") or {})
     elif kind == kinds.INGRESS and not view.known(BUILT_IN[kinds.INGRESS_CLASS]):
@@ -148,21 +149,25 @@ def _of_service(spec: Object, annotations: Mapping[str, str]) -> Iterator[str]:
             yield f"metadata.annotations[{key}] is left to the controller of class {name}"
 
 
-def _of_pod(path: str, obj: Object, view: View) -> Iterator[str]:
+def _of_pod(kind: Kind, obj: Object, view: View) -> Iterator[str]:
+    path = _POD_SPECS[kind]
     spec: Any = obj
     for part in path.split("."):
         spec = spec.get(part) or {}
     for index, volume in enumerate(spec.get("volumes") or ()):
         yield from _of_path(f"{path}.volumes[{index}].hostPath", volume.get("hostPath"))
     for key, value in (spec.get("nodeSelector") or {}).items():
-        if key in _ROLES and not any(
-            orjson.loads(entry.object)["metadata"].get("labels", {}).get(key) == value
-            for entry in view.known(BUILT_IN[kinds.NODE])
-        ):
-            yield (
-                f"{path}.nodeSelector[{key}]: no node has this label, which k3s gives its servers; "
-                f"kubectl label node NAME {key}={value}"
-            )
+        lacking = f"{path}.nodeSelector[{key}]: no node has the value {value!r}"
+        if key in _ROLES and not _is_on_a_node(key, value, view):
+            yield f"{lacking}, which k3s gives its servers; kubectl label node NAME {key}={value}"
+        # Other workloads have pods, which get an Event from the scheduler.
+        if (kind, key) == (kinds.DAEMON_SET, _HOSTNAME) and not _is_on_a_node(key, value, view):
+            yield f"{lacking}, so the DaemonSet has no pods"
+
+
+def _is_on_a_node(key: str, value: str, view: View) -> bool:
+    nodes = (orjson.loads(entry.object) for entry in view.known(BUILT_IN[kinds.NODE]))
+    return any(node["metadata"].get("labels", {}).get(key) == value for node in nodes)
 
 
 def _of_path(field: str, source: Object | None) -> Iterator[str]:
