@@ -214,6 +214,7 @@ def test_the_sweep_finds_the_one_write_after_which_a_crash_hurts(tmp_path):
         "  replay: pytest app_suite.py::test_create "
         "'--wherry-fault=crash at create secrets default/web-password'\n"
     ) in output
+    assert "last requests" not in output
     assert "writes: 5, runs with a fault: 5, failed: 1\n" in output
     assert "differs between clean runs: secrets default/web-password: data.password\n" in output
 
@@ -238,6 +239,17 @@ def test_the_sweep_finds_a_planted_bug_and_its_line_replays_it(tmp_path, bug, ef
     assert (code, difference in output) == (1, True), output
     code, output = run_pytest(tmp_path, "", *shlex.split(found[1]))
     assert (code, "did not happen" in output) == (0, False), output
+
+
+@pytest.mark.release
+def test_an_operator_that_exits_is_restarted_and_must_then_stay(tmp_path):
+    fault = "--wherry-fault=timeout at create secrets"
+    arguments = ["app_suite.py::test_create", fault, "-o", "wherry_sweep_timeout=5"]
+    code, output = run_pytest(tmp_path, "exit", *arguments)
+    assert (code, "did not happen" in output) == (0, False), output
+    arguments[1] = "--wherry-fault=crash at update apps.example.com/status"
+    code, output = run_pytest(tmp_path, "resume", *arguments)
+    assert (code, "the operator does not come to rest" in output) == (1, True), output
 
 
 @pytest.mark.release

@@ -7,6 +7,9 @@ on a quiet cluster:
     crash    the ConfigMap is created only together with a new Secret
     stale    the App is taken from the list or watch, and not read again before the deletions
     missed   the entry is deleted at the DELETED event, and not under the finalizer
+    resume   the operator dies when it lists an App that is ready already
+
+With `exit` it ends at every API error, which is no bug: a kubelet starts it again.
 """
 
 import base64
@@ -83,6 +86,7 @@ class Operator:
     def list_and_watch(self):
         listed = self.call("GET", f"{APPS}?resourceVersion=0")
         for app in listed["items"]:
+            assert self.bug != "resume" or "status" not in app
             self.reconcile(app)
         watching = self.connect()
         revision = listed["metadata"]["resourceVersion"]
@@ -98,6 +102,8 @@ class Operator:
             try:
                 self.list_and_watch()
             except (OSError, http.client.HTTPException) as error:
+                if self.bug == "exit":
+                    raise
                 print(error)
                 self.connection.close()
                 time.sleep(0.05)

@@ -6,7 +6,7 @@ import pytest
 
 from wherry.api.errors import ConfigError
 from wherry.testing.faults.fault import Call, Effect, Fault, parse_fault
-from wherry.testing.faults.plan import Outcome, plan, replay_line
+from wherry.testing.faults.plan import Outcome, complaints, plan, replay_line
 from wherry.testing.faults.schedule import Hold, Record, Rule, Schedule
 from wherry.testing.faults.state import destroyed, differences, end_state, varying
 
@@ -102,6 +102,15 @@ def test_a_read_is_never_older_than_its_client_allows(asked, served):
     assert schedule.stale_revision("admin", "pods", asked) == 0
 
 
+def test_a_sweep_records_the_operators_writes_without_events_and_renewals():
+    schedule, taken = schedule_with(), Call("create", LEASE.resource, "default", "lock")
+    schedule.record = Record()
+    schedule.succeed("admin", STATUS)
+    for call in (taken, LEASE, Call("create", "events"), Call("list", "secrets"), CREATE):
+        schedule.succeed("operator", call)
+    assert schedule.record.writes == [taken, CREATE]
+
+
 def test_a_restarted_operator_is_at_work_when_it_watches_again():
     watch = Call("watch", "pods")
     record = Record(calls={("operator", 1, watch), ("operator", 2, CREATE), ("job", 3, CREATE)})
@@ -131,6 +140,12 @@ def test_a_plan_counts_writes_and_avoids_random_names():
         "crash at create secrets * #2",
         "crash at update apps.example.com/status default/web #2",
     ]
+
+
+def test_restlessness_counts_only_if_the_fault_caused_it():
+    calm, restless = Outcome(), Outcome(rests=False)
+    assert "does not come to rest" in complaints([calm, calm], restless)[0]
+    assert complaints([calm, restless], restless) == complaints([calm, calm], calm) == []
 
 
 def thing(name="web", resource="configmaps", meta=None, **fields):

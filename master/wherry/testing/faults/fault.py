@@ -17,8 +17,9 @@ from wherry.api.errors import ConfigError
 
 WRITES: Final = ("create", "update", "patch", "delete", "deletecollection")
 READS: Final = ("get", "list", "watch")
-BACKGROUND: Final = frozenset({"events", "events.events.k8s.io", "leases.coordination.k8s.io"})
-"""Resources that are written by timers and for people, and say nothing of an operator's work."""
+_LEASES: Final = "leases.coordination.k8s.io"
+BACKGROUND: Final = frozenset({"events", "events.events.k8s.io", _LEASES})
+"""Resources that are written all the time, by timers or for people."""
 _TEXT: Final = re.compile(
     r"(\S+) at (\S+) (\S+)(?: (?:([^/]*)/)?(.+?))??(?: #([1-9][0-9]{0,8}))?", re.DOTALL
 )
@@ -64,6 +65,13 @@ class Call:
         """The resource without the subresource."""
         return self.resource.partition("/")[0]
 
+    @property
+    def is_work(self) -> bool:
+        """Whether it is a write that the sweep tries faults at: no Event, no renewal of a Lease."""
+        if self.whole == _LEASES:
+            return self.verb in ("create", "delete")
+        return self.verb in WRITES and self.whole not in BACKGROUND
+
 
 @dataclass(frozen=True, slots=True)
 class Fault:
@@ -82,7 +90,7 @@ class Fault:
 
     def __post_init__(self) -> None:
         """Refuse a fault that no request could get."""
-        verbs = (*WRITES, *READS) if self.effect in REFUSALS else WRITES
+        verbs: tuple[str, ...] = (*WRITES, *READS) if self.effect in REFUSALS else WRITES
         if self.effect is Effect.CONFLICT:
             verbs = ("update", "patch", "delete")
         if self.verb and self.verb not in verbs:

@@ -25,6 +25,8 @@ from wherry.testing.processes import Process
 
 Message = dict[str, Any]
 _TICK_S: Final = 0.05
+_RELIST_S: Final = 5.0
+"""client-go pauses for a second or two after a 410. Other watches are never opened again."""
 _RESTART_S: Final = 0.5
 _LONGEST_HOLD: Final = 10
 """In units of the settling time; a busy cluster must not hold a watch for ever."""
@@ -103,10 +105,21 @@ class Injector:
 
         async def end() -> None:
             await self._quiet(self._settle_s * _LONGEST_HOLD)
-            self.do_release(number)
+            await self._catch_up(number)
             self._ending.remove(number)
 
         self._host.spawn(end())
+
+    async def _catch_up(self, number: int) -> None:
+        """End a hold, and give the watches that expire time to come back."""
+        before = list(self._verbs.watches)
+        self.do_release(number)
+        ended = {(watch.user, watch.resource) for watch in before if watch.ended}
+
+        def are_back() -> bool:
+            return ended <= {(w.user, w.resource) for w in self._verbs.watches if not w.ended}
+
+        await self._until(are_back, _RELIST_S)
 
     # -- single faults ----------------------------------------------------------------------
 
@@ -178,15 +191,12 @@ class Injector:
 
     # -- the sweep --------------------------------------------------------------------------
 
-    def do_record(self, settle_s: float, *, restarts: bool) -> bool:
-        """Begin to record what the operators do; return False if that has begun already."""
-        if self._schedule.record is not None:
-            return False
+    def do_record(self, settle_s: float, *, restarts: bool) -> None:
+        """Begin to record what the operators do."""
         self._schedule.record = Record()
         self._settle_s, self.restarts = settle_s, restarts
         if restarts:
             self._host.spawn(self._restart_exited())
-        return True
 
     async def _restart_exited(self) -> None:
         while True:
@@ -200,8 +210,8 @@ class Injector:
         """Wait until holds have ended, operators are at work and all is quiet; return the run."""
         record = self._schedule.record or Record()
         await self._until(lambda: not self._ending, timeout_s)
-        await self._at_rest(timeout_s)
         return {
+            "rests": await self._at_rest(timeout_s),
             "objects": [
                 (cache.resource.kind.qualified, orjson.loads(entry.object))
                 for cache in self._compared()
@@ -215,29 +225,30 @@ class Injector:
     async def do_travel(self, number: int, timeout_s: float) -> bool:
         """Restart an operator on an API server that is as far behind as a rule has marked.
 
-        That server catches up when the operator is done. Return whether it answered a read.
+        When the operator is done, it must list again. If it got the events in between, a race in its
+        work queue would decide which of them it acts on, and a replay might end differently.
+        Return whether any read was stale.
         """
         if (marked := self._schedule.rules[number].marked) is None:
             return False
         user, revision = marked
         before = self._verbs.stale_reads
-        hold = self._hold(Hold(user, revision=revision))
+        hold = self._hold(Hold(user, expires=True, revision=revision))
         self.restart(user)
         await self._at_rest(timeout_s)
-        self.do_release(hold)
+        await self._catch_up(hold)
         return self._verbs.stale_reads > before
 
-    async def _at_rest(self, timeout_s: float) -> None:
+    async def _at_rest(self, timeout_s: float) -> bool:
         record = self._schedule.record or Record()
 
         def are_at_work() -> bool:
             users = {process.user for process in self._host.processes.values() if process.wanted}
             return not any(record.is_starting(user, self._pid_of(user)) for user in users)
 
-        await self._until(are_at_work, timeout_s)
-        await self._quiet(timeout_s)
+        return await self._until(are_at_work, timeout_s) and await self._quiet(timeout_s)
 
-    async def _quiet(self, timeout_s: float) -> None:
+    async def _quiet(self, timeout_s: float) -> bool:
         """Wait until no object has changed, and no operator has asked anything new, for a while."""
         last, ticks = self._activity(), 0
 
@@ -247,17 +258,18 @@ class Injector:
             last, ticks = activity, ticks + 1 if activity == last else 0
             return ticks * _TICK_S > self._settle_s
 
-        await self._until(is_quiet, timeout_s)
+        return await self._until(is_quiet, self._settle_s + timeout_s)
 
     def _activity(self) -> tuple[int, int]:
         record = self._schedule.record or Record()
         return max(cache.changed for cache in self._compared()), len(record.calls)
 
-    async def _until(self, condition: Callable[[], bool], timeout_s: float) -> None:
+    async def _until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         for _ in range(round(timeout_s / _TICK_S)):
             if condition():
-                return
+                return True
             await self._tick()
+        return condition()
 
     async def _tick(self) -> None:
         with self._host.loop.real_time():

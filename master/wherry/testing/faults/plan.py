@@ -1,11 +1,11 @@
-"""Which faults a sweep tries, given the runs without a fault. Pure."""
+"""Which faults a sweep tries, and how it judges a run. Pure."""
 
 import shlex
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 
 from wherry.testing.faults.fault import Call, Effect, Fault
-from wherry.testing.faults.state import State
+from wherry.testing.faults.state import State, differences
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,6 +17,7 @@ class Outcome:
         writes: The operator's successful writes, in order.
         watched: The resources that the operator watched.
         reads_cache: The operator sent a read that allows old data, such as `resourceVersion=0`.
+        rests: In the end the operator was running, and the cluster was quiet.
         reached: The run's fault happened.
         destroyed: Objects that the test left behind, and the operator deleted on a stale read.
     """
@@ -25,6 +26,7 @@ class Outcome:
     writes: tuple[Call, ...] = ()
     watched: frozenset[str] = frozenset()
     reads_cache: bool = False
+    rests: bool = True
     reached: bool = False
     destroyed: tuple[str, ...] = ()
 
@@ -64,6 +66,14 @@ def _is_possible(effect: Effect, call: Call, run: Outcome) -> bool:
             return run.reads_cache
         case _:
             return True
+
+
+def complaints(clean: Sequence[Outcome], run: Outcome) -> list[str]:
+    """Return a line for each way in which a run with a fault ended worse than the clean runs."""
+    lines = [f"the operator deleted {key}" for key in run.destroyed]
+    if not run.rests and all(each.rests for each in clean):
+        lines.append("the operator does not come to rest: it keeps writing, or fails to start")
+    return lines + differences([each.state for each in clean], run.state)
 
 
 def replay_line(test: str, fault: Fault) -> str:

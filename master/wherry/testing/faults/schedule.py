@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from wherry.testing.faults.fault import BACKGROUND, WRITES, Call, Fault
+from wherry.testing.faults.fault import BACKGROUND, Call, Fault
 
 
 @dataclass(slots=True, eq=False)
@@ -91,8 +91,7 @@ class Schedule:
         for rule in self.rules:
             if self.is_victim(rule.user, user) and rule.fault.matches(call):
                 rule.succeeded += 1
-        is_work = call.verb in WRITES and call.whole not in BACKGROUND
-        if self.record is not None and self._pid_of(user) and is_work:
+        if self.record is not None and self._pid_of(user) and call.is_work:
             self.record.writes.append(call)
 
     def hold(self, hold: Hold) -> int:

@@ -9,6 +9,7 @@ So reports, JUnit files and xdist need to know nothing, and a replay fails like 
 """
 
 import math
+import os
 from collections.abc import Generator
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
@@ -20,8 +21,8 @@ from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.testing.faults.controls import Channel, Injection, ask
 from wherry.testing.faults.fault import Call, Effect, Fault, parse_effect, parse_fault
-from wherry.testing.faults.plan import Outcome, plan, replay_line
-from wherry.testing.faults.state import destroyed, differences, end_state, varying
+from wherry.testing.faults.plan import Outcome, complaints, plan, replay_line
+from wherry.testing.faults.state import destroyed, end_state, varying
 
 _FIXTURE: Final = "wherry_cluster"
 _SUMMARY: Final = "wherry_sweep"
@@ -34,6 +35,7 @@ class _Run:
     """One run. `outcome` stays None, and `failure` says why, if the test itself has failed."""
 
     fault: Fault | None = None
+    cluster: Channel | None = None
     injection: Injection | None = None
     outcome: Outcome | None = None
     failure: str = ""
@@ -89,22 +91,27 @@ class Sweep:
         for _ in range(_CLEAN_RUNS):
             run = _rehearse(item, test, None)
             if run.outcome is None or run.failure:
-                test.unsteady = run.failure or "it was skipped"
+                test.unsteady = run.failure
                 return
             test.clean.append(run.outcome)
-        if self._replay is None:
-            test.faulty = [_rehearse(item, test, f) for f in plan(test.clean, self._effects)]
+        faults = [] if self._replay else plan(test.clean, self._effects)
+        terminal = item.config.pluginmanager.get_plugin("terminalreporter")
+        for number, fault in enumerate(faults, 1):
+            if terminal is not None and item.config.option.verbose > 0:
+                terminal.write_line(f"{item.name} [{number}/{len(faults)}] {fault}")
+                terminal.flush()
+            test.faulty.append(_rehearse(item, test, fault))
 
     @pytest.hookimpl(wrapper=True)
     def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any, Any]:
         """Arm the fault before any other fixture can start the operator."""
         cluster = yield
-        if fixturedef.argname == _FIXTURE and self._test is not None:
-            run = self._test.current
-            restarts = run.fault is not None
-            # A fixture that overrides this one has the same name and the same cluster.
-            is_first = ask(cluster, "record", settle_s=self._settle_s, restarts=restarts)
-            if is_first and run.fault is not None:
+        run = self._test.current if self._test else None
+        # Of fixtures that override each other, the innermost has the cluster itself.
+        if fixturedef.argname == _FIXTURE and run is not None and run.cluster is None:
+            run.cluster = cluster
+            ask(cluster, "record", settle_s=self._settle_s, restarts=run.fault is not None)
+            if run.fault is not None:
                 run.injection = Injection(cluster, "", run.fault, 1)
         return cluster
 
@@ -112,10 +119,12 @@ class Sweep:
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
         """Take the end state after the test's function, while the operator still runs."""
         yield
-        if (test := self._test) is None or not isinstance(item, pytest.Function):
+        if (test := self._test) is None:
             return
         run = test.current
-        run.outcome = self._finish(item.funcargs[_FIXTURE], run, test.clean)  # type: ignore[arg-type]
+        if run.cluster is None:
+            pytest.fail(f"the sweep needs a new {_FIXTURE} for each run: give it no wider scope")
+        run.outcome = self._finish(run.cluster, run, test.clean)
         if test.rehearsing:
             return
         if test.unsteady:
@@ -136,9 +145,9 @@ class Sweep:
         if travels:
             reached = ask(cluster, "travel", number=run.injection.number, timeout_s=self._timeout_s)
             seen = ask(cluster, "settle", timeout_s=self._timeout_s)
-        clock, states = SystemClock(), [each.state for each in clean]
+        clock = SystemClock()
         deadline = clock.monotonic() + self._timeout_s
-        while differences(states, (outcome := self._outcome(seen)).state):
+        while complaints(clean, outcome := self._outcome(seen)):
             if clock.monotonic() > deadline:
                 break
             seen = ask(cluster, "settle", timeout_s=self._timeout_s)
@@ -154,7 +163,17 @@ class Sweep:
             tuple(Call(*fields) for fields in seen["writes"]),
             frozenset(seen["watched"]),
             seen["reads_cache"],
+            seen["rests"],
         )
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Leave the clean run's requests out of a report that is about the other runs."""
+        report = yield
+        run = self._test.current if self._test else None
+        if run is not None and run.fault is None and run.outcome is not None:
+            report.sections = [s for s in report.sections if not s[0].startswith("wherry: ")]
+        return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Collect the summaries, which reach xdist's controller inside the reports."""
@@ -185,7 +204,7 @@ def _rehearse(item: pytest.Item, test: _Test, fault: Fault | None) -> _Run:
     test.current = run = _Run(fault)
     properties = list(item.user_properties)
     for report in runtestprotocol(item, log=False, nextitem=item.parent):  # type: ignore[arg-type]
-        if report.failed and not run.failure:
+        if not report.passed and not run.failure:
             crash = getattr(report.longrepr, "reprcrash", None)
             run.failure = crash.message if crash else report.longreprtext
     item.user_properties[:] = properties
@@ -196,13 +215,13 @@ def _rehearse(item: pytest.Item, test: _Test, fault: Fault | None) -> _Run:
 def _judge(item: pytest.Item, test: _Test) -> None:
     """Note the summary, and fail if any run with a fault has."""
     states = [outcome.state for outcome in test.clean]
-    name = item.config.cwd_relative_nodeid(item.nodeid)
+    file = os.path.relpath(item.path, item.config.invocation_params.dir)
+    name = f"{file}::{item.nodeid.partition('::')[2]}"
     failures = []
     for run in test.faulty:
         lines = [f"the test failed: {line}" for line in run.failure.splitlines()[:1]]
         if run.outcome is not None:
-            lines += [f"the operator deleted {key}" for key in run.outcome.destroyed]
-            lines += differences(states, run.outcome.state)
+            lines += complaints(test.clean, run.outcome)
         if len(lines) > _SHOWN_LINES:
             lines[_SHOWN_LINES:] = [f"and {len(lines) - _SHOWN_LINES} more differences"]
         if lines and run.fault is not None:
@@ -215,6 +234,8 @@ def _judge(item: pytest.Item, test: _Test) -> None:
         *(f"did not happen: {fault}" for fault in missed),
         *(f"differs between clean runs: {each}" for each in varying(states)),
     ]
+    if not all(outcome.rests for outcome in test.clean):
+        summary.append("the cluster never became quiet, so each run took wherry_sweep_timeout")
     item.user_properties.append((_SUMMARY, "\n  ".join(summary)))
     if failures:
         head = f"{len(failures)} of {len(test.faulty)} runs with a fault ended differently"

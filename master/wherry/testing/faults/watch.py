@@ -23,7 +23,7 @@ class Watch:
         self.resource = resource
         self._flowing = asyncio.Event()
         self._waiting: asyncio.Timeout | None = None
-        self._ended = self._expired = False
+        self.ended = self._expired = False
 
     def hold(self, *, held: bool) -> None:
         """Hold events back, or deliver them."""
@@ -34,9 +34,9 @@ class Watch:
 
     def end(self, *, expired: bool) -> None:
         """End the stream before its next event, with 410 or without a word."""
-        if self._ended:
+        if self.ended:
             return
-        self._ended, self._expired = True, expired
+        self.ended, self._expired = True, expired
         if self._waiting is not None:
             self._waiting.reschedule(0)
 
@@ -47,9 +47,9 @@ class Watch:
             ExpiredError: the watch was expired.
         """
         async with aclosing(cast("Any", source)):
-            while not self._ended:
+            while not self.ended:
                 batch = await self._next(source)
-                if batch is None or self._ended:
+                if batch is None or self.ended:
                     break
                 yield batch
         if self._expired:
