@@ -1,7 +1,8 @@
 """The controller on the masters. It gives the pods HAProxy's files in Secrets, which they mount.
 
 A node may read the Secrets that its pods mount, and so only the keys and password hashes that are in
-these files. An object holds 1 MiB at most, so the archive is cut into parts.
+these files. An object holds 1 MiB at most, so the archive is cut into parts. The DaemonSet owns them,
+so the garbage collector deletes the keys with the add-on.
 """
 
 import base64
@@ -19,7 +20,8 @@ from wherry.addons.ingress.haproxy.render import Setup
 from wherry.addons.ingress.table import Certificate, Entry, Rule, Table
 from wherry.addons.ingress.views import Secret, SecretData
 from wherry.api.clock import Clock
-from wherry.api.kinds import SECRET
+from wherry.api.kinds import DAEMON_SET, SECRET
+from wherry.api.objects import Decoder, Meta, ObjectMeta
 from wherry.client.api import Api
 from wherry.control.framework import Apply
 
@@ -30,14 +32,15 @@ PART_BYTES: Final = 768 << 10
 
 async def lead(api: Api, clock: Clock, rng: Random) -> None:
     """Run the controller until cancelled."""
-    pods = Pods(Setup(default_pem=default_certificate(clock.now())))
+    pods = Pods(api, Setup(default_pem=default_certificate(clock.now())))
     await Controller(api, pods.deliver, clock=clock, rng=rng).run()
 
 
 class Pods:
     """The HAProxy of every node."""
 
-    def __init__(self, setup: Setup, part_bytes: int = PART_BYTES) -> None:
+    def __init__(self, api: Api, setup: Setup, part_bytes: int = PART_BYTES) -> None:
+        self._api = api
         self._setup = setup
         self._part_bytes = part_bytes
         self._table: Table | None = None
@@ -45,11 +48,19 @@ class Pods:
         self._refused: dict[Entry, str] = {}
 
     async def deliver(self, table: Table, secrets: Mapping[str, Secret]) -> Delivery:
-        """Return the writes for those of the Secrets that are not as the table needs them."""
+        """Return the writes for those of the Secrets that are not as the table needs them.
+
+        Raises:
+            NotFoundError: there is no DaemonSet; the driver tries again.
+        """
         if table != self._table:
             self._data, self._refused = self._fit(table)
             self._table = table
-        return Delivery(self._refused, list(self._writes(secrets)))
+        changed = dict(self._changed(secrets))
+        if not changed:
+            return Delivery(self._refused)
+        owner = Decoder(Meta)(await self._api.get(DAEMON_SET, NAME, NAMESPACE)).metadata
+        return Delivery(self._refused, [_write(*each, owner) for each in changed.items()])
 
     def _fit(self, table: Table) -> tuple[bytes, dict[Entry, str]]:
         """Leave out the largest namespaces until the archive fits, so that the others get changes."""
@@ -68,7 +79,7 @@ class Pods:
             table = tuple(each for each in table if each not in refused)
         return data, refused
 
-    def _writes(self, secrets: Mapping[str, Secret]) -> Iterator[Apply]:
+    def _changed(self, secrets: Mapping[str, Secret]) -> Iterator[tuple[str, SecretData]]:
         for number in range(PARTS):
             name, at = f"{NAME}-{number}", number * self._part_bytes
             desired = SecretData(
@@ -76,7 +87,12 @@ class Pods:
                 script=None if number else base64.b64encode(SCRIPT).decode(),
             )
             if secrets.get(f"{NAMESPACE}/{name}", Secret()).data != desired:
-                data = {key: text for key, text in msgspec.to_builtins(desired).items() if text}
-                meta = {"name": name, "namespace": NAMESPACE}
-                body = {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": data}
-                yield Apply(SECRET, NAMESPACE, name, body)
+                yield name, desired
+
+
+def _write(name: str, desired: SecretData, owner: ObjectMeta) -> Apply:
+    data = {key: text for key, text in msgspec.to_builtins(desired).items() if text}
+    owners = [{"apiVersion": "apps/v1", "kind": "DaemonSet", "name": owner.name, "uid": owner.uid}]
+    meta = {"name": name, "namespace": NAMESPACE, "ownerReferences": owners}
+    body = {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": data}
+    return Apply(SECRET, NAMESPACE, name, body)

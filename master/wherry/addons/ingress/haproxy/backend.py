@@ -39,7 +39,8 @@ _ESCAPED_AGAIN: Final = (
 def backend(name: str, owner: str, action: Action) -> Iterator[str]:
     """Yield the section for an action of `owner`."""
     yield f"backend {name}"
-    steps = (_guards(owner, action), _changes(action), servers(action))
+    steps = [_guards(owner, action), _changes(action)]
+    steps += [] if action.status or action.redirect else [servers(action)]
     yield from (f"  {line}" for lines in steps for line in lines)
 
 
@@ -150,7 +151,8 @@ def _changes(action: Action) -> Iterator[str]:
         yield from _rewrite(action.rewrite)
     if to := action.redirect:
         yield f"http-request redirect location {_location(to)} code {to.code}"
-    yield from (f"http-request {_header(each)}" for each in action.request_headers)
+    else:
+        yield from (f"http-request {_header(each)}" for each in action.request_headers)
     yield from (f"http-after-response {_header(each)}" for each in action.response_headers)
 
 

@@ -1,16 +1,4 @@
-# The controller fills these Secrets (master.py). They are listed here to be deleted with the add-on.
-apiVersion: v1
-kind: List
-items:
-  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-0, namespace: kube-system}}
-  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-1, namespace: kube-system}}
-  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-2, namespace: kube-system}}
-  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-3, namespace: kube-system}}
-  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-4, namespace: kube-system}}
-  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-5, namespace: kube-system}}
-  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-6, namespace: kube-system}}
-  - {apiVersion: v1, kind: Secret, metadata: {name: wherry-ingress-7, namespace: kube-system}}
----
+# The controller writes the Secrets that the pods mount (master.py).
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: "wherry:ingress:files", namespace: kube-system}
@@ -20,6 +8,7 @@ rules:
     resourceNames: [wherry-ingress-0, wherry-ingress-1, wherry-ingress-2, wherry-ingress-3,
                     wherry-ingress-4, wherry-ingress-5, wherry-ingress-6, wherry-ingress-7]
     verbs: [create, patch]
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [wherry-ingress], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -1,0 +1,60 @@
+"""HAProxy's files on their way through Secrets."""
+
+import asyncio
+import base64
+import gzip
+from importlib.resources import files
+from random import Random
+
+import msgspec
+
+from wherry.addons.ingress.cluster import NAME, NAMESPACE
+from wherry.addons.ingress.haproxy.render import Setup
+from wherry.addons.ingress.master import PARTS, Pods
+from wherry.addons.ingress.table import STANDARD_PORTS, Certificate, Port
+from wherry.addons.ingress.views import Secret
+from wherry.api.kinds import DAEMON_SET
+from wherry.client.clock import SystemClock
+from wherry.client.fake import FakeApi
+
+PART_BYTES = 20_000
+
+
+def certificates(namespace: str, count: int) -> list[Certificate]:
+    pems = (Random(f"{namespace}{n}").randbytes(3000).hex() for n in range(count))
+    return [Certificate(f"Ingress/{namespace}/a", 443, pem[:9], pem) for pem in pems]
+
+
+def test_an_archive_is_cut_into_parts_and_a_namespace_that_overfills_them_is_left_out() -> None:
+    secrets: dict[str, Secret] = {}
+
+    async def main() -> None:
+        api = FakeApi(SystemClock())
+        await api.create(DAEMON_SET, msgspec.json.encode({"metadata": {"name": NAME}}), NAMESPACE)
+        pods = Pods(api, Setup(default_pem="default"), PART_BYTES)
+
+        async def deliver(*entries: Certificate | Port) -> tuple[int, set[object], str]:
+            delivery = await pods.deliver((*STANDARD_PORTS, *entries), secrets)
+            for each in delivery.writes:
+                secrets[f"{NAMESPACE}/{each.name}"] = msgspec.convert(each.body, Secret)
+            parts = [base64.b64decode(secrets[key].data.part or "") for key in sorted(secrets)]
+            assert max(map(len, parts)) <= PART_BYTES
+            text = gzip.decompress(b"".join(parts)).decode()
+            return len(delivery.writes), set(delivery.refused), text
+
+        usual, many = certificates("shop", 30), certificates("large", 31)
+        written, _, text = await deliver(*usual)
+        assert written > 4
+        assert all(each.pem in text for each in usual)
+        assert (await deliver(*usual))[0] == 0
+        assert 0 < (await deliver(*usual, Port(8080, tls=False)))[0] < written
+        assert (await deliver(*many, *usual))[1:] == (set(many), text)
+        assert usual[0].pem not in (await deliver())[2]
+
+    asyncio.run(main())
+
+
+def test_the_pods_mount_every_part() -> None:
+    manifest = (files("wherry.addons.ingress") / "manifests/haproxy.yaml").read_text()
+    assert manifest.count("path: part-") == PARTS
+    assert all(manifest.count(f"{NAME}-{n}") >= 2 for n in range(PARTS))

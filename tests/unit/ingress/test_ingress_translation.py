@@ -1,0 +1,166 @@
+"""What annotations and names mean, without HAProxy."""
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from wherry.addons.ingress import outside, views
+from wherry.addons.ingress.cluster import Cluster
+from wherry.addons.ingress.foreign import PREFIX
+from wherry.addons.ingress.ingress import Translated, translate_ingresses
+from wherry.api.objects import EndpointSlice, Service
+
+TRAEFIK = "traefik.ingress.kubernetes.io/"
+OLDER = "ingress.kubernetes.io/"
+
+
+def cluster(ingress: dict[str, Any], **external: str) -> Cluster:
+    """Has the Service shop/web, and an ExternalName for each keyword."""
+    specs = {name: {"type": "ExternalName", "externalName": to} for name, to in external.items()}
+    specs["web"] = {"ports": [{"port": 80}]}
+    slices = [
+        {"addressType": kind, "ports": [{"port": 80}], "endpoints": [{"addresses": [address]}]}
+        for kind, address in (("IPv4", "10.244.0.2"), ("FQDN", "127.0.0.1"))
+    ]
+    return Cluster(
+        settings=views.Settings(),
+        ingress_classes={"c": views.Class(spec=views.ClassSpec(controller=views.CONTROLLER))},
+        ingresses={"shop/a": msgspec.convert(ingress, views.Ingress)},
+        gateway_classes={},
+        gateways={},
+        routes={},
+        grants={},
+        namespaces={},
+        secrets={},
+        services={
+            f"shop/{name}": msgspec.convert({"metadata": {"namespace": "shop"}, "spec": s}, Service)
+            for name, s in specs.items()
+        },
+        slices_of=lambda _: msgspec.convert(slices, list[EndpointSlice]),
+    )
+
+
+def translated(
+    annotations: dict[str, str], host: str = "shop.example", paths: int = 1
+) -> Translated:
+    to = {"service": {"name": "web", "port": {"number": 80}}}
+    rule = {
+        "host": host,
+        "http": {"paths": [{"path": f"/{n}", "backend": to} for n in range(paths)]},
+    }
+    named = {PREFIX * ("/" not in key) + key: value for key, value in annotations.items()}
+    spec = {"ingressClassName": "c", "rules": [rule]}
+    meta = {"namespace": "shop", "name": "a", "annotations": named}
+    return translate_ingresses(cluster({"metadata": meta, "spec": spec}))[0]
+
+
+def outcome(annotations: dict[str, str], host: str = "shop.example") -> str:
+    result = translated(annotations, host)
+    action, reasons = result.rules[0].action, {reason for reason, _ in result.warnings}
+    if action.status:
+        assert (action.endpoints, reasons) == ((), {"InvalidAnnotation"})
+        return "closed"
+    assert action.endpoints == (("10.244.0.2", 80),)
+    return "warned" if reasons else "https" if action.https_only else "served"
+
+
+OUTCOMES = {
+    "closed": [
+        {"allowlist-source-range": " , "},
+        {"whitelist-source-range": "10.0.0.0/33"},
+        {"auth-url": ""},
+        {"auth-url": "http://gone.shop.svc/"},
+        {"auth-url": "http://$http_x_server/"},
+        {"auth-url": "http://web$args"},
+        {"auth-url": "http://web@127.0.0.1/"},
+        {"auth-url": "http://web/", "auth-snippet": "return 200;"},
+        {"auth-url": "http://web/", "auth-proxy-set-headers": "shop/headers"},
+        {"auth-type": "digest"},
+        {"auth-secret": "users"},
+        {"auth-tls-secret": "shop/ca"},
+        {"enable-owasp-core-rules": "1"},
+        {"proxy-ssl-verify": "on"},
+        {"ssl-passthrough": "True"},
+        {"limit-rps": "few"},
+        {"rewrite-target": "/$unknown"},
+        {f"{TRAEFIK}router.entrypoints": "lan"},
+        {f"{TRAEFIK}router.tls.options": "shop-mtls@kubernetescrd"},
+        {f"{TRAEFIK}whitelist-source-range": "10.0.0.0/8"},
+        {f"{OLDER}whitelist-source-range": ""},
+        {f"{OLDER}auth-type": "basic"},
+        {"haproxy.org/allow-list": "10.0.0.0/8"},
+        {"nginx.org/server-snippets": "deny all;"},
+    ],
+    "warned": [
+        {"proxy-body-size": "1.5G"},
+        {"proxy-read-timeout": "1h"},
+        {"affinity": "none"},
+        {"backend-protocol": "FCGI"},
+        {"use-regex": "yes"},
+        {"upstream-vhost": "$service_name.$namespace.svc"},
+        {"auth-realm": "Alone"},
+        {"auth-tls-verify-client": "off", "auth-tls-secret": "shop/ca"},
+        {"proxy-ssl-verify": "off", "proxy-ssl-server-name": "on"},
+        {"ssl-passthrough": "False", "enable-modsecurity": "0"},
+        {f"{TRAEFIK}router.middlewares": ""},
+        {f"{TRAEFIK}router.tls.certresolver": "letsencrypt"},
+        {f"{OLDER}proxy-body-size": "0"},
+    ],
+    "https": [
+        {"force-ssl-redirect": "T"},
+        {f"{TRAEFIK}router.tls": "true"},
+        {f"{TRAEFIK}frontend-entry-points": "https"},
+        {f"{OLDER}ssl-redirect": "true"},
+        {"kubernetes.io/ingress.allow-http": "false"},
+    ],
+    "served": [
+        {"enable-cors": "1", "cors-expose-headers": "", "cors-allow-headers": "A,\nB"},
+        {"configuration-snippet": "", "denylist-source-range": "", "rewrite-target": ""},
+        {"proxy-body-size": "1024B", "proxy-read-timeout": "+86400000", "limit-rps": "-1"},
+        {"backend-protocol": "AUTO_HTTP", "ssl-redirect": "0"},
+        {"whitelist-source-range": "10.0.0.1/8,\n  ::1,"},
+        {"whitelist-source-range": "10.0.0.0/8", f"{OLDER}whitelist-source-range": "10.0.0.0/8"},
+        {"auth-url": "https://$host/oauth2/auth", "auth-signin": "https://$host/oauth2/start"},
+        {f"{TRAEFIK}router.entrypoints": "web, websecure, lan"},
+        {"cert-manager.io/cluster-issuer": "x", "gethomepage.dev/auth": "x"},
+    ],
+}
+
+
+@pytest.mark.parametrize("wanted", OUTCOMES)
+def test_a_protection_closes_and_tuning_warns(wanted: str) -> None:
+    assert [each for each in OUTCOMES[wanted] if outcome(each) != wanted] == []
+
+
+@pytest.mark.parametrize("host", ["", "*.example"])
+def test_no_request_chooses_the_server_that_authenticates_it(host: str) -> None:
+    assert outcome({"auth-url": "https://$host/auth"}, host) == "closed"
+
+
+def test_loopback_and_link_local_addresses_are_refused_in_every_spelling() -> None:
+    names = "localhost A.LocalHost. 127.0.0.1 127.9.9.9. 127.1 2130706433 0x7f000001 0177.0.0.1"
+    names += (
+        " 0.0.0.0 169.254.7.7 :: ::1 0:0::01 fe80::1 fe80::1%lo ::ffff:127.0.0.1 ::ffff:a9fe:707"
+    )
+    for name in names.split():
+        with pytest.raises(ValueError, match=r"loopback|host name"):
+            cluster({}, alias=name).backend("shop", "alias", 80)
+        assert outcome({"auth-url": f"http://{f'[{name}]' if ':' in name else name}/"}) == "closed"
+    usual = ["192.168.1.5", "fd00::1", "nas.lan"]
+    assert [outside.checked(each) for each in ("192.168.1.5", "FD00:0::1", "NAS.lan.")] == usual
+
+
+def test_external_names_that_lead_to_each_other_end() -> None:
+    with pytest.raises(ValueError, match="too many"):
+        cluster({}, one="two.shop", two="one.shop.svc").backend("shop", "one", 80)
+
+
+@pytest.mark.parametrize(("ranges", "paths", "statuses"), [(0, 1001, []), (9000, 99, [503, 503])])
+def test_an_ingress_that_is_too_large_is_left_out_or_closed(
+    ranges: int, paths: int, statuses: list[int]
+) -> None:
+    denied = ",".join(f"10.0.{n // 256}.{n % 256}" for n in range(ranges))
+    result = translated({"denylist-source-range": denied}, paths=paths)
+    assert [each.action.status for each in result.rules] == statuses
+    assert result.warnings[0][0] == "TooLarge"
