@@ -68,6 +68,12 @@ def test_match(match: Json, *, matches: bool) -> None:
     assert bool(settings([{"match": match, "exitCode": 1}])) == matches
 
 
+@pytest.mark.parametrize(("job", "matches"), [("backup-29971184", True), ("backup-2", False)])
+def test_a_cron_job_is_known_by_the_name_of_its_job(job: str, *, matches: bool) -> None:
+    rules = [{"match": {"owner": "CronJob/backup"}, "exitCode": 1}]
+    assert bool(settings(rules, ownerReferences=[{"kind": "Job", "name": job}])) == matches
+
+
 def test_later_rules_win_field_by_field_and_annotations_over_all() -> None:
     rules: list[Json] = [{"runSeconds": 5, "oom": True}, {"runSeconds": "never", "readyAfter": 2}]
     assert settings(rules) == {RUN_SECONDS: "never", OOM: "true", READY_AFTER: "2.0"}
@@ -240,11 +246,12 @@ def test_a_job_leaves_objects_behind_unless_it_fails_or_they_exist() -> None:
     ]
 
     async def scenario(bench: Bench) -> None:
-        rules = parse_rules([{"match": {"owner": "Job"}, "creates": creates}])
+        failing = {"match": {"name": "failing"}, "exitCode": 1}
+        rules = parse_rules([{"match": {"owner": "Job"}, "creates": creates}, failing])
         bench.fleet.set_rules((*KIT_RULES, *rules))
         await bench.api.create(CONFIG_MAP, b'{"metadata": {"name": "old"}}', "default")
         await bench.create("p", containers=[{"name": "c", "image": "nginx", "env": [KEY]}])
-        await job_pod(bench, "failing", {EXIT_CODE: "1"})
+        await job_pod(bench, "failing", initContainers=[{"name": "i", "image": "busybox"}])
         await bench.until(phase("Failed"), "failing")
         assert not bench.api.objects(SECRET)
         await job_pod(bench, "job")

@@ -73,10 +73,11 @@ class RuledPodHost(HollowPodHost):
             # Env files are written by init containers, and hollow ones write nothing.
             env = [v for v in container.env if not (v.value_from and v.value_from.file_key_ref)]
             environment(pod, replace(container, env=env), references, _NODE, pod_ips)
-        settings = settings_of(rules, pod, container)
-        for creation in () if fails(settings) else creations_of(rules, pod, container):
-            await self._create(creation, creation.namespace or pod.metadata.namespace)
-        return Prepared(settings, ())
+        creations = creations_of(rules, pod, container)
+        if creations and not any(fails(settings_of(rules, pod, c)) for c in pod.spec.containers):
+            for creation in creations:
+                await self._create(creation, creation.namespace or pod.metadata.namespace)
+        return Prepared(settings_of(rules, pod, container), ())
 
     async def _refer(self, pod: Pod) -> References:
         meta, wanted = pod.metadata, wanted_objects(pod)
