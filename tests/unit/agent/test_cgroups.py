@@ -184,6 +184,15 @@ def test_cgroup_v1_has_other_names_for_limits(tmp_path: Path) -> None:
     assert f"MemoryLimit t {64 << 20} " in text
 
 
+@pytest.mark.parametrize(
+    ("there", "enabled"), [("cpu io memory pids", "+cpu +memory +pids"), ("cpu pids", "+cpu +pids")]
+)
+def test_a_missing_controller_costs_no_other(unified: Path, there: str, enabled: str) -> None:
+    (unified / "cgroup.controllers").write_text(there)
+    LinuxCgroups(unified).ensure(PodCgroup("/kubepods/podu", 1024, 50_000, 1 << 20))
+    assert (unified / "kubepods/cgroup.subtree_control").read_text() == enabled
+
+
 def test_plain_cgroups_are_written_and_removed_by_the_agent(unified: Path) -> None:
     systemd = FakeSystemd(unified)
     cgroups = LinuxCgroups(unified, systemd)

@@ -251,7 +251,8 @@ def runtime_problem(health: RuntimeHealth) -> str | None:
     if health.runtime_message:
         return (
             "no pod can start on this node: its container runtime does not work; "
-            "start or repair containerd (systemctl status containerd), and check --runtime-endpoint"
+            "start or repair containerd (systemctl status wherry-containerd containerd), "
+            "and check --runtime-endpoint"
         )
     if health.network_message:
         return (

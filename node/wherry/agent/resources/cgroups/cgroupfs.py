@@ -108,7 +108,10 @@ class LinuxCgroups:
         return path
 
     def _ensure_v2(self, cgroup: PodCgroup) -> None:
-        path = self._make_v2(cgroup.path, "+cpu +memory +pids")
+        # A write that names a missing controller enables none. Raspberry Pi OS has no `memory`.
+        there = read_text(f"{self._base}/cgroup.controllers").split()
+        wanted = (f"+{name}" for name in ("cpu", "memory", "pids") if name in there)
+        path = self._make_v2(cgroup.path, " ".join(wanted))
         self._write(path / "pids.max", cgroup.pids or "max")
         self._write(path / "cpu.weight", cpu_weight(cgroup.cpu_shares))
         quota = str(cgroup.cpu_quota_us) if cgroup.cpu_quota_us else "max"
