@@ -212,8 +212,8 @@ class Inside:
 
     async def hollow_rules(self, rules: str) -> None:
         """See `Cluster.set_hollow_rules`."""
-        if self.components.fleet is not None:
-            self.components.fleet.set_rules((*KIT_RULES, *parse_rules(rules)))
+        if self.components.beside.fleet is not None:
+            self.components.beside.fleet.set_rules((*KIT_RULES, *parse_rules(rules)))
 
     async def _stop_processes(self) -> None:
         await self._stop([*self.processes.values()])

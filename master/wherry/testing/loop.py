@@ -114,6 +114,7 @@ class ClusterLoop(asyncio.SelectorEventLoop):
     @asynccontextmanager
     async def real_timeout(self, deadline: float) -> AsyncIterator[None]:
         """As `asyncio.timeout_at`, with a deadline on the real monotonic clock."""
+        timer: asyncio.Handle
 
         def check() -> None:
             nonlocal timer
@@ -124,7 +125,7 @@ class ClusterLoop(asyncio.SelectorEventLoop):
                 timeout.reschedule(self.time())
 
         async with asyncio.timeout(None) as timeout:
-            timer: asyncio.Handle = self.call_soon(check)
+            timer = self.call_soon(check)
             try:
                 yield
             finally:

@@ -80,8 +80,8 @@ def _event(event: Object) -> str:
 
 def is_ready(kind: Kind, obj: Object) -> bool:
     """Tell whether an object is as it should be; a custom one by its conditions, if it has any."""
-    status = obj.get("status") if isinstance(obj.get("status"), dict) else {}
-    listed = status.get("conditions") if isinstance(status.get("conditions"), list) else []
+    status = obj["status"] if isinstance(obj.get("status"), dict) else {}
+    listed = status["conditions"] if isinstance(status.get("conditions"), list) else []
     conditions = {
         str(each.get("type")): each.get("status") for each in listed if isinstance(each, dict)
     }

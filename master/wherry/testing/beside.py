@@ -1,0 +1,119 @@
+"""Controllers, scheduler and hollow nodes in the API server's process, for the kit and for envtest.
+
+They are the users that they are under `wherry up` (`machine/layout.py`), and nobody is elected.
+"""
+
+from collections.abc import Callable, Coroutine
+from dataclasses import replace
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+from wherry.agent.hollow_fleet import FleetConfig, HollowFleet
+from wherry.agent.node.objects import NodeIdentity
+from wherry.agent.runtime.hollow.rules import KIT_RULES
+from wherry.agent.server.routes import listen
+from wherry.api.clock import Clock
+from wherry.api.conditions import find
+from wherry.api.kinds import NODE
+from wherry.api.objects import Node
+from wherry.api.objects.view import Decoder
+from wherry.apiserver.serving.server import ApiServer
+from wherry.apiserver.tunnel.agent import AgentAddress, TlsDialer
+from wherry.apiserver.verbs import User
+from wherry.client.api import Api
+from wherry.controllers.component import ControllerManager
+from wherry.controllers.config import ControllerManagerConfig
+from wherry.http import HttpServer
+from wherry.http.client import Connection
+from wherry.pki.node import HOLLOW_NODES, NODES
+from wherry.pki.tls import client_context, server_context
+from wherry.scheduler.component import Scheduler, SchedulerConfig
+from wherry.testing.credentials import LOOPBACK, Pki
+
+Spawn = Callable[[Coroutine[Any, Any, None]], object]
+_MANAGER: Final = "system:kube-controller-manager"
+_ACCOUNTS: Final = ("system:serviceaccounts", "system:serviceaccounts:kube-system")
+_decode_node = Decoder(Node)
+
+
+class Beside:
+    """See the module. It is also the API server's `Dialer`.
+
+    Args:
+        pki: Issues the certificates between API server and nodes, and those that are requested.
+        nodes: How many hollow nodes; None: no scheduler either.
+        controllers: In the words of `--controllers`.
+        root_ca: What pods are to trust, PEM.
+        token_key: Signs the tokens in Secrets, PEM.
+
+    Attributes:
+        fleet: The nodes, after `start`.
+        listener: Serves their logs and usage; the caller runs it.
+    """
+
+    _manager: ControllerManager
+    _api: Api
+
+    def __init__(
+        self,
+        pki: Pki,
+        nodes: int | None,
+        *,
+        controllers: tuple[str, ...] = ("*",),
+        root_ca: str,
+        token_key: str,
+    ) -> None:
+        self.fleet: HollowFleet | None = None
+        self.listener: HttpServer | None = None
+        self._pki = pki
+        self._nodes = nodes
+        to_agents = pki.files("apiserver-kubelet-client")
+        self._dialer = TlsDialer(partial(client_context, to_agents, check_hostname=False))
+        self._config = ControllerManagerConfig(
+            "testing",
+            controllers,
+            leader_elect=False,
+            root_ca=root_ca,
+            token_key=token_key,
+            signing_ca=pki.ca,
+        )
+
+    async def dial(self, address: AgentAddress) -> Connection:
+        """Connect to the hollow nodes. The port in their Nodes is nominal: each fork has another."""
+        port = self.listener.port if self.listener else 0
+        return await self._dialer.dial(replace(address, host=LOOPBACK, port=port))
+
+    def start(self, server: ApiServer, spawn: Spawn, clock: Clock, rng: Random) -> None:
+        """Start the components, once the API server is ready."""
+
+        def api_of(name: str, *groups: str, manager: str = "") -> Api:
+            return server.in_process(User(name, (*groups, "system:authenticated")), manager)
+
+        def acting_as(account: str) -> Api:  # impersonation changes no field manager
+            return api_of(account, *_ACCOUNTS, manager=User(_MANAGER).component)
+
+        self._api = api_of(_MANAGER)
+        self._manager = ControllerManager(
+            self._config, self._api, clock=clock, rng=rng, acting_as=acting_as
+        )
+        spawn(self._manager.run())
+        if self._nodes is not None:
+            config = SchedulerConfig("testing", leader_elect=False)
+            spawn(Scheduler(config, api_of("system:kube-scheduler"), clock=clock, rng=rng).run())
+        if self._nodes:
+            nodes = tuple(NodeIdentity(f"node-{number}", LOOPBACK) for number in range(self._nodes))
+            api = api_of(HOLLOW_NODES, NODES)
+            self.fleet = HollowFleet(FleetConfig(nodes, rules=KIT_RULES), api, clock, rng)
+            spawn(self.fleet.run())
+            tls = server_context(self._pki.files("hollow"), require_client=False)
+            agents = list(self.fleet.agents.values())
+            self.listener = listen(agents, api, clock, host=LOOPBACK, port=0, tls=tls)
+
+    async def is_ready(self) -> bool:
+        """Tell whether the controllers act, and every node takes pods."""
+        if self._manager.not_ready():
+            return False
+        nodes = map(_decode_node, (await self._api.list(NODE)).items)
+        ready = [find(node.status.conditions, "Ready") for node in nodes if not node.spec.taints]
+        return sum(one is not None and one.status == "True" for one in ready) >= (self._nodes or 0)
