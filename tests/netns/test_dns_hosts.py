@@ -21,16 +21,19 @@ from wherry.dns.dns import Dns, DnsConfig
 from wherry.dns.listener import SocketListener
 from wherry.dns.upstream import SocketUpstream
 from wherry.host.file import DiskFile, File, MemoryFile
-from wherry.host.iptables import FakeIptables, IptablesCommand
+from wherry.host.iptables import IptablesCommand
+from wherry.host.nft import NftCommand
+from wherry.host.thread import HostError
 
-pytestmark = [pytest.mark.netns, pytest.mark.needs("dig")]
+pytestmark = [pytest.mark.netns, pytest.mark.needs("dig", "nft")]
 ADDRESS = "10.96.0.10"
 WEB = "web.default.svc.cluster.local"
 
 
 def dns_of(place: Place, api: FakeApi, state: File) -> tuple[Dns, SocketListener]:
     iptables = IptablesCommand(place.thread)
-    listener = SocketListener(place.thread, [(ADDRESS, 53)], iptables=iptables)
+    nft = NftCommand(place.thread)
+    listener = SocketListener(place.thread, [(ADDRESS, 53)], iptables=iptables, nft=nft)
     upstream = SocketUpstream(place.thread, lambda: [("192.168.77.2", 53)], Random(1), timeout_s=10)
     config, clock = DnsConfig(servers=(ADDRESS,)), SystemClock()
     dns = Dns(config, api, listener, upstream, state, Random(1), settings=MemoryFile(), clock=clock)
@@ -189,6 +192,32 @@ def test_a_firewall_that_drops_what_it_does_not_know_lets_queries_in(tmp_path: P
     asyncio.run(main())
 
 
+def test_the_firewall_of_an_earlier_release_lets_queries_in(tmp_path: Path) -> None:
+    """Its own table, which no rule of ours can overrule, accepts only port 53 from pods."""
+    firewall = """table inet firewall { chain input {
+        type filter hook input priority filter; policy drop
+        ct state established,related accept
+        iif lo accept
+        ip saddr 192.168.77.0/24 meta l4proto { tcp, udp } th dport 53 accept
+    }; }
+    """
+
+    async def main() -> None:
+        api = FakeApi(SystemClock())
+        await web_service(api)
+        async with lab(tmp_path, 2) as made:
+            host, client = made.hosts
+            await NftCommand(host.thread).apply(firewall)
+            await client.sh("ip", "route", "add", ADDRESS, "via", "192.168.77.1")
+            async with running(host, api, MemoryFile()) as dns:
+                await eventually(lambda: known(dns))
+                for transport in ("+notcp", "+tcp"):
+                    assert (await dig(client, "+short", transport, WEB)).split() == ["10.96.0.5"]
+                assert f"{ADDRESS}:53 " not in await host.sh("ss", "-lntu")
+
+    asyncio.run(main())
+
+
 async def resolves(client: Place) -> bool:
     return (await dig(client, "+short", WEB)).split() == ["10.96.0.5"]
 
@@ -217,18 +246,21 @@ def test_port_53_of_the_host_is_left_to_a_server_and_to_a_host_port(tmp_path: Pa
                         assert (await dig(place, "+short", transport, WEB)).split() == ["10.96.0.5"]
                 outside = await client.sh("dig", "@192.168.77.1", "+short", "+timeout=30", WEB)
                 assert outside.split() == ["192.0.2.80"]
-            assert "WHERRY" not in await host.sh("iptables-save", "-t", "nat")
+            assert "wherry" not in await host.sh("nft", "list", "tables")
             serving.cancel()
 
     asyncio.run(main())
 
 
-def test_without_iptables_the_sockets_take_port_53(tmp_path: Path) -> None:
+def test_without_nft_the_sockets_take_port_53(tmp_path: Path) -> None:
+    class NoNft(NftCommand):
+        async def apply(self, script: str) -> None:
+            raise HostError("nft: not found")
+
     async def main() -> None:
         async with lab(tmp_path, 1) as made, asyncio.TaskGroup() as tasks:
-            host, iptables = made.hosts[0], FakeIptables()
-            iptables.broken = True
-            listener = SocketListener(host.thread, [(ADDRESS, 53)], iptables=iptables)
+            host = made.hosts[0]
+            listener = SocketListener(host.thread, [(ADDRESS, 53)], nft=NoNft(host.thread))
             serving = tasks.create_task(listener.serve(example_org))
             await eventually(lambda: is_serving(listener))
             assert (await dig(host, "+short", WEB)).split() == ["192.0.2.80"]

@@ -14,6 +14,7 @@ from wherry.dns.listener import SocketListener
 from wherry.dns.upstream import Servers, SocketUpstream
 from wherry.host.file import DiskFile
 from wherry.host.iptables import IptablesCommand
+from wherry.host.nft import NftCommand
 from wherry.host.resolver import ResolvConf
 from wherry.host.thread import HostThread
 from wherry.process.client import ClientFlags
@@ -66,7 +67,11 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         api = flags.client.connect(runtime.rng)
         host = HostThread()
         listener = SocketListener(
-            host, listening, interface=flags.interface, iptables=IptablesCommand(host)
+            host,
+            listening,
+            interface=flags.interface,
+            iptables=IptablesCommand(host),
+            nft=NftCommand(host),
         )
         dns = Dns(
             DnsConfig(

@@ -28,11 +28,11 @@ from wherry.dns.cache import Cache
 from wherry.dns.config_map import ConfigMapWatch
 from wherry.dns.corefile import parse_custom
 from wherry.dns.listener import Listener
+from wherry.dns.redirect import DNS_PORT
 from wherry.dns.resolver import Resolver
 from wherry.dns.settings import Settings, parse_settings
 from wherry.dns.upstream import Upstream
 from wherry.dns.zone import ServiceRecord, service_record
-from wherry.host.dns_port import DNS_PORT
 from wherry.host.file import File, MemoryFile
 from wherry.host.thread import HostError
 from wherry.process.trouble import Trouble

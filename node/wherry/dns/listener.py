@@ -4,8 +4,8 @@ Every node answers on the same address, which is therefore on the loopback inter
 (the scheme of NodeLocal DNSCache): packets of pods and of the host itself to it never leave
 the node, and a name resolves as long as the node stands.
 
-The sockets leave port 53 to the host's own programs, and a redirect leads to them. A process that is
-stopped removes the redirect, because a successor may be an older release, or CoreDNS.
+The sockets leave port 53 to the host's own programs (`redirect.py`). A process that is stopped removes
+the redirect, because its successor may be an older release, or CoreDNS.
 """
 
 import asyncio
@@ -24,9 +24,11 @@ from pyroute2.netlink.nfnetlink.nfctsocket import NFCTAttrTuple
 
 from wherry.api.errors import ConfigError
 from wherry.dns.address import Server
-from wherry.dns.firewall import OWNED_CHAINS, render
-from wherry.host.dns_port import DNS_PORT, REDIRECTED_PORT
-from wherry.host.iptables import Iptables, ensure
+from wherry.dns.firewall import OWNED_CHAINS, input_rules
+from wherry.dns.redirect import DNS_PORT, SOCKET_PORT, TABLE, render
+from wherry.host.iptables import Iptables
+from wherry.host.nft import Nft, removal
+from wherry.host.ruleset import diff
 from wherry.host.thread import HostError, HostThread
 
 log = logging.getLogger(__name__)
@@ -59,8 +61,8 @@ class Listener(Protocol):
 class SocketListener:
     """UDP and TCP on each address; an address that the host lacks is added to `interface`.
 
-    With `iptables`, the host's firewall gets rules that accept queries to them, and port 53 is
-    redirected. If iptables fails at the start, the sockets take port 53 itself.
+    With `iptables`, the host's firewall gets rules that accept queries to them. With `nft`, port 53
+    is redirected; if that fails at the start, the sockets take port 53 itself.
     """
 
     def __init__(
@@ -70,13 +72,15 @@ class SocketListener:
         *,
         interface: str = "lo",
         iptables: Iptables | None = None,
+        nft: Nft | None = None,
     ) -> None:
         self._host = host
         self._addresses = tuple(addresses)
         self._clusters = [server for server in self._addresses if _is_clusters(server[0])]
         self._interface = interface
         self._iptables = iptables
-        self._redirected: list[str] = []
+        self._nft = nft
+        self._redirected = [address for address, port in self._clusters if port == DNS_PORT]
         self._filter_error = ""
         self._connections = 0
         self.serving = False
@@ -90,33 +94,45 @@ class SocketListener:
         await self._add_addresses()
         sockets: list[tuple[socket.socket, socket.socket]] = []
         try:
-            self._redirected = [address for address, port in self._clusters if port == DNS_PORT]
-            if not await self._write_rules():
+            if not await self._redirect():
                 self._redirected = []
-            for address in map(self._socket_address, self._addresses):
-                sockets.append(await self._bind(address))  # noqa: PERF401  closed if the next fails
+            for address, port in self._addresses:
+                redirected = port == DNS_PORT and address in self._redirected
+                sockets.append(await self._bind((address, SOCKET_PORT if redirected else port)))
             async with asyncio.TaskGroup() as tasks:
                 for udp, tcp in sockets:
                     tasks.create_task(self._serve_udp(udp, handler, at_once), name="dns-udp")
                     tasks.create_task(self._serve_tcp(tcp, handler), name="dns-tcp")
                 self.serving = True
                 while True:
+                    await self._let_in()
                     await asyncio.sleep(_REFRESH_S)
                     await self._refresh()
-                    await self._write_rules()
+                    await self._redirect(only_if_flushed=True)
         finally:
             self.serving = False
             for pair in sockets:
                 for one in pair:
                     one.close()
-            if self._redirected:
-                self._redirected = []
-                await self._write_rules()
+            if self._nft is not None and self._redirected:
+                try:
+                    await self._nft.apply(removal(TABLE))
+                except HostError as error:
+                    log.warning("the redirect of port 53 stays: %s", error)
 
-    def _socket_address(self, server: Server) -> Server:
-        address, port = server
-        redirected = port == DNS_PORT and address in self._redirected
-        return address, REDIRECTED_PORT if redirected else port
+    async def _redirect(self, *, only_if_flushed: bool = False) -> bool:
+        """Write the table that redirects port 53; tell whether it stands."""
+        if self._nft is None or not self._redirected:
+            return False
+        try:
+            if not only_if_flushed or "dport set" not in await self._nft.read(TABLE):
+                await self._nft.apply(removal(TABLE) + render(self._redirected))
+                for address in self._redirected:
+                    await self._host.call(_forget_diverted_flows, address)
+        except HostError as error:
+            log.warning("port 53 is not redirected, so no other DNS server can use it: %s", error)
+            return False
+        return True
 
     async def _refresh(self) -> None:
         """Add the addresses again if another program removed them; the sockets keep working."""
@@ -129,22 +145,20 @@ class SocketListener:
         for address, _ in self._clusters:
             await self._host.call(_add_address, address, self._interface)
 
-    async def _write_rules(self) -> bool:
-        """Write the rules, again after another program flushed them; tell whether they stand."""
+    async def _let_in(self) -> None:
+        """Add firewall rules that accept queries, again after another program flushed them."""
         if self._iptables is None or not self._clusters:
-            return False
-        rules = render(map(self._socket_address, self._clusters), self._redirected)
+            return
         error = ""
         try:
-            if await ensure(self._iptables, rules, owned=OWNED_CHAINS):
-                for address in self._redirected:
-                    await self._host.call(_forget_bypassing_flows, address)
+            saved = await self._iptables.save(["filter"])
+            for text in diff(input_rules(self._clusters), saved, owned=OWNED_CHAINS):
+                await self._iptables.restore(text)
         except HostError as refused:
             error = str(refused)
         if error and error != self._filter_error:
-            log.warning("queries of pods may not arrive without the iptables rules: %s", error)
+            log.warning("a firewall of this host may drop queries of pods: %s", error)
         self._filter_error = error
-        return not error
 
     async def _bind(self, address: Server) -> tuple[socket.socket, socket.socket]:
         try:
@@ -257,8 +271,8 @@ def _bind(address: Server) -> tuple[socket.socket, socket.socket]:
     return udp, tcp
 
 
-def _forget_bypassing_flows(address: str) -> None:
-    """Delete the conntrack entries of clients that asked while the redirect was missing.
+def _forget_diverted_flows(address: str) -> None:
+    """Delete the conntrack entries that a hostPort took while the table was missing.
 
     A flow's first packet decides its translation, and nginx asks from one socket for ever.
     """
@@ -267,7 +281,7 @@ def _forget_bypassing_flows(address: str) -> None:
         with Conntrack() as table:
             for entry in list(table.dump_entries(tuple_orig=asked)):
                 ours = (entry.tuple_orig.daddr, entry.tuple_orig.dport) == (address, DNS_PORT)
-                if ours and entry.tuple_reply.sport != REDIRECTED_PORT:
+                if ours and entry.tuple_reply.saddr != address:
                     with suppress(NetlinkError):  # it has expired
                         table.delete(entry)
     except (NetlinkError, OSError) as error:

@@ -31,8 +31,8 @@ class Route:
     Attributes:
         name: The name whose records answer it.
         answer: The answer, if the settings have one.
-        servers: Whom to ask for a name outside the cluster: none means the node's servers, None
-            that nobody may be asked.
+        servers: The upstream servers for a name outside the cluster. An empty tuple means those of the
+            node; with None, the resolver answers SERVFAIL.
     """
 
     name: Name

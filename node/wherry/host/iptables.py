@@ -43,21 +43,16 @@ class Iptables(Protocol):
         ...
 
 
-async def ensure(iptables: Iptables, desired: RuleSet, *, owned: tuple[str, ...]) -> bool:
-    """Write what differs of a few chains, and tell whether anything did.
-
-    Whole tables are read only if a chain must come or go.
-    """
+async def ensure(iptables: Iptables, desired: RuleSet, *, owned: tuple[str, ...]) -> None:
+    """Write what differs of a few chains; read whole tables only if a chain must come or go."""
     actual = None
     with suppress(HostError):
         found = await iptables.read([*BUILTIN_CHAINS, *desired.chains])
         used = (Chain(c.table, target(rule)) for c, rules in found.items() for rule in rules)
         if all(chain in found for chain in used if chain.name.startswith(owned)):
             actual = found
-    inputs = diff(desired, actual or await iptables.save(), owned=owned)
-    for text in inputs:
+    for text in diff(desired, actual or await iptables.save(), owned=owned):
         await iptables.restore(text)
-    return bool(inputs)
 
 
 class IptablesCommand:

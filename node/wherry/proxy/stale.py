@@ -81,5 +81,4 @@ def _stale(flow: Flow, ends: _Ends, service_cidr: IpNetwork) -> bool:
     allowed = ends.get((flow.protocol, *destination))
     if allowed is not None:
         return answered not in allowed
-    # The cluster's DNS redirects to another port of the same address.
-    return flow.answered_by != flow.destination and ip_address(flow.destination) in service_cidr
+    return answered != destination and ip_address(flow.destination) in service_cidr

@@ -70,7 +70,7 @@ def outcome(name: str, wanted: Type, text: dict[str, str]) -> str:
         data_of = (record.data for record in route.answer.records)
         return " ".join(".".join(d) if isinstance(d, tuple) else str(d) for d in data_of)
     if route.servers is None:
-        return "nobody"
+        return "SERVFAIL"
     return f"{'.'.join(route.name)} at {' '.join(map(format_server, route.servers))}"
 
 
@@ -82,14 +82,14 @@ def outcome(name: str, wanted: Type, text: dict[str, str]) -> str:
         ("nas.lab.example", Type.A, "192.0.2.10"),
         ("nas.lab.example", Type.AAAA, ""),
         ("tv.home.example", Type.A, "tv.home.example at 192.0.2.1:53 192.0.2.2:5353"),
-        ("tv.guest.home.example", Type.A, "nobody"),
+        ("tv.guest.home.example", Type.A, "SERVFAIL"),
         ("tv.x.home.example", Type.A, "tv.x.home.example at [::1]:53"),
         ("a.only.example", Type.A, "192.0.2.20"),
-        ("b.only.example", Type.A, "nobody"),
+        ("b.only.example", Type.A, "SERVFAIL"),
         ("b.apps.example", Type.A, "192.0.2.30"),
         ("c.apps.example", Type.A, "c.apps.example at 192.0.2.99:53"),
         ("www.apps.example", Type.A, "a.apps.example"),
-        ("a.private.example", Type.A, "nobody"),
+        ("a.private.example", Type.A, "SERVFAIL"),
         ("login.example", Type.A, "sso.auth.svc.cluster.local at 192.0.2.99:53"),
         ("xlogin.example", Type.A, "xlogin.example at 192.0.2.99:53"),
         ("db.old.example", Type.A, "db.shop.svc.cluster.local at 192.0.2.99:53"),

@@ -23,8 +23,6 @@ B = "podSelector: {matchLabels: {pod: b}}"
 Z = "namespaceSelector: {matchLabels: {ns: z}}"
 NOT_X = "namespaceSelector: {matchExpressions: [{key: ns, operator: NotIn, values: [x]}]}"
 DNS = "podSelector: {matchLabels: {k8s-app: kube-dns}}"
-UDP_53, TCP_53 = "10.96.0.10 UDP 53-53", "10.96.0.10 TCP 53-53"
-UDP_REAL, TCP_REAL = "10.96.0.10 UDP 10253-10253", "10.96.0.10 TCP 10253-10253"
 SYSTEM = "namespaceSelector: {matchLabels: {ns: kube-system}}"
 
 
@@ -59,11 +57,9 @@ def test_which_directions_are_isolated() -> None:
         ("from", [Z], "{port: web, protocol: UDP}, {port: other}", ""),
         ("to", [Z], "{port: web}", "10.0.0.5 TCP 82-82"),
         ("to", ["ipBlock: {cidr: 10.0.0.2/31}"], "{port: web}", "10.0.0.3 TCP 81-81"),
-        ("to", [f"{SYSTEM}, {DNS}"], "{port: 53, protocol: UDP}", f"{UDP_53}, {UDP_REAL}"),
-        ("to", ["ipBlock: {cidr: 10.96.0.10/32}"], "{port: 53}", f"{TCP_53}, {TCP_REAL}"),
-        ("to", ["ipBlock: {cidr: 10.96.0.11/32}"], "{port: 53}", "10.96.0.11 TCP 53-53"),
-        ("to", [SYSTEM], "", f"{UDP_53}, {TCP_53}, {UDP_REAL}, {TCP_REAL}"),
-        ("to", [], "{port: dns-tcp}", f"{TCP_53}, {TCP_REAL}"),
+        ("to", [f"{SYSTEM}, {DNS}"], "{port: 53, protocol: UDP}", "10.96.0.10 UDP 53-53"),
+        ("to", [SYSTEM], "", "10.96.0.10 UDP 53-53, 10.96.0.10 TCP 53-53"),
+        ("to", [], "{port: dns-tcp}", "10.96.0.10 TCP 53-53"),
         ("to", [SYSTEM], "{port: 22}", ""),
         ("to", [DNS, f"{SYSTEM}, {B}"], "", ""),
         # What an older release stored without validation:

@@ -262,7 +262,6 @@ FLOWS = [
     ("another host's node port", flow("192.0.2.9", 30053, "10.244.1.3"), False),
     ("a Service that is gone", flow("10.96.0.99", 53, "10.244.1.3"), True),
     ("not translated: the node's own DNS", flow("10.96.0.10", 53, "10.96.0.10", 53), False),
-    ("redirected: the node's own DNS", flow("10.96.0.10", 53, "10.96.0.10", 10253), False),
     ("not ours", flow("8.8.8.8", 53, "8.8.8.8", 53), False),
 ]
 

@@ -6,8 +6,7 @@ addresses and numbers. Older releases stored policies unchecked; an invalid part
 
 Cluster DNS is no pod here, but policies written for other clusters allow it by its labels. Its
 addresses therefore count as a pod `k8s-app=kube-dns` of kube-system. They are addresses of the
-node, where sshd listens too, so selectors open only port 53 of them. Queries are redirected before
-the rules see them, so whatever allows port 53 also allows the port behind it.
+node, where sshd listens too, so selectors open only port 53 of them.
 """
 
 from collections import defaultdict
@@ -21,7 +20,6 @@ import msgspec
 from wherry.api.objects import LabelSelector
 from wherry.api.selectors import LabelSelector as Selector
 from wherry.api.selectors import Requirement
-from wherry.host.dns_port import DNS_PORT, REDIRECTED_PORT
 from wherry.host.policy_request import PodIdentity
 from wherry.proxy.policy.addresses import (
     EVERY_ADDRESS,
@@ -75,8 +73,6 @@ def isolate(snapshot: Snapshot, node: str, cluster_dns: Iterable[str]) -> list[I
             key = (direction, pod.named_ports, *(policy.metadata.key for policy in policies))
             if key not in groups:
                 allowed = [a for policy in policies for a in cluster.allows(policy, direction, pod)]
-                if direction == EGRESS:
-                    allowed += cluster.behind_redirect(allowed)
                 groups[key] = Isolated(direction, [], allowed)
             groups[key].pods.append(address)
     return list(groups.values())
@@ -119,16 +115,6 @@ class _Cluster:
                     yield from (Allow(peers, port.protocol, *ends) for ends in _numbers(port, pod))
             if direction == EGRESS:
                 yield from self._to_dns(rule, pod.namespace)
-
-    def behind_redirect(self, allowed: Sequence[Allow]) -> list[Allow]:
-        """Return the real port of each DNS address whose port 53 is allowed."""
-        return [
-            Allow((address,), each.protocol, REDIRECTED_PORT, REDIRECTED_PORT)
-            for each in allowed
-            if each.protocol in ("UDP", "TCP") and each.first <= DNS_PORT <= each.last
-            for address in self._dns
-            if contains(each.peers, address)
-        ]
 
     def _peers(self, peers: Sequence[Peer], namespace: str) -> Addresses:
         if not peers:
