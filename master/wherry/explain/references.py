@@ -92,7 +92,7 @@ _POD: Final = (
 _TEMPLATE: Final = _below("spec.template.spec", *_POD, _Row("nodeName", k.NODE, _NO_START))
 _BINDING: Final = (
     _Row("roleRef.name", None, "the binding grants nothing"),
-    _Row("subjects.*.name", None, "nobody has these rights under that name"),
+    _Row("subjects.*.name", None, "the binding has no effect for this subject"),
 )
 _WEBHOOKS: Final = (_Row("webhooks.*.clientConfig.service.name", k.SERVICE, "its calls fail"),)
 _ROUTE: Final = (

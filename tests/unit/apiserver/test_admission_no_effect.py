@@ -70,7 +70,7 @@ async def warnings(w: World, kind: Kind, text: str, *, dry_run: bool = True) -> 
         ),
         (
             kinds.CONFIG_MAP,
-            "data: {a: 'resolver 10.43.0.10;', b: 10.43.0.100}",
+            "data: {a: 'resolver 10.43.0.10;', b: 10.43.0.100, c: 110.42.0.0/16}",
             "10.43.0.10 is the address of k3s' DNS",
             (kinds.SERVICE_CIDR, "spec: {cidrs: [10.43.0.0/16]}"),
         ),

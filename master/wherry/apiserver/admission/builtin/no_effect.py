@@ -110,8 +110,11 @@ def _warnings(kind: Kind, namespace: str, obj: Object, view: View) -> Iterator[s
     elif kind == kinds.PERSISTENT_VOLUME:
         for source in ("hostPath", "local"):
             yield from _of_path(f"spec.{source}", spec.get(source))
-    for found in dict.fromkeys(_K3S_RANGE.findall(orjson.dumps(obj))):
-        yield from _of_range(found.decode(), view)
+    raw = orjson.dumps(obj)
+    # A look-behind in the pattern would make the search of a large ConfigMap many times slower.
+    found = (m[0] for m in _K3S_RANGE.finditer(raw) if not raw[m.start() - 1 : m.start()].isdigit())
+    for text in dict.fromkeys(found):
+        yield from _of_range(text.decode(), view)
 
 
 def _for_products(
