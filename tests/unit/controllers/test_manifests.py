@@ -159,6 +159,22 @@ def test_files_are_applied_when_they_change(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
+def test_the_api_servers_warnings_become_events(tmp_path: Path) -> None:
+    (tmp_path / "a.yaml").write_text(
+        config_map("coredns").replace("}", ", namespace: kube-system}", 1)
+    )
+
+    async def story(w: World, seen: Callable[[], Awaitable[dict[str, str]]]) -> None:
+        await seen()
+        told = {e["reason"]: e["message"] for e in await w.objects(EVENT, "kube-system")}
+        assert (
+            "line 1: v1 ConfigMap kube-system/coredns: ConfigMap coredns has no"
+            in told["ManifestWarning"]
+        )
+
+    play(tmp_path, story)
+
+
 def test_a_broken_file_is_reported_and_stops_no_other(tmp_path: Path) -> None:
     (tmp_path / "a.yaml").write_text("kind: [\n")
     (tmp_path / "b.yaml").write_text(config_map("x") + "---\n" + config_map("Bad"))

@@ -10,6 +10,7 @@ from wherry.api.kinds import Kind
 from wherry.apiserver import refusal
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, Page, User, WatchOptions
+from wherry.client import warnings
 from wherry.client.api import ObjectList, PatchType, WatchEvent
 from wherry.kinds.catalogue import BUILT_IN
 
@@ -108,6 +109,7 @@ class LocalApi:
         request = self._request("patch", kind, namespace, name)
         request.field_manager, request.field_validation, request.force = manager, "Strict", True
         written = await self._verbs.patch(request, _decode(body), PatchType.APPLY)
+        warnings.report(request.warnings)
         return written.object
 
     async def delete(
