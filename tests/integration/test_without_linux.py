@@ -24,6 +24,30 @@ JOB = {
 }
 
 
+KIT = f"""
+import sys
+from wherry.testing import Cluster
+
+with Cluster(nodes=1, hollow_rules={RULES!r}) as template, template.fork() as cluster:
+    cluster.apply({{"apiVersion": "batch/v1", "kind": "Job", **{JOB!r}}})
+    operator = cluster.run([sys.executable, "-c", "import signal; signal.pause()"])
+    cluster.advance(5)
+    cluster.wait("job/j", "condition=Complete")
+    cluster.get("secret/left")
+    operator.stop()
+    print(cluster.logs(cluster.get("pods")[0]["metadata"]["name"]), operator.returncode)
+"""
+
+
+def test_the_kit_forks_a_cluster_and_runs_a_job_by_its_rules() -> None:
+    done = subprocess.run(
+        [sys.executable, "-c", KIT], env=WITHOUT_LINUX, capture_output=True, text=True, timeout=300
+    )
+    assert (done.returncode, done.stderr) == (0, "")
+    assert done.stdout.startswith("hollow container c of pod default/j-")
+    assert done.stdout.endswith(" -15\n")
+
+
 def test_up_runs_a_job_by_its_rules_and_leaves_no_process_when_killed(tmp_path: Path) -> None:
     directory, log, port = tmp_path / "data", tmp_path / "up.log", first_port()
     (tmp_path / "rules.yaml").write_text(RULES)

@@ -217,7 +217,7 @@ def _cidr(first: str, number: int) -> str:
 def _addressed(node: NodeIdentity, first: str, number: int) -> NodeIdentity:
     """Make up addresses for a node on loopback: endpoints of hostNetwork pods may not be there.
 
-    They are of the ranges for benchmarks, 198.18.0.0/16 and 2001:2::/48, and nothing connects to
+    They are of the ranges for benchmarks, 198.18.0.0/16 and 2001:2::/48, and no component dials
     them. As in `_cidr`, the name of a fleet's first node decides where it begins.
     """
     if not ipaddress.ip_address(node.ip).is_loopback:

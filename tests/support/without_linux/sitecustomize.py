@@ -11,12 +11,12 @@ import sys
 from typing import Any
 
 NAMES = {
+    "select": r"epoll|EPOLL.*|POLLRDHUP",  # first: `socket` imports `selectors`, which looks at it
     "os": r"fdatasync|posix_f.*|POSIX_FADV_.*|pidfd_open|P_PIDFD|waitid|pipe2|splice|sched_[gs]et.*"
     r"|O_(PATH|DIRECT|NOATIME|TMPFILE)|memfd_create|eventfd.*|copy_file_range|getrandom|.*xattr"
     r"|[gs]etres[ug]id|setns|unshare|timerfd_.*",
     "socket": r"TCP_(KEEPIDLE|USER_TIMEOUT|CORK|QUICKACK|INFO|DEFER_ACCEPT)|AF_(NETLINK|PACKET)"
     r"|SO_(PEERCRED|PASSCRED|MARK|BINDTODEVICE|DOMAIN|PROTOCOL)|SOCK_(CLOEXEC|NONBLOCK)|MSG_MORE",
-    "select": r"epoll|EPOLL.*|POLLRDHUP",
     "fcntl": r"F_[GS]ETPIPE_SZ|F_OFD_.*|F_ADD_SEALS",
     "signal": r"pidfd_send_signal|sigwaitinfo|sigtimedwait|SIGRT.*|SIGPWR",
     "resource": r"prlimit|RUSAGE_THREAD",

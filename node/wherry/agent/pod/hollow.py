@@ -32,7 +32,7 @@ from wherry.client.api import Api
 
 _ACCOUNT: Final = "kube-api-access-"
 _NODE: Final = NodeFacts("", "")
-"""Nobody reads the files and variables that are rendered with it."""
+"""The check discards the files and variables that it renders, so the node's facts may be empty."""
 
 
 class RuledPodHost(HollowPodHost):
@@ -106,12 +106,10 @@ class RuledPodHost(HollowPodHost):
 
 
 def _with_needed_references(pod: Pod) -> Pod:
-    """Drop what keeps no pod from starting: pull secrets, and volumes that nobody mounts.
+    """Drop what keeps no pod from starting: pull secrets, and volumes that no container uses.
 
     The ServiceAccount's volume goes too; its ConfigMap would cost a watch in every namespace.
     """
     spec = pod.spec
-    containers = (*spec.init_containers, *spec.containers, *spec.ephemeral_containers)
-    mounted = {mount.name for each in containers for mount in each.volume_mounts}
-    volumes = [v for v in spec.volumes if v.name in mounted and not v.name.startswith(_ACCOUNT)]
+    volumes = [v for v in spec.used_volumes if not v.name.startswith(_ACCOUNT)]
     return replace(pod, spec=replace(spec, volumes=volumes, image_pull_secrets=[]))

@@ -1,4 +1,4 @@
-"""Rules that say how hollow pods behave, for pods whose manifests are somebody else's.
+"""Rules that say how hollow pods behave, without a change to their manifests.
 
     rules:
     - match: {owner: Job/*-admission-create}
