@@ -17,6 +17,7 @@ pytestmark = pytest.mark.integration
 ROOT = Path(__file__).parents[2]
 OURS_ONLY = ["-m", "pytest", "-q", "-p", "wherry", "-p", "no:cacheprovider"]
 """The entry point by its name; other plugins of this environment only take time."""
+REWRITTEN = "error::pytest.PytestAssertRewriteWarning"
 UNUSED = """
 import sys
 
@@ -112,8 +113,9 @@ def test_from_the_wheel_the_example_and_200_tests_pass_on_two_workers(tmp_path):
     (site / "libraries.pth").write_text(sysconfig.get_path("purelib"))
     shutil.copytree(ROOT / "examples" / "operator", work)
     (work / "test_many.py").write_text(MANY)
+    strict = "import http, pytest; pytest.main()"  # see `pytest_wherry.py`
     ran = subprocess.run(
-        [python, "-m", "pytest", "-q", "-n", "2", "-p", "no:schemathesis"],
+        [python, "-c", strict, "-q", "-n", "2", "-p", "no:schemathesis", "-W", REWRITTEN],
         cwd=work,
         env=environment(tmp_path, INSTALLED=str(installed)),
         capture_output=True,

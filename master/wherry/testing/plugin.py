@@ -4,7 +4,7 @@ Every pytest run of an environment with Wherry loads this module, so it imports 
 """
 
 from collections.abc import Generator, Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -36,15 +36,14 @@ def wherry_cluster(
         del request.node.stash[_CLUSTER]
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest.hookimpl(hookwrapper=True)  # the old style: Debian 12's pytest 7 loads this module, too
 def pytest_runtest_makereport(
     item: pytest.Item,
-) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+) -> Generator[None, Any, None]:
     """Add the cluster's state to the report of a test or a fixture that failed."""
-    report = yield
+    report = (yield).get_result()
     cluster = item.stash.get(_CLUSTER, None)
     if report.failed and cluster is not None and not cluster.closed:
         from wherry.testing.report import sections
 
         report.sections += [(f"wherry: {title}", text) for title, text in sections(cluster)]
-    return report
