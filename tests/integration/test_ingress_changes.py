@@ -15,7 +15,7 @@ from support.network.ingress_rig import CLOCK, Rig, change_under_load, ingress_r
 from wherry.addons.ingress import views
 from wherry.addons.ingress.foreign import PREFIX
 from wherry.addons.ingress.haproxy.archive import pack
-from wherry.addons.ingress.table import STANDARD_PORTS, Certificate
+from wherry.addons.ingress.table import STANDARD_PORTS, Action, Certificate, Match, Rule
 from wherry.api import kinds
 from wherry.client.fake import FakeApi
 from wherry.process.files import atomic_write
@@ -94,7 +94,8 @@ def test_the_last_rules_stay_while_the_archive_is_torn_or_refused(capfd):
         async with ingress_rig() as rig, rig.running() as haproxy:
             await rig.switch("a")
             part, said = rig.directory / "part-0", []
-            refused = pack((*STANDARD_PORTS, Certificate("", 443, "x", "no PEM")), rig.setup).data
+            invalid = Rule("a", 80, Match(path_type="regex", path="("), Action())
+            refused = pack((*STANDARD_PORTS, invalid), rig.setup).data
             for data in (part.read_bytes()[:-9], refused):
                 atomic_write(part, data)
                 killed = haproxy.pid
@@ -105,6 +106,24 @@ def test_the_last_rules_stay_while_the_archive_is_torn_or_refused(capfd):
             await rig.switch("b")
 
     asyncio.run(main())
+
+
+def test_a_certificate_that_only_haproxy_refuses_holds_up_no_change(capfd):
+    async def main():
+        async with ingress_rig() as rig, rig.running() as haproxy:
+            await rig.switch("a")
+            broken = Certificate("Ingress/shop/x", 443, "x", "no PEM")
+            for status in (401, 403):
+                rule = Rule("Ingress/shop/x", 443, Match(), Action(status=status))
+                archive = pack((*STANDARD_PORTS, broken, rule), rig.setup)
+                atomic_write(rig.directory / "part-0", archive.data)
+                await until(lambda: haproxy.version == archive.version)  # noqa: B023
+                while (seen := await rig.ask("https://x/"))["status"] != str(status):
+                    assert seen["status"] in ("401", "404")  # from the process before
+                assert seen["certificate"] == "Wherry default certificate"
+
+    asyncio.run(main())
+    assert capfd.readouterr().err.count("gives way to the default certificate") == 1
 
 
 def test_only_trusted_proxies_name_the_client_and_the_scheme():

@@ -1,6 +1,8 @@
 """ExternalName and `auth-url` by DNS, in a network namespace where every address is the test's own."""
 
 import asyncio
+import os
+import signal
 from dataclasses import replace
 from functools import partial
 from ipaddress import ip_address
@@ -60,11 +62,12 @@ async def ask_all() -> dict[str, tuple[str, str]]:
         await serve("circle", "nas", 80)
         await serve("nas.example", "a", 80, **{"auth-url": "http://$host/"})
         targets |= {"circle": "", "nas.example": ""}
-        async with rig.running():
+        async with rig.running() as haproxy:
             found = {
                 name: tuple([(await rig.ask(f"{by}{name}/"))["status"] for by in ("", "by-")])
                 for name in targets
             }
+            os.kill(haproxy.pid, signal.SIGTERM)  # or it waits for its idle connections to itself
     dns.close()
     return found
 

@@ -95,7 +95,7 @@ def _method(text: str) -> str:
 
 
 def _names(text: str) -> tuple[str, ...]:
-    listed = syntax.checked(text, r"[\s\S]*", "a list of headers")
+    listed = syntax.checked(text, r"[\s\S]{1,1000}", "a list of at most 1,000 characters")
     return tuple(syntax.header_to_change(each.lower()) for each in syntax.items(listed))
 
 

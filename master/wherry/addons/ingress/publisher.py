@@ -14,6 +14,8 @@ from wherry.control.framework import Apply, Emit, Environment, Patch, Result
 log = logging.getLogger(__name__)
 DEFINITIONS: Final = "definitions"
 _WARNINGS: Final = "warnings"
+_REPEAT_S: Final = 1800.0
+"""Events expire after an hour, and nothing else tells why an Ingress answers 503."""
 _UPSTREAMS: Final = f"{GROUP}/bundle-version"
 """The annotation by which upstream's definitions are known."""
 
@@ -28,7 +30,7 @@ class Publisher:
     def __init__(self) -> None:
         self._patches: dict[str, Patch] = {}
         self._warnings: dict[tuple[str, str, str], Emit] = {}
-        self._warned: set[tuple[str, str, str]] = set()
+        self._warned_at: dict[tuple[str, str, str], float] = {}
 
     def take(self, outcome: Outcome) -> list[str]:
         """Replace the writes of any earlier outcome; return the keys to reconcile."""
@@ -43,13 +45,14 @@ class Publisher:
         if key == DEFINITIONS:
             return Result(await _definitions(env))
         if key == _WARNINGS:
-            new = [event for each, event in self._warnings.items() if each not in self._warned]
-            self._warned = set(self._warnings)
+            recent = {each: at for each, at in self._warned_at.items() if env.now - at < _REPEAT_S}
+            new = [event for each, event in self._warnings.items() if each not in recent]
+            self._warned_at = {each: recent.get(each, env.now) for each in self._warnings}
             for event in new:
                 log.warning(
                     "%(kind)s %(namespace)s/%(name)s: %(text)s", event.ref | {"text": event.message}
                 )
-            return Result(new)
+            return Result(new, again_s=_REPEAT_S / 6 if self._warnings else None)
         return Result([self._patches[key]] if key in self._patches and env.current else ())
 
 

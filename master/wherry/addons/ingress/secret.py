@@ -55,7 +55,7 @@ def key_and_chain(data: SecretData) -> str:
 def _weakness(certificate: x509.Certificate) -> str:
     """Say what is below OpenSSL's security level 2, at which HAProxy does not start."""
     key, digest = certificate.public_key(), certificate.signature_hash_algorithm
-    if not (
+    if certificate.public_key_algorithm_oid == x509.PublicKeyAlgorithmOID.RSASSA_PSS or not (
         (isinstance(key, rsa.RSAPublicKey) and key.key_size >= 2048)
         or (isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES)
         or isinstance(key, ed25519.Ed25519PublicKey | ed448.Ed448PublicKey)

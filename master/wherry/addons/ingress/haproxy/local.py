@@ -40,6 +40,11 @@ class LocalHaproxy:
             return pid if Path(f"/proc/{pid}/exe").exists() else None
         return None
 
+    @property
+    def version(self) -> str:
+        """Return that of the archive which HAProxy serves."""
+        return self._read("serving")
+
     async def run(self) -> None:
         """Serve until cancelled, then let connections end.
 
@@ -85,7 +90,7 @@ class LocalHaproxy:
             atomic_write(self._directory / "part-0", archive.data, mode=0o600)
             self._data, self._ports = archive.data, ports.difference(refused)
         async with asyncio.timeout(_START_S):
-            while self._read("serving") != archive.version:  # noqa: ASYNC110
+            while self.version != archive.version:  # noqa: ASYNC110
                 await asyncio.sleep(0.02)
         return Delivery(refused)
 

@@ -126,7 +126,7 @@ class Setup:
 
 def render(table: Table, setup: Setup) -> dict[str, str]:
     """Return the files by name; the configuration, which changes most often, is the last."""
-    files: dict[str, str] = {}
+    files = {"default.pem": setup.default_pem}  # for run.sh
     rules = [each for each in table if isinstance(each, Rule)]
     proxies = [r for each in table if isinstance(each, TrustedProxies) for r in each.ranges]
     backends = _backend_names(rules)

@@ -14,7 +14,8 @@ source=$1
 cd "$2" || exit
 umask 077
 readonly MOST_DRAINING=100 DRAIN_S=20 RETRY_S=5
-current='' draining=() stopping='' retry_at='' revive_at=0
+declare -A checked
+current='' refused=() draining=() stopping='' retry_at='' revive_at=0
 [[ -e /proc/net/if_inet6 ]] && export HAS_IPV6=1
 
 rm -f tick serving && mkfifo tick && exec 4<>tick 5</dev/null || exit
@@ -24,11 +25,30 @@ alive() { [[ $1 && -e /proc/$1/exe ]]; }
 
 # As a daemon: its start then has an exit status. Also, in the foreground HAProxy 2.6 leaves the shared
 # sockets in its epoll set when it stops, and wakes up for each connection of its successors.
-start() {
-  local sockets=()
+launch() {
+  local pem sockets=()
+  for pem in "${refused[@]}"; do [[ -e $pem ]] && cp files/default.pem "$pem"; done
   alive "$current" && sockets=(-x admin.sock)
-  rm -rf files && mkdir files && tar -xzmf "$1" -C files &&
-    haproxy -D -p haproxy.pid -f files/haproxy.cfg "${sockets[@]}" 3>&1 4<&- 5<&- || return
+  haproxy -D -p haproxy.pid -f files/haproxy.cfg "${sockets[@]}" 3>&1 4<&- 5<&-
+}
+
+# The controller checks certificates, but not with this image's OpenSSL. Succeeds if one is refused.
+find_refused() {
+  local pem found=1
+  for pem in files/*.pem; do
+    [[ ${checked[$pem]} ]] && continue
+    checked[$pem]=1
+    printf 'frontend a\n bind unix@unused ssl crt %s\n' "$pem" >check.cfg
+    haproxy -c -q -f check.cfg && continue
+    say "HAProxy refuses $pem, which gives way to the default certificate"
+    refused+=("$pem") found=0
+  done
+  return $found
+}
+
+start() {
+  rm -rf files && mkdir files && tar -xzmf "$1" -C files || return
+  launch || { find_refused && launch; } || return
   if alive "$current"; then
     kill -USR1 "$current"
     draining+=("$current")
