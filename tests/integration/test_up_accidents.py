@@ -16,6 +16,7 @@ import uvloop
 
 from support.clusters.hollow import DOWN_S, READY, HollowCluster, first_port, until
 from support.ports import claim_row
+from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.watch import Peers
 from wherry.machine.layout import Host
@@ -101,6 +102,16 @@ def node(hollow: HollowCluster, tmp_path: Path) -> Machine:
     machine = Machine(host, tmp_path, ports, roles, "cri", apiservers=(hollow.grpc,))
     write_lists(machine)
     return machine
+
+
+def test_a_wrong_flag_for_dns_is_not_tried_again(tmp_path: Path) -> None:
+    host, ports = Host("n1", "127.0.0.1"), ports_from(first_port())
+    node = Machine(host, tmp_path, ports, frozenset({"node"}), "cri")
+    dns = plan(replace(node, dns_flags=("--upstrem=127.0.0.1",)))[-1]
+    with locked(node.directory, "test") as lock:
+        supervisor = Supervisor([child_of(node, dns, lock)], rng=Random(1))
+        with pytest.RaisesGroup(pytest.RaisesExc(ConfigError, match=r"No such option.*--upstrem")):
+            uvloop.run(asyncio.wait_for(supervisor.run(), DEADLINE_S))
 
 
 def test_dns_waits_for_its_port_and_says_so_once(
