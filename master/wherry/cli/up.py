@@ -140,7 +140,8 @@ class Flags:
     ] = ()
     ingress: Annotated[bool, "The same as --enable ingress."] = False
     ingress_image: Annotated[
-        str, "Image of the ingress controller.  [default: that of 'scripts/lab ingress-image']"
+        str,
+        "Image with HAProxy and bash, for the ingress pods.  [default: docker.io/library/haproxy:2.6]",
     ] = ""
     store_arg: Annotated[
         tuple[str, ...],
