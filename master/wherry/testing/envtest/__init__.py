@@ -3,8 +3,7 @@
     programs.py    writes the scripts `etcd` and `kube-apiserver`, for `wherry envtest`
     etcd.py        answers envtest's health check, and stores nothing
     arguments.py   turns kube-apiserver's command line into that of `wherry apiserver`
-    apiserver.py   the API server over a store in memory
-    beside.py      controllers, scheduler and hollow nodes in its process, if they are asked for
+    apiserver.py   the API server over a store in memory, with the kit's controllers on request
 
 envtest runs each program with `--help`, starts it, polls etcd's `/health` and the API server's
 `/healthz` every 0.1 s, and ends both with SIGTERM.

@@ -23,13 +23,20 @@ from wherry.system.text import read_text
 from wherry.testing.envtest.arguments import translate
 
 if TYPE_CHECKING:
-    from wherry.testing.envtest.beside import Beside
+    from wherry.testing.beside import Beside
 
 log = logging.getLogger(__name__)
 _NAME: Final = "kube-apiserver"
 _STEP_S: Final = 0.01
 _PARENT_S: Final = 1.0
 _NOT_HERE: Final = ("--workers", "--sibling", "--grpc-port")
+_GC: Final = (
+    "garbage-collector-controller",
+    "namespace-controller",
+    # Admission gives claims and volumes a finalizer, which would keep their namespace for ever.
+    "persistentvolume-protection-controller",
+    "persistentvolumeclaim-protection-controller",
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,7 +70,7 @@ async def _serve(flags: Flags, runtime: Runtime) -> None:
     TlsFiles(own.tls_cert_file, own.tls_private_key_file, own.client_ca_file).check()
     config = _registry_config(own)
     first = replace(wherry_apiserver.bootstrap_config(own, config), ca="", certificate=None)
-    beside = None if flags.wherry_controllers == "none" else _beside(flags, config, runtime)
+    beside = None if flags.wherry_controllers == "none" else _beside(flags, config)
     with open_audit_log(own.audit, clock=runtime.clock, rng=runtime.rng) as audit:
         assembly = wherry_apiserver.assembled(own, config, first, runtime, audit, dialer=beside)
         async with assembly as server, asyncio.TaskGroup() as tasks:
@@ -71,18 +78,23 @@ async def _serve(flags: Flags, runtime: Runtime) -> None:
             while not server.ready:  # noqa: ASYNC110  its checks are polled
                 await asyncio.sleep(_STEP_S)
             if beside is not None:
-                await beside.start(server, tasks)
+                beside.start(server, tasks.create_task, runtime.clock, runtime.rng)
+                if beside.listener is not None:
+                    tasks.create_task(beside.listener.run())
+                while not await beside.is_ready():  # noqa: ASYNC110
+                    await asyncio.sleep(_STEP_S)
             await server.http.run()  # last, because envtest begins at the first 200 of /healthz
 
 
-def _beside(flags: Flags, config: RegistryConfig, runtime: Runtime) -> "Beside":
-    from wherry.testing.envtest.beside import Beside  # only here: it loads every component
+def _beside(flags: Flags, config: RegistryConfig) -> "Beside":
+    from wherry.testing.beside import Beside  # only here: it loads every component
+    from wherry.testing.credentials import Pki
 
-    certificate = flags.apiserver.tls_cert_file
+    certificate, everything = flags.apiserver.tls_cert_file, flags.wherry_controllers == "all"
     return Beside(
-        certificate.with_name("wherry"),  # in the directory that envtest removes
-        runtime,
-        flags.wherry_nodes if flags.wherry_controllers == "all" else None,
+        Pki(certificate.with_name("wherry")),  # in the directory that envtest removes
+        flags.wherry_nodes if everything else None,
+        controllers=("*",) if everything else _GC,
         root_ca=read_text(certificate),  # envtest does not write its authority down
         token_key=(config.tokens.signing_key or b"").decode(),
     )
