@@ -24,7 +24,10 @@ SUBCOMMANDS: Final = {
     "proxy": ("wherry.proxy.command", "Services as packet filter rules (as kube-proxy)."),
     "dns": ("wherry.dns.command", "Cluster DNS on every node (as CoreDNS)."),
     "image": ("wherry.cli.image", "Give images to nodes without a registry."),
-    "ingress": ("wherry.addons.ingress.command", "Ingress and Gateway controller, in a pod."),
+    "ingress": (
+        "wherry.addons.ingress.command",
+        "Ingress and Gateway controller with HAProxy, in a pod of your own.",
+    ),
     "install": ("wherry.cli.install", "Install or upgrade Wherry on this machine, as a service."),
     "uninstall": ("wherry.cli.uninstall", "End this machine's pods, and remove the installation."),
     "init": ("wherry.cli.init", "Make a cluster's authority, certificates and kubeconfig."),

@@ -316,8 +316,10 @@ def test_empty_tables_go_unless_they_were_there_or_act() -> None:
         f"table ip6 nat {{\n{chain('OUTPUT')}}}\n"
         f"table ip raw {{\n{chain('OUTPUT', rule=chr(9) * 2 + 'notrack' + chr(10))}}}\n"
         "table inet mine {\n}\n"
+        f"table ip wherry-dns {{\n{chain('in', 'drop')}}}\n"
     )
     assert rules.leftovers(ruleset, ["table ip6 nat", "chain ip6 nat OUTPUT"]) == [
+        "table ip wherry-dns",
         "chain ip filter INPUT",
         "chain ip nat OUTPUT",
         "table ip nat",

@@ -93,6 +93,8 @@ def _files(record: Record, installed: Installed, *, purge: bool) -> Iterator[Ste
 
 
 def _data(record: Record, installed: Installed) -> Iterator[Step]:
+    if "snapshots" in installed.data:
+        yield Note(f"snapshots go too, with any backup that is in {record.data_dir}/snapshots")
     for name in sorted(filter(_is_ours, installed.data)):
         yield Remove(Path(record.data_dir, name))
     if not installed.other_kubelet:

@@ -45,10 +45,11 @@ def nft_objects(ruleset: str) -> dict[str, bool]:
 
 
 def leftovers(ruleset: str, before: Collection[str]) -> list[str]:
-    """Return the tables and built-in chains that iptables-nft has made for rules that are gone."""
+    """Return our tables, and what iptables-nft has made for rules that are gone."""
     found = nft_objects(ruleset)
     idle = [n for n in found if not found[n] and n not in before and _OF_IPTABLES.fullmatch(n)]
     chains = [name for name in idle if name.startswith("chain ")]
     stay = [name for name in found if name not in chains and not name.startswith("table ")]
     used = {"table " + " ".join(name.split()[1:3]) for name in stay}
-    return [*chains, *(name for name in idle if name not in (*chains, *used))]
+    ours = [name for name in found if re.fullmatch(r"table \w+ wherry-(dns|policy)", name)]
+    return [*ours, *chains, *(name for name in idle if name not in (*chains, *used))]

@@ -102,7 +102,7 @@ def _interpreter() -> tuple[str, str]:
 def _only_roots(path: Path) -> bool:
     real = path.resolve()
     found = (each.stat() for each in (*path.parents, real, *real.parents))
-    return all(status.st_uid == 0 and not status.st_mode & 0o002 for status in found)
+    return all(s.st_uid == 0 and not s.st_mode & (0o022 if s.st_gid else 0o002) for s in found)
 
 
 def _site(directory: Path) -> Path:
