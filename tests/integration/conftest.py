@@ -9,3 +9,4 @@ from support.clusters.hollow_fixtures import hollow as hollow
 from support.clusters.hollow_fixtures import kubectl as kubectl
 from support.clusters.hollow_fixtures import namespace as namespace
 from support.clusters.hollow_fixtures import pytest_runtest_makereport as pytest_runtest_makereport
+from support.clusters.kit import template as template

@@ -19,7 +19,6 @@ import yaml
 from support.clusters.hollow import until
 from support.clusters.kit import WIDGETS, deployment, is_gone, named
 from support.clusters.kit import cluster as cluster
-from support.clusters.kit import template as template
 from wherry.api import kinds
 from wherry.api.errors import (
     ConfigError,

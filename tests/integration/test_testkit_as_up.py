@@ -6,7 +6,6 @@ import secrets
 import pytest
 
 from support.clusters.kit import deployment, named
-from support.clusters.kit import template as template
 from wherry.api.errors import ConflictError, ForbiddenError, NotFoundError
 from wherry.testing import Client, Cluster
 
