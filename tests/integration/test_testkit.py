@@ -8,7 +8,6 @@ import ssl
 import sys
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -19,7 +18,6 @@ import yaml
 from support.clusters.hollow import until
 from support.clusters.kit import WIDGETS, deployment, is_gone, named
 from support.clusters.kit import cluster as cluster
-from wherry.api import kinds
 from wherry.api.errors import (
     ConfigError,
     ForbiddenError,
@@ -31,6 +29,7 @@ from wherry.api.times import parse_time
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
 from wherry.testing import Client, Cluster, WaitError
+from wherry.testing.loop import REAL
 
 pytestmark = pytest.mark.integration
 FOR_EVER = ["sleep", "1000"]
@@ -82,7 +81,7 @@ def test_a_fork_can_be_forked_with_its_date_and_without_its_operators(cluster):
         assert is_gone(pid)
         assert names(fork.get("widgets")) == ["inherited"]
         assert fork.offset == pytest.approx(86_400, abs=1)
-        before, now, after = time.time(), fork.now, time.time()  # noqa: TID251
+        before, now, after = REAL.now(), fork.now, REAL.now()
         assert before - 1 < now - 86_400 < after + 1
 
 
@@ -156,25 +155,21 @@ def test_a_watch_lasts_its_real_seconds(cluster):
 
 
 def test_advance_waits_for_an_operator_that_has_news(cluster):
-    """It needs real time for each Job, which its TTL removes after ten seconds of the cluster's."""
-    job = {"spec": {**JOB, "ttlSecondsAfterFinished": 10}}
-    watching = threading.Event()
+    """The operator is told of a Secret, and does nothing; the clock waits all the same."""
 
-    async def read_the_first_job():
-        async with RestApi(load(cluster.kubeconfig_for("op", ["system:masters"]))) as api:
-            async with api.stream("GET", "/apis/batch/v1/jobs?watch=1") as response:
-                watching.set()
-                event = json.loads((await anext(response.pieces())).splitlines()[0])
-            await asyncio.sleep(0.3)
-            return await api.get(kinds.JOB, event["object"]["metadata"]["name"], "default")
+    async def watch():
+        async with (
+            RestApi(load(cluster.kubeconfig_for("op", ["system:masters"]))) as api,
+            api.stream("GET", "/api/v1/secrets?watch=1") as response,
+        ):
+            cluster.advance(0, settle=2)  # until the watch's request no longer holds the clock
+            began = REAL.monotonic()
+            cluster.apply(named("Secret", "news"))
+            await anext(response.pieces())
+            cluster.advance(1, settle=2)
+            return REAL.monotonic() - began
 
-    with ThreadPoolExecutor(1) as thread:
-        operator = thread.submit(asyncio.run, read_the_first_job())
-        assert watching.wait(60)
-        cluster.apply(named("Job", "brief", "batch/v1", **job))
-        cluster.advance(60, settle=5)
-        assert b'"brief"' in operator.result()
-    assert cluster.get("jobs") == []
+    assert asyncio.run(watch()) >= 2
 
 
 # Operators
@@ -320,8 +315,8 @@ def test_the_clock_waits_for_a_webhook_that_a_controller_calls(cluster):
     )
     with serving(cluster.forward("system/hooks"), answer):
         cluster.apply(validating("batch", "jobs"), cron)
-        cluster.advance(61)
-    assert cluster.get("jobs")
+        cluster.advance(150)
+    assert len(cluster.get("jobs")) >= 2
     assert set(users) == {"system:serviceaccount:kube-system:cronjob-controller"}
     assert not [each for each in cluster.get("events") if each["type"] == "Warning"]
 
