@@ -285,18 +285,25 @@ def test_an_image_has_a_user_that_is_not_root() -> None:
 
 
 def test_http_hooks_connect_nowhere() -> None:
-    """A connection would be refused, and the container killed for its failed hook."""
+    """On a real loop, because the virtual one has no sockets."""
+    connections = []
 
-    async def scenario(bench: Bench) -> None:
-        hook = {"httpGet": {"host": "127.0.0.1", "port": 1}}
-        own = {"lifecycle": {"postStart": hook, "preStop": hook}}
-        await bench.create("p", containers=[{"name": "c", "image": "nginx", **own}])
-        await bench.until(ready, within_s=3)
-        await bench.api.delete(POD, "p", "default", grace_s=30)
-        await asyncio.sleep(60)
-        assert not [reason for reason in bench.reasons() if "Hook" in reason]
+    def accept(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connections.append(writer)
+        writer.close()
 
-    play(scenario)
+    async def main() -> None:
+        bench = Bench()
+        bench.start()
+        async with await asyncio.start_server(accept, "127.0.0.1", 0) as server:
+            hook = {"httpGet": {"host": "127.0.0.1", "port": server.sockets[0].getsockname()[1]}}
+            own = {"lifecycle": {"postStart": hook}}
+            await bench.create("p", containers=[{"name": "c", "image": "nginx", **own}])
+            await bench.until(lambda pod: ready(pod) or bool(connections))
+        await bench.kill()
+
+    asyncio.run(main())
+    assert not connections
 
 
 @pytest.mark.parametrize(("ip", "made_up"), [("127.0.0.1", True), ("192.0.2.7", False)])
