@@ -165,6 +165,10 @@ def conditions(*types):
     return thing(status={"conditions": [{"type": each} for each in types]})
 
 
+def taints(*keys):
+    return thing(spec={"taints": [{"key": each} for each in keys]})
+
+
 def dated(uid, second):
     meta = {"uid": uid, "resourceVersion": str(second), "generation": second}
     return thing(f"pvc-{uid}", meta=meta, data={"at": f"since 2026-01-01T00:00:0{second}Z"})
@@ -211,6 +215,7 @@ END_STATES = {
         ["configmaps ns/web-* (2) is extra"],
     ),
     "the order of conditions": ([conditions(*"AB")], [conditions(*"AB")], [conditions(*"BA")], []),
+    "the order of taints": ([taints(*"AB")], [taints(*"AB")], [taints(*"BA")], []),
     "pods count only if the operator owns them": (
         [],
         [],

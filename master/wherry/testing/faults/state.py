@@ -138,8 +138,8 @@ def _leaves(path: Path, value: Any) -> Iterator[tuple[Path, str]]:
 
 
 def _by_key(items: list[Any]) -> dict[str, Any]:
-    """Key containers by name and conditions by type: their order may depend on timing."""
-    for field in ("name", "type"):
+    """Key containers by name, conditions by type, taints by key: their order may depend on timing."""
+    for field in ("name", "type", "key"):
         keyed = {
             str(item[field]): item for item in items if isinstance(item, dict) and field in item
         }
