@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Final
 
 from lablib import kubectl, state
-from lablib.images import build
-from lablib.shell import attempt, in_netns
+from lablib.images import build, on_demand
+from lablib.images.recipes import Recipe
+from lablib.shell import attempt, in_netns, run
 from lablib.waiting import until
 from vmlib.layout import MASTER, OUTSIDE, REGISTRY, Guest, Layout
 from vmlib.machine import Machine
@@ -67,6 +68,19 @@ def start_registry(layout: Layout, warn: Callable[[str], None]) -> None:
         alive=partial(programs.check, "registry"),
         details=lambda: tail(layout.log("registry")),
     )
+
+
+def add_image(layout: Layout, recipe: Recipe) -> None:
+    """Put one of the lab's larger images into the machines' registry.
+
+    Raises:
+        LabError: it cannot be built or pushed.
+    """
+    copy = ["skopeo", "copy", "--quiet", "--insecure-policy", "--dest-tls-verify=false"]
+    with on_demand.built(recipe) as (directory, tags):
+        for tag in tags:
+            places = f"oci:{directory}:{tag}", f"docker://{REGISTRY}/{recipe.repository}:{tag}"
+            run(in_netns(layout.netns, [*copy, *places]))
 
 
 def start_dns(layout: Layout) -> None:

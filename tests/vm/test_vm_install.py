@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from lablib.images import ingress
 from lablib.shell import in_netns, run
 from lablib.waiting import until
 from support import released
@@ -103,7 +104,8 @@ def run_database(on: Cluster) -> None:
 
 
 def test_debian_12_serves_an_ingress_reboots_and_is_left_as_it_was(layout: Layout) -> None:
-    machine = bare.start(layout, MASTER, "bookworm", extras="")
+    machine = bare.start(layout, MASTER, "bookworm")
+    cluster.add_image(layout, ingress.RECIPE)
     before = traces.snapshot(machine)
     install(machine, *MIRROR, "--enable", "ingress")
     layout.kubeconfig.write_text(machine.run("cat", f"{cluster.STATE}/admin.kubeconfig"))
@@ -111,20 +113,21 @@ def test_debian_12_serves_an_ingress_reboots_and_is_left_as_it_was(layout: Layou
     checks.pods_run_on_every_node(on)
     rule = "--rule=web.example/*=web:80"
     on.kubectl("create", "ingress", "web", "-n", NAMESPACE, rule)
-    ingress = f"http://{MASTER.address}/", "--header", "Host: web.example"
-    assert fetch(layout, *ingress) == "master\n"
+    request = f"http://{MASTER.address}/", "--header", "Host: web.example"
+    assert fetch(layout, *request) == "master\n"
 
     checks.pods_survive_a_reboot(on, machine)
-    assert fetch(layout, *ingress) == "master\n"
+    assert fetch(layout, *request) == "master\n"
     checks.no_log_has_a_traceback(machine)
 
     purge_leaves_no_trace(machine, before)
 
 
 def test_debian_13_joins_and_runs_a_pod(layout: Layout) -> None:
-    machine = bare.start(layout, NODE, "trixie")
+    machine = bare.start(layout, NODE, "trixie", extras="")
     assert machine.run("cat", "/etc/debian_version").startswith("13.")
     on = join(layout, machine)
+    machine.run("sh", "-c", "/usr/local/lib/wherry/*/bin/python -c 'import kubernetes_validate'")
     checks.pods_run_on_every_node(on)
     checks.no_log_has_a_traceback(machine)
 
