@@ -122,6 +122,7 @@ def wanted(given: Flags, *, joining: bool = False) -> Wanted:
     unchanged = text and flags == _read(paths.SETTINGS)
     return Wanted(
         settings=None if unchanged else settings.format_settings(flags, text),
+        old_settings=text,
         data_dir=data_dir,
         address=host.address if have or "address" in flags else "",
         master="master" in roles,

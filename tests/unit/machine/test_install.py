@@ -324,3 +324,9 @@ def test_empty_tables_go_unless_they_were_there_or_act() -> None:
         "chain ip nat OUTPUT",
         "table ip nat",
     ]
+
+
+def test_settings_that_a_process_refuses_are_taken_back() -> None:
+    assert plan(WANTED, FACTS)[-1] == do.WaitReady()
+    write, start = plan(replace(WANTED, old_settings="name: a"), FACTS)[-1].otherwise
+    assert (write.path, write.text, start.service) == (paths.SETTINGS, "name: a", "wherry")

@@ -17,6 +17,7 @@ class Wanted:
 
     Attributes:
         settings: The new text of `config.yaml`; None leaves the file alone.
+        old_settings: Its text so far.
         node: None if the machine runs no pods.
         ranges: Those of pods and Services; empty until a joining machine has learned them.
         listeners: (name, address, port) of all TCP ports.
@@ -26,6 +27,7 @@ class Wanted:
     """
 
     settings: str | None
+    old_settings: str = ""
     data_dir: Path
     address: str
     master: bool

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -85,8 +85,8 @@ class Performer:
                 self._services.restart(service, command)
             case steps.Stop(service):
                 self._services.stop(service)
-            case steps.WaitReady():
-                self._wait()
+            case steps.WaitReady(otherwise):
+                self._wait(otherwise)
             case steps.EndPods():
                 self._end_pods(step)
             case steps.Unmount(directories):
@@ -164,14 +164,17 @@ class Performer:
         if not add:
             self._remember(replace(self._record, firewall=others))
 
-    def _wait(self) -> None:
+    def _wait(self, otherwise: Sequence[steps.Step]) -> None:
         deadline = self._clock.monotonic() + self._timeout_s
         names = [paths.SERVICE]
         if self._record.node and self._record.node.endpoint == paths.OWN_ENDPOINT:
             names.append(paths.RUNTIME_SERVICE)
         while waiting := self._waiting():
             for name in filter(self._services.has_failed, names):
-                raise ConfigError(f"{name} has ended:\n{self._services.last_lines(name)}")
+                said = self._services.last_lines(name)
+                self.perform(otherwise)
+                undone = "; the earlier settings are back" if otherwise else ""
+                raise ConfigError(f"{name} has ended{undone}:\n{said}")
             if self._clock.monotonic() > deadline:
                 raise ConfigError(
                     f"not ready after {self._timeout_s:g} s ({waiting}); it keeps trying: see "

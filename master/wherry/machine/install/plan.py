@@ -65,7 +65,11 @@ def plan(wanted: Wanted, facts: Facts) -> list[Step]:
         steps.append(Run(("systemctl", "daemon-reload")))
     if wanted.own_runtime:
         steps.append(Restart(paths.RUNTIME_SERVICE, texts.runtime_command(_containerd(facts))))
-    steps += [Restart(paths.SERVICE, texts.UP), WaitReady()]
+    start = Restart(paths.SERVICE, texts.UP)
+    # A process may refuse a flag that `wherry up` only passes on: that must not cost the cluster.
+    back = (Write(paths.SETTINGS, wanted.old_settings, 0o600), start)
+    changed = wanted.settings is not None and wanted.old_settings
+    steps += [start, WaitReady(back if changed else ())]
     return steps + [Remove(old) for old in installed.environments if old != software.directory]
 
 

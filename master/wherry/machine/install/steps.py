@@ -95,7 +95,9 @@ class Stop:
 
 @dataclass(frozen=True, slots=True)
 class WaitReady:
-    """Wait for the processes of `wherry up`."""
+    """Wait for the processes of `wherry up`; if it ends instead, perform `otherwise` and fail."""
+
+    otherwise: "tuple[Step, ...]" = ()
 
 
 @dataclass(frozen=True, slots=True)
