@@ -20,7 +20,7 @@ from wherry.explain.reader import CachedReader
 from wherry.explain.references import Json, Reference, references
 
 _REMEDIES: Final = {
-    INGRESS_CLASS: "name a class that exists, or let the ingress add-on serve this one (docs/ingress.md)",
+    INGRESS_CLASS: "name a class that exists, or create this one with spec.controller: wherry.io/ingress",
     RUNTIME_CLASS: "create the RuntimeClass, and give containerd a handler of that name",
 }
 
