@@ -46,6 +46,9 @@ def program(name: str) -> str:
             f"{name} is missing: name its folder in KUBEBUILDER_ASSETS (conda-forge has "
             "kubernetes-server and etcd)"
         )
+    with Path(found).open("rb") as file:
+        if b"wherry.testing.envtest" in file.read(4096):
+            raise SystemExit(f"{found} is Wherry's stand-in: name the real one's folder instead")
     return found
 
 
