@@ -59,7 +59,9 @@ class Settings:
         block = next((self.blocks[d] for d in _domains(target) if d in self.blocks), None)
         if block is not None:
             target = block.rewritten(target)
-        found = hosts_answer(self.hosts, target, wanted) or (block and block.answer(target, wanted))
+        found = hosts_answer(self.hosts, target, wanted)
+        if found is None and block is not None:
+            found = block.answer(target, wanted)
         stub = next((self.servers[d] for d in _domains(target) if d and d in self.servers), ())
         servers = stub or (block.servers_of(target) if block else ())
         return Route(target, found, self.servers.get((), ()) if servers == () else servers)

@@ -1,7 +1,7 @@
 """The products that Wherry's own parts stand in for, and how to tell that one is installed. Pure.
 
 A built-in part answers to a product's names only while no workload runs the product's image. Its
-CustomResourceDefinitions are no sign, because they outlive `helm uninstall`; nor are its pods, because
+CustomResourceDefinitions alone are no sign, because they outlive `helm uninstall`; nor are its pods, because
 they are gone for a moment in each upgrade.
 """
 

@@ -9,9 +9,11 @@ import orjson
 import pytest
 
 from support.apiserver.registry_world import World, in_world
+from support.apiserver.widgets import definition
 from support.controllers.default_rights import Rights
 from wherry.api.kinds import (
     CONFIG_MAP,
+    CUSTOM_RESOURCE_DEFINITION,
     DEPLOYMENT,
     ENDPOINT_SLICE,
     EVENT,
@@ -265,6 +267,10 @@ async def test_an_installed_metallb_gets_its_services(c: Cluster) -> None:
     await c.create(CONFIG_MAP, CONFIG, data={"addresses": "192.0.2.10"})
     assert await c.add("named", loadBalancerClass="metallb.io/metallb") == "192.0.2.10"
     await c.install("quay.io/metallb/controller:v0.14.9", "--lb-class=metallb.io/metallb")
+    assert await c.shown("named") == "192.0.2.10", "any user may run that image"
+    names = {"plural": "ipaddresspools", "kind": "IPAddressPool"}
+    pools = definition(group="metallb.io", names=names)
+    await c.api.create(CUSTOM_RESOURCE_DEFINITION, orjson.dumps(pools))
     await c.api.delete(CONFIG_MAP, CONFIG, SPACE)
     assert (await c.add("plain"), await c.shown("named")) == (BOTH, "")
     await c.api.delete(DEPLOYMENT, "controller", SPACE)

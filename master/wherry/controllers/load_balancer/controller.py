@@ -12,7 +12,15 @@ import msgspec
 
 from wherry.api import conditions
 from wherry.api.families import IPV4
-from wherry.api.kinds import CONFIG_MAP, DEPLOYMENT, ENDPOINT_SLICE, NODE, POD, SERVICE
+from wherry.api.kinds import (
+    CONFIG_MAP,
+    CUSTOM_RESOURCE_DEFINITION,
+    DEPLOYMENT,
+    ENDPOINT_SLICE,
+    NODE,
+    POD,
+    SERVICE,
+)
 from wherry.api.load_balancer import (
     CONDITION,
     EXCLUDE_LABEL,
@@ -52,6 +60,7 @@ from wherry.controllers.views import ConfigMap, Deployment, EndpointSlice, Slice
 _ALL: Final = "load-balancers"
 _HOST_PORT: Final = "hostPort"
 _METALLB: Final = "metallb"
+_METALLB_POOLS: Final = "ipaddresspools.metallb.io"
 _SERVICE: Final = "service"
 
 
@@ -104,6 +113,7 @@ class LoadBalancerController:
         Source(POD, _on_change(_host_ports)),
         Source(ENDPOINT_SLICE, _slice_keys),
         Source(DEPLOYMENT, _on_change(lambda deployment: metallb_classes([deployment]))),
+        Source(CUSTOM_RESOURCE_DEFINITION, _on_change(lambda d: d.metadata.name == _METALLB_POOLS)),
     )
     indices = (
         Index(SERVICE, _ALL, _balanced),
@@ -124,7 +134,7 @@ class LoadBalancerController:
             key=lambda each: (each.metadata.creation_timestamp or "", each.metadata.key),
         )
         config: ConfigMap = env.caches[CONFIG_MAP].get(CONFIG_MAP_KEY) or ConfigMap()
-        metallb = metallb_classes(env.caches[DEPLOYMENT].by_index(_METALLB, _ALL))
+        metallb = _installed_metallb(env.caches)
         try:
             settings = parse_settings(config.data, "none" if "" in metallb else NODES)
         except ValueError as error:
@@ -145,6 +155,17 @@ class LoadBalancerController:
                 ours = {"loadBalancer": {"ingress": None}} if origin_of(service) else {}
                 actions.append(_patch(service, [], ours))
         return Result(actions)
+
+
+def _installed_metallb(caches: Caches) -> set[str]:
+    """Return the classes that MetalLB serves.
+
+    Its definition must exist too. Otherwise any user who may create a Deployment could take the
+    addresses from all Services.
+    """
+    if caches[CUSTOM_RESOURCE_DEFINITION].get(_METALLB_POOLS) is None:
+        return set()
+    return metallb_classes(caches[DEPLOYMENT].by_index(_METALLB, _ALL))
 
 
 def _class_of(service: Service, settings: Settings, *, metallb: bool = True) -> str:
