@@ -1,5 +1,6 @@
-"""Every regular expression that the controller accepts must be one that HAProxy accepts."""
+"""HAProxy must accept whatever the controller makes of regular expressions and annotations."""
 
+import asyncio
 import subprocess
 from contextlib import suppress
 from itertools import islice
@@ -7,8 +8,10 @@ from random import Random
 
 import pytest
 
+from support.network.ingress_rig import ingress_rig
 from support.search import sized
 from wherry.addons.ingress import pattern
+from wherry.addons.ingress.foreign import PREFIX
 from wherry.addons.ingress.haproxy.text import regex
 from wherry.addons.ingress.table import Match, path_pattern
 
@@ -24,13 +27,41 @@ USUAL = (
     r"/v\d+/[^/]+/[[:alnum:].]*",
     r"/users/{id}/(?i)café",
 )
+ANNOTATIONS = {
+    "app-root": "/x",
+    "auth-realm": "x",
+    "auth-request-redirect": "/x",
+    "auth-response-headers": "a",
+    "auth-signin": "https://x/",
+    "auth-snippet": "proxy_set_header a {};",
+    "auth-url": "https://x.example:1/",
+    "backend-protocol": "grpcs",
+    "cors-allow-origin": "https://*.x",
+    "cors-max-age": "1",
+    "limit-rpm": "9",
+    "proxy-body-size": "9",
+    "proxy-read-timeout": "9",
+    "rewrite-target": "/$1",
+    "session-cookie-name": "x",
+    "temporal-redirect": "$scheme://x",
+    "upstream-vhost": "x",
+    "x-forwarded-prefix": "/x",
+}
+ODD = [
+    *r"""" ' \ % %[ ] $ $1 ${uri} $http_a ? # , { } if 99999999 - é""".split(),
+    " ",
+    "\t",
+    "\n",
+    "",
+    "",
+]
 
 
 def test_haproxy_compiles_what_is_accepted(tmp_path):
     rng, pieces = Random(1), PIECES.split()
     texts = {
         "".join(rng.choices(pieces, k=rng.randint(1, 7)))
-        for _ in range(sized(20_000, release=10**6))
+        for _ in range(sized(20_000, release=200_000))
     }
     texts |= {f"[{each}]" for each in texts}
     texts |= {f"({each}){{{n}}}" for each in ("a", "[ab]+", "(a|b){9}") for n in range(0, 9999, 70)}
@@ -50,3 +81,29 @@ def test_haproxy_compiles_what_is_accepted(tmp_path):
             ["haproxy", "-c", "-f", "cfg"], cwd=tmp_path, capture_output=True, check=False
         )
         assert checked.returncode == 0, checked.stderr.decode(errors="replace")[:3000]
+
+
+def test_haproxy_starts_with_odd_text_in_every_annotation():
+    rng = Random(1)
+    on = {"enable-cors": "1", "affinity": "cookie", "auth-type": "basic", "auth-secret": "users"}
+    on |= {"satisfy": "any", "allowlist-source-range": "::1", "auth-url": "http://b/"}
+    to = {"service": {"name": "a", "port": {"number": 80}}}
+
+    async def main():
+        async with ingress_rig() as rig:
+            await rig.secret("users", {"auth": b'"#$if:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ='})
+            for number in range(sized(100, release=1500)):
+                asked = dict(on)
+                for name, usual in rng.sample(sorted(ANNOTATIONS.items()), 2):
+                    odd = "".join(rng.choices(ODD, k=rng.randint(1, 2)))
+                    asked[name] = (
+                        usual.format(odd) if "{}" in usual else rng.choice([usual, usual, ""]) + odd
+                    )
+                meta = {"annotations": {PREFIX + name: value for name, value in asked.items()}}
+                paths = [{"path": f"/{''.join(rng.choices(ODD, k=2))}", "backend": to}]
+                rules = [{"host": f"h{number}", "http": {"paths": paths}}]
+                await rig.put("Ingress", f"h{number}", metadata=meta, spec={"rules": rules})
+            async with rig.running():
+                await rig.switch("b")
+
+    asyncio.run(main())

@@ -79,7 +79,7 @@ def parse_options(meta: ObjectMeta, host: str, cluster: Cluster) -> Options:
         action = _redirected(take, _protected(take, _tuned(take), meta.namespace, host, cluster))
         refusals = foreign.refusals + _unsupported(take.left)
     except ValueError as error:
-        refusals = [str(error)]
+        action, refusals = Action(), [str(error)]
     if refusals:
         why = ("InvalidAnnotation", f"{'; '.join(refusals)}; the Ingress is not served")
         canary = canary and Canary(0, None, None)
@@ -106,7 +106,8 @@ def _unsupported(left: Mapping[str, str]) -> list[str]:
 
 
 def _protected(take: Reader, action: Action, namespace: str, host: str, cluster: Cluster) -> Action:
-    older = take.guard("whitelist-source-range", syntax.ranges, (), needed=True)
+    newer = bool(take.left.get("allowlist-source-range"))
+    older = take.guard("whitelist-source-range", syntax.ranges, (), needed=not newer)
     return replace(
         action,
         https_only=take.guard("force-ssl-redirect", syntax.boolean, default=False),

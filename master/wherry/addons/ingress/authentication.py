@@ -52,7 +52,7 @@ def forward_auth(take: Reader, namespace: str, host: str, cluster: Cluster) -> F
     authority, path, to = server
     returning = take("auth-request-redirect", syntax.target, "${request_uri}")
     headers = _HEADERS | {"x-auth-request-redirect": returning}
-    headers |= take.guard("auth-snippet", _snippet, {})
+    headers |= take.guard("auth-snippet", _snippet, dict[str, str]())
     parameter = take("auth-signin-redirect-param", syntax.name, "rd")
     return ForwardAuth(
         to=to,

@@ -7,6 +7,7 @@ limit on the steps of a match would not bound, such as back references and recur
 Rules are compared with the request's path after its percent-escapes are decoded, as in nginx.
 """
 
+import functools
 import re
 import string
 from typing import Final
@@ -34,6 +35,7 @@ _TOKEN: Final = re.compile(
 )
 
 
+@functools.lru_cache(maxsize=4096)  # each change translates all objects again
 def checked(text: str) -> str:
     """Accept a regular expression.
 

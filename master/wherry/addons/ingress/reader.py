@@ -7,6 +7,7 @@ from wherry.addons.ingress import syntax
 from wherry.addons.ingress.foreign import PREFIX
 
 T = TypeVar("T")
+D = TypeVar("D")
 
 
 class Reader:
@@ -26,7 +27,9 @@ class Reader:
             self.invalid.append(str(error))
             return default
 
-    def guard(self, name: str, parse: Callable[[str], T], default: T, *, needed: bool = False) -> T:
+    def guard(
+        self, name: str, parse: Callable[[str], T], default: D, *, needed: bool = False
+    ) -> T | D:
         """Read a protection. An empty value counts as absent unless it is `needed`.
 
         Templates leave a value empty when its variable is not set. An empty list of allowed addresses
