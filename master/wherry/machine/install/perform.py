@@ -23,6 +23,7 @@ from wherry.process.files import atomic_write
 from wherry.process.health import not_ready
 
 _LOOK_S: Final = 0.5
+_LONGEST_PAUSE_S: Final = 20.0
 _RUNTIME_LOOKS: Final = 120
 _NEEDED: Final = ("store", "apiserver", "scheduler", "controller-manager", "agent", "proxy")
 """As for `wherry up`, any other process that keeps failing is only a warning."""
@@ -170,6 +171,7 @@ class Performer:
         if self._record.node and self._record.node.endpoint == paths.OWN_ENDPOINT:
             names.append(paths.RUNTIME_SERVICE)
         while waiting := self._waiting():
+            began = self._clock.monotonic()
             for name in filter(self._services.has_failed, names):
                 said = self._services.last_lines(name)
                 self.perform(otherwise)
@@ -180,7 +182,8 @@ class Performer:
                     f"not ready after {self._timeout_s:g} s ({waiting}); it keeps trying: see "
                     f"'wherry status' and {self._data / 'logs'}, or give a longer --timeout"
                 )
-            time.sleep(_LOOK_S)
+            # On one slow core, systemctl would take the time that the processes need to start.
+            time.sleep(min(max(_LOOK_S, 10 * (self._clock.monotonic() - began)), _LONGEST_PAUSE_S))
 
     def _waiting(self) -> str:
         """Return what is not ready, "" if all is."""
