@@ -1,0 +1,201 @@
+"""`wherry stack`: reads the flags, converts, deploys, prints."""
+
+import asyncio
+import json
+import os
+import re
+import shlex
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import click
+import yaml
+
+from wherry.api import kinds
+from wherry.api.errors import ConfigError
+from wherry.client.clock import SystemClock
+from wherry.client.kubeconfig import load
+from wherry.client.rest import RestApi
+from wherry.stack import parser
+from wherry.stack.convert import convert
+from wherry.stack.deploy import CLAIM, WORKLOADS, Deployer, find, rewrites_key
+from wherry.stack.model import Stack
+from wherry.stack.tables import stacks, tasks
+
+T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., None])
+_FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
+_LISTED: Final = (*WORKLOADS, CLAIM, kinds.SERVICE)
+
+
+def _namespace(_ctx: click.Context, _param: click.Parameter, name: str) -> str:
+    if not re.fullmatch(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?", name):
+        raise click.BadParameter("it names a namespace: use up to 63 of a-z, 0-9 and '-'")
+    return name
+
+
+def _all(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
+    def decorate(function: F) -> F:
+        for decorator in reversed(decorators):
+            function = decorator(function)
+        return function
+
+    return decorate
+
+
+_name: Final = click.argument("name", callback=_namespace)
+_timeout: Final = click.option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    default=900,
+    metavar="SECONDS",
+    help="How long to wait for a service.",
+)
+_cluster: Final = _all(
+    click.option(
+        "--kubeconfig", type=_FILE, help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]"
+    ),
+    click.option(
+        "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
+    ),
+)
+_project: Final = _all(
+    click.option(
+        "-c",
+        "--compose-file",
+        "files",
+        type=_FILE,
+        multiple=True,
+        required=True,
+        help="A Compose file; later ones override earlier ones.",
+    ),
+    click.option("--profile", "profiles", multiple=True, help="Also this profile's services."),
+    click.option(
+        "--env-file", "env_files", type=_FILE, multiple=True, help="Variables, instead of .env."
+    ),
+    click.option(
+        "--upload",
+        "uploads",
+        type=click.Path(exists=True, path_type=Path),
+        multiple=True,
+        help="Allow reading this file or folder outside the project's folder.",
+    ),
+    click.option("--node", default="", help="Bind mounts are paths of this node."),
+    click.option("--volume-size", default="1Gi", help="What a new claim requests."),
+    _name,
+)
+
+
+@click.group("stack", context_settings={"show_default": True})
+def command() -> None:
+    """Run Compose files. A stack lives in the namespace of its name."""
+
+
+@command.command()
+@_project
+@click.option("--dry-run", is_flag=True, help="Let the API server check it, and change nothing.")
+@click.option("-d", "--detach", is_flag=True, help="Wait only where depends_on asks for it.")
+@_timeout
+@_cluster
+def deploy(
+    dry_run: bool,
+    detach: bool,
+    timeout: float,
+    kubeconfig: Path | None,
+    context: str,
+    **project: Any,
+) -> None:
+    """Create or update a stack, and prune what its files no longer have."""
+    stack = _converted(parser.Request(**project), _say)
+
+    async def run(api: RestApi) -> None:
+        await Deployer(api, stack.name, _say, timeout).deploy(stack, dry_run=dry_run, detach=detach)
+        if not dry_run:
+            click.echo(stacks(await find(api, _LISTED, stack.name)))
+
+    _with_api(kubeconfig, context, run)
+
+
+@command.command("convert")
+@_project
+def convert_(**project: Any) -> None:
+    """Print a stack's manifests; decisions go to standard error."""
+    say = partial(_say, err=True)
+    stack = _converted(parser.Request(**project), say)
+    if any(workload.needs for workload in stack.workloads):
+        say("depends_on: manifests have no order; only `wherry stack deploy` waits")
+    if stack.rewrites:  # as a manifest, `kubectl apply` would remove the ConfigMap's other keys
+        patch = json.dumps({"data": {rewrites_key(stack.name): "\n".join([*stack.rewrites, ""])}})
+        say("the rewrites are not among the manifests; create the ConfigMap if need be, and run:")
+        say(f"  kubectl -n kube-system patch configmap coredns-custom -p {shlex.quote(patch)}")
+    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": stack.name}}
+    unshared = json.loads(json.dumps([namespace, *stack.manifests()]))  # or YAML has anchors
+    click.echo(yaml.dump_all(unshared, Dumper=_Dumper, sort_keys=False), nl=False)
+
+
+@command.command()
+@_cluster
+def ls(kubeconfig: Path | None, context: str) -> None:
+    """List the stacks, also removed ones that have left claims."""
+    click.echo(stacks(_with_api(kubeconfig, context, lambda api: find(api, _LISTED))))
+
+
+@command.command()
+@_name
+@_cluster
+def ps(name: str, kubeconfig: Path | None, context: str) -> None:
+    """List the pods of a stack."""
+    pods = _with_api(kubeconfig, context, lambda api: find(api, [kinds.POD], name))
+    if not pods:
+        raise ConfigError(f"no pods found in stack {name}")
+    click.echo(tasks(pods, SystemClock().now()))
+
+
+@command.command()
+@_name
+@click.option("--volumes", is_flag=True, help="Also delete its claims, and so their data.")
+@_timeout
+@_cluster
+def rm(name: str, volumes: bool, timeout: float, kubeconfig: Path | None, context: str) -> None:
+    """Remove a stack. Its namespace stays, and without --volumes its claims."""
+    _with_api(
+        kubeconfig, context, lambda api: Deployer(api, name, _say, timeout).remove(volumes=volumes)
+    )
+
+
+class _Dumper(yaml.SafeDumper):
+    """Also quotes what only kubectl reads as a boolean or number, such as `y` and `1e3`."""
+
+
+_Dumper.add_implicit_resolver(
+    "tag:yaml.org,2002:bool", re.compile(r"[yYnN]$|[-+.0-9][-+.\w]*$"), None
+)
+
+
+def _converted(request: parser.Request, say: Callable[[str], None]) -> Stack:
+    project, notes = parser.load(request, os.environ)
+    stack = convert(project)
+    if stack.refusals:
+        raise ConfigError("\n  ".join(["the stack is refused:", *map(_printable, stack.refusals)]))
+    for note in (*notes, *stack.notes):
+        say(note)
+    return stack
+
+
+def _with_api(kubeconfig: Path | None, context: str, use: Callable[[RestApi], Awaitable[T]]) -> T:
+    async def run() -> T:
+        async with RestApi(load(kubeconfig, context)) as api:
+            return await use(api)
+
+    return asyncio.run(run())
+
+
+def _printable(text: str) -> str:
+    """Escape control characters, with which a file's name could erase the lines above it."""
+    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
+
+
+def _say(text: str, *, err: bool = False) -> None:
+    click.echo(_printable(text), err=err)

@@ -1,0 +1,5 @@
+"""`wherry stack`: Compose files as Kubernetes objects (docs/compose.md, ADR 124).
+
+`parser.py` and `local.py` read the files, `convert.py` translates them, and `deploy.py` applies
+the result. Nothing runs in the cluster: a stack is the objects with its label.
+"""

@@ -1,0 +1,86 @@
+"""Reads the files of the user's machine that a Compose file names.
+
+The Compose file may be a stranger's. Only the project's folder and the paths of `--upload` are
+read, and a symbolic link counts as the place that it leads to.
+"""
+
+import os
+import stat
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from wherry.stack.model import File, Folder, Local, Missing, Outside, Unusable
+
+MOST_BYTES: Final = 1_000_000
+"""A ConfigMap holds 1 MiB."""
+MOST_ENTRIES: Final = 500
+
+
+class _UnusableError(Exception):
+    """Ends the reading of a folder."""
+
+
+class Readable:
+    """The paths that may be read: the project's folder, unless it holds the home directory."""
+
+    def __init__(self, directory: Path, home: Path, allowed: Iterable[Path] = ()) -> None:
+        self._roots = [_real(path) for path in allowed]
+        if not _real(home).is_relative_to(_real(directory)):
+            self._roots.append(_real(directory))
+        self._directory = directory
+
+    def __contains__(self, path: Path) -> bool:
+        return any(_real(path).is_relative_to(root) for root in self._roots)
+
+    def read(self, path: Path) -> Local:
+        """Return what is at a path."""
+        if path not in self:
+            if path.is_relative_to(self._directory) and os.path.lexists(path):
+                return Unusable(f"is not read without --upload {_real(path)}")
+            return Missing() if path.is_relative_to(self._directory) else Outside()
+        if not os.path.lexists(path):
+            return Missing()
+        files: dict[str, File] = {}
+        room = MOST_BYTES
+        try:
+            for count, found in enumerate(self._walk(path)):
+                if count > MOST_ENTRIES:
+                    return Unusable(f"has more than {MOST_ENTRIES} entries")
+                if found.is_dir():
+                    continue
+                file = _file(found, room)
+                if found == path:
+                    return file
+                files[str(found.relative_to(path))] = file
+                room -= len(file.data)
+        except OSError as error:
+            return Unusable(f"cannot be read: {error.filename}: {error.strerror}")
+        except _UnusableError as error:
+            return Unusable(str(error))
+        return Folder(files)
+
+    def _walk(self, path: Path) -> Iterator[Path]:
+        if path not in self:
+            raise _UnusableError(f"has a link that is not read without --upload {_real(path)}")
+        yield path
+        if path.is_dir():
+            for child in sorted(path.iterdir()):
+                yield from self._walk(child)
+
+
+def _real(path: Path) -> Path:
+    return Path(os.path.realpath(path))
+
+
+def _file(path: Path, room: int) -> File:
+    mode = path.stat().st_mode
+    if not stat.S_ISREG(mode):
+        raise _UnusableError(f"cannot be uploaded: {path.name} is not a regular file")
+    if os.fsencode(path).decode(errors="replace") != str(path):
+        raise _UnusableError("has a file whose name is not UTF-8")
+    with path.open("rb") as file:
+        data = file.read(room + 1)
+    if len(data) > room:
+        raise _UnusableError("is larger than the 1 MB that a ConfigMap or Secret holds")
+    return File(data, executable=bool(mode & stat.S_IXUSR))

@@ -1,0 +1,194 @@
+"""What goes into the translation and what comes out. Pure."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import PurePosixPath
+from typing import Any, Final
+
+Object = dict[str, Any]
+
+STACK: Final = "wherry.io/stack"
+SERVICE: Final = "wherry.io/stack-service"
+DIGEST: Final = "wherry.io/stack-digest"
+"""On a pod template: tells the pods of this deploy from earlier ones."""
+
+STARTED: Final = "service_started"
+HEALTHY: Final = "service_healthy"
+COMPLETED: Final = "service_completed_successfully"
+
+
+@dataclass(frozen=True, slots=True)
+class File:
+    """A file of the user's machine."""
+
+    data: bytes
+    executable: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Folder:
+    """A folder of the user's machine: its files by relative path."""
+
+    files: Mapping[str, File]
+
+
+@dataclass(frozen=True, slots=True)
+class Missing:
+    """Nothing is at this path."""
+
+
+@dataclass(frozen=True, slots=True)
+class Outside:
+    """The path was not looked at: it is neither in the project's folder nor allowed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Unusable:
+    """The path exists and cannot be uploaded."""
+
+    reason: str
+
+
+Local = File | Folder | Missing | Outside | Unusable
+
+
+@dataclass(frozen=True, slots=True)
+class Project:
+    """A parsed Compose project.
+
+    Attributes:
+        name: Of the stack, and of its namespace.
+        model: The output of `docker compose config`, with `$$` turned into `$`.
+        directory: The folder of the first Compose file.
+        local: What is at each path that a bind mount, secret or config names.
+        variables: The values of the variables that secrets and configs name.
+        node: Bind mounts are paths of this node.
+        volume_size: What a new claim requests.
+    """
+
+    name: str
+    model: Object
+    directory: str
+    local: Mapping[str, Local] = field(default_factory=dict)
+    variables: Mapping[str, str] = field(default_factory=dict)
+    node: str = ""
+    volume_size: str = "1Gi"
+
+    def shown(self, path: str) -> str:
+        """Return `./data` for a path in the project's folder, any other as it is."""
+        if PurePosixPath(path).is_relative_to(self.directory):
+            return f"./{PurePosixPath(path).relative_to(self.directory)}".removesuffix("/.")
+        return path
+
+
+@dataclass(frozen=True, slots=True)
+class Workload:
+    """A service's Deployment, DaemonSet or Job, and the condition it needs of other workloads."""
+
+    object: Object
+    needs: Mapping[str, str]
+
+    @property
+    def name(self) -> str:
+        """Return the object's name."""
+        return str(self.object["metadata"]["name"])
+
+
+@dataclass(slots=True)
+class Stack:
+    """The translation's result.
+
+    Attributes:
+        name: Also the namespace.
+        objects: All but workloads, by kind and name.
+        workloads: Each after those it depends on.
+        external: Kind and name of objects that the user must have created.
+        rewrites: Lines for the cluster's DNS, for names that no Service can have.
+        notes: Decisions that the user should know, as `KEY: TEXT`.
+        refusals: Why it cannot be deployed, in the same form.
+    """
+
+    name: str
+    objects: dict[tuple[str, str], Object] = field(default_factory=dict)
+    workloads: list[Workload] = field(default_factory=list)
+    external: set[tuple[str, str]] = field(default_factory=set)
+    rewrites: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    refusals: list[str] = field(default_factory=list)
+
+    def new(self, api_version: str, kind: str, name: str, **fields: Any) -> Object:
+        """Return an object with the stack's namespace and label."""
+        metadata = {"name": name, "namespace": self.name, "labels": {STACK: self.name}}
+        return {"apiVersion": api_version, "kind": kind, "metadata": metadata, **fields}
+
+    def add(self, api_version: str, kind: str, name: str, **fields: Any) -> None:
+        """Add an object."""
+        self.objects[kind, name] = self.new(api_version, kind, name, **fields)
+
+    def manifests(self) -> list[Object]:
+        """Return all objects in the order in which they are applied."""
+        return [self.objects[key] for key in sorted(self.objects)] + [
+            workload.object for workload in self.workloads
+        ]
+
+
+class Keys:
+    """A mapping of the model that remembers which keys were read.
+
+    What no part of the translation reads has no effect, and `unread` names it. That includes keys
+    that a later version of Compose adds.
+    """
+
+    def __init__(self, values: Mapping[str, Any] | None, path: str, stack: Stack) -> None:
+        self.values = values or {}
+        self.path = path
+        self._stack = stack
+        self._read: set[str] = set()
+        self._children: dict[str, Keys] = {}
+
+    def take(self, key: str, default: Any = None) -> Any:
+        """Return a value, which thereby has an effect."""
+        self._read.add(key)
+        value = self.values.get(key)
+        return default if value is None else value
+
+    def child(self, key: str) -> "Keys":
+        """Return a nested mapping, which is empty if the key is absent."""
+        return self._child(key, self.take(key))
+
+    def items(self, key: str) -> list["Keys"]:
+        """Return a list of mappings."""
+        return [self._child(f"{key}[{i}]", item) for i, item in enumerate(self.take(key, ()))]
+
+    def named(self, key: str) -> dict[str, "Keys"]:
+        """Return a mapping of mappings."""
+        parent = self.child(key)
+        return {name: parent.child(name) for name in parent.values}
+
+    def note(self, key: str, text: str) -> None:
+        """Tell the user what became of a key; "" is this mapping itself."""
+        self._read.add(key)
+        self._stack.notes.append(f"{self._at(key)}: {text}")
+
+    def refuse(self, key: str, reason: str) -> None:
+        """Refuse the stack because of a key."""
+        self._stack.refusals.append(f"{self._at(key)}: {reason}")
+
+    def unread(self) -> Iterator[str]:
+        """Yield the paths of keys that say something and were not read."""
+        for key, value in self.values.items():
+            if key not in self._read and value not in (None, {}) and not key.startswith("x-"):
+                yield self._at(key)
+        for child in self._children.values():
+            yield from child.unread()
+
+    def _child(self, key: str, values: Mapping[str, Any] | None) -> "Keys":
+        return self._children.setdefault(key, Keys(values, self._at(key), self._stack))
+
+    def _at(self, key: str) -> str:
+        return ".".join(part for part in (self.path, key) if part)
+
+
+def present(**fields: Any) -> Object:
+    """Return the fields that are neither None nor an empty text, list or mapping."""
+    return {key: value for key, value in fields.items() if value not in (None, "", [], {})}

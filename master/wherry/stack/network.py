@@ -1,0 +1,193 @@
+"""Names, ports and networks of services. Pure.
+
+A container of Compose is reachable on every port, declared or not. Each name is therefore a
+headless Service. A name that no Service may have, such as `my_db`, becomes a rewrite in the
+cluster's DNS, which holds only below the stack's namespace.
+"""
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from wherry.stack.model import SERVICE, STACK, File, Folder, Keys, Object, Project, Stack, present
+from wherry.stack.names import is_label, object_name
+
+_DNS_NAME: Final = re.compile(r"[-a-z0-9_]{1,63}(\.[-a-z0-9_]{1,63})*")
+_ANY_ADDRESS: Final = ("", "0.0.0.0", "::")  # noqa: S104
+
+
+def selector(stack: Stack, service: str) -> dict[str, str]:
+    """Return the labels of a service's pods."""
+    return {STACK: stack.name, SERVICE: object_name(service)}
+
+
+def add_names(
+    project: Project, services: Mapping[str, Keys], stack: Stack, single: set[str]
+) -> None:
+    """Add a Service or a rewrite for each name; `single` are the services that never have two pods."""
+    owners = {object_name(name): name for name in services}
+    for name, keys, key, given in _names(project, services):
+        alias = given.lower()
+        if not _DNS_NAME.fullmatch(alias):
+            keys.note(key, f"{given!r} is no DNS name, so other services cannot use it")
+        elif ("Service", alias) in stack.objects or owners.setdefault(alias, name) != name:
+            keys.note(key, f"the name {given} is taken, and does not lead to {name}")
+    for alias, name in owners.items():
+        if is_label(alias):
+            # As in Compose, a container finds itself before its health check passes.
+            early = name in single or None
+            spec = present(
+                clusterIP="None", selector=selector(stack, name), publishNotReadyAddresses=early
+            )
+            stack.add("v1", "Service", alias, spec=spec)
+        else:
+            old, new = (f"{label}.{stack.name}.svc." for label in (alias, object_name(name)))
+            stack.rewrites.append(f"rewrite stop name prefix {old} {new}")
+            services[name].note("", f"the name {alias} is a rewrite in kube-system/coredns-custom")
+
+
+def _names(project: Project, services: Mapping[str, Keys]) -> Iterator[tuple[str, Keys, str, str]]:
+    """Yield a service, the mapping and key that give it a name, and the name; the first one wins."""
+    for name, service in services.items():
+        yield name, service, "", name
+    for name, service in services.items():
+        default = f"{project.name}-{name}-1"
+        if "container_name" in service.values or is_label(default):
+            yield name, service, "container_name", service.take("container_name", default)
+        for network in service.named("networks").values():
+            yield from ((name, network, "aliases", alias) for alias in network.take("aliases", ()))
+        for link in service.take("links", ()):
+            target, _, alias = link.partition(":")
+            if alias and target in services:
+                yield target, service, "links", alias
+    text = _all_text(project)
+    for name, service in services.items():
+        if hostname := service.values.get("hostname"):
+            yield name, service, "hostname", hostname
+        # These need a rewrite, and so rights in kube-system: only a stack that uses them pays.
+        swarm = f"{project.name}_{name}"
+        for alias in (swarm, f"tasks.{name}", f"tasks.{swarm}", f"{project.name}-{name}-1"):
+            if re.search(rf"(?<![\w.-]){re.escape(alias)}(?![\w-])", text):
+                yield name, service, "", alias
+
+
+def _all_text(project: Project) -> str:
+    files = [local for local in project.local.values() if isinstance(local, File)]
+    files += [
+        f for it in project.local.values() if isinstance(it, Folder) for f in it.files.values()
+    ]
+    inline = [config.get("content", "") for config in project.model.get("configs", {}).values()]
+    texts = [json.dumps(project.model["services"]), *inline]
+    return "\n".join([*texts, *(file.data.decode(errors="replace") for file in files)])
+
+
+def pod_network(service: Keys) -> Object:
+    """Return the fields of the pod that concern its network."""
+    mode = service.take("network_mode", "bridge")
+    if mode == "host":
+        service.note("network_mode", "the container uses its node's network")
+    elif mode not in ("bridge", "default", "none"):
+        service.refuse("network_mode", f"{mode}: each service is a pod with a network of its own")
+    hosts: dict[str, list[str]] = {}
+    for entry in service.take("extra_hosts", ()):
+        name, address = re.split("[=:]", entry, maxsplit=1)
+        if address == "host-gateway":
+            service.note("extra_hosts", f"{entry} has no effect: write a node's address")
+        else:
+            hosts.setdefault(address.strip("[]"), []).append(name.lower())
+    options = [option.partition(":") for option in service.take("dns_opt", ())]
+    return present(
+        hostNetwork=mode == "host" or None,
+        dnsPolicy="ClusterFirstWithHostNet" if mode == "host" else None,
+        hostAliases=[{"ip": address, "hostnames": names} for address, names in hosts.items()],
+        dnsConfig=present(
+            searches=service.take("dns_search"),
+            options=[present(name=name, value=value) for name, _, value in options],
+        ),
+    )
+
+
+def publish(service: Keys, name: str, stack: Stack) -> list[Object]:
+    """Add the Services for `ports`; return the container's ports on its node."""
+    service.take("expose")  # every port is open to the other services
+    if service.values.get("network_mode") in ("host", "none"):
+        return []
+    balanced: dict[str, Object] = {}
+    random: dict[str, Object] = {}
+    on_node: dict[tuple[int, str], Object] = {}
+    for port in service.items("ports"):
+        target, protocol = port.take("target"), port.take("protocol", "tcp").upper()
+        first, _, last = str(port.take("published", "")).partition("-")
+        address, mode = port.take("host_ip", ""), port.take("mode")
+        if not re.fullmatch("[0-9]*", first):
+            port.refuse("published", f"{first!r} is no port")
+            continue
+        number = int(first or 0)
+        if last:
+            port.note("published", f"takes {first}, the first port of the range")
+        if address not in _ANY_ADDRESS and not number:
+            port.note("", f"not published: a port of {address} needs a number")
+        elif number and (address not in _ANY_ADDRESS or mode == "host"):
+            if (target, protocol) in on_node:  # server-side apply merges ports by these two
+                port.note("", f"not published: the container's port {target} has a host port")
+                continue
+            port.note("", f"port {number} of {address or 'all addresses'} on the pod's node only")
+            on_node[target, protocol] = present(
+                containerPort=target, protocol=protocol, hostPort=number, hostIP=address
+            )
+        else:
+            label = f"{protocol.lower()}-{number or target}"
+            (balanced if number else random)[label] = present(
+                name=label,
+                port=number or target,
+                targetPort=target,
+                protocol=protocol,
+                appProtocol=port.take("app_protocol"),
+            )
+    for suffix, kind, ports in (
+        ("published", "LoadBalancer", balanced),
+        ("random", "NodePort", random),
+    ):
+        if ports:
+            spec = {"type": kind, "selector": selector(stack, name), "ports": [*ports.values()]}
+            stack.add("v1", "Service", f"{object_name(name)}-{suffix}", spec=spec)
+    return [*on_node.values()]
+
+
+def add_policies(top: Keys, services: Mapping[str, Keys], stack: Stack) -> None:
+    """Separate services that share no network, and keep those of `internal` networks inside."""
+    internal = set()
+    for name, network in top.named("networks").items():
+        network.take("name")
+        if network.values.get("driver") in ("bridge", "overlay"):
+            network.take("driver")
+        if network.take("internal"):
+            internal.add(name)
+        if network.take("external"):
+            network.note("external", "no effect: a service of another stack is SERVICE.STACK")
+    joined = {
+        name: set() if mode == "none" else set(service.values.get("networks") or ["default"])
+        for name, service in services.items()
+        if (mode := service.values.get("network_mode")) != "host"
+    }
+    for name, networks in joined.items():
+        peers = [other for other in joined if other == name or networks & joined[other]]
+        allowed = [{"podSelector": {"matchLabels": selector(stack, peer)}} for peer in peers]
+        rules: Object = {}
+        if len(peers) < len(joined) or not networks:
+            foreign = {"key": STACK, "operator": "NotIn", "values": [stack.name]}
+            others = {"namespaceSelector": {}, "podSelector": {"matchExpressions": [foreign]}}
+            ports = [
+                {"port": port["target"], "protocol": port.get("protocol", "tcp").upper()}
+                for port in services[name].values.get("ports", ())
+            ]
+            opened = [{"from": [*allowed, others]}, *([{"ports": ports}] if ports else [])]
+            rules["ingress"] = opened if networks else []
+        if networks <= internal:
+            dns = {"ports": [{"port": 53, "protocol": protocol} for protocol in ("UDP", "TCP")]}
+            rules["egress"] = [{"to": allowed}, dns] if networks else []
+        if rules:
+            pods = {"matchLabels": selector(stack, name)}
+            spec = {"podSelector": pods, "policyTypes": [key.title() for key in rules], **rules}
+            stack.add("networking.k8s.io/v1", "NetworkPolicy", object_name(name), spec=spec)

@@ -1,0 +1,229 @@
+"""Runs `docker compose config`, which needs no daemon, and reads what its output names.
+
+The parser itself reads local files (`include`, `extends`, `env_file`) and the shell's variables,
+and their values end up in the cluster. They are checked and reported like uploads.
+"""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import yaml
+
+from wherry.api.errors import ConfigError
+from wherry.stack.local import Readable
+from wherry.stack.model import Object, Project
+from wherry.system.text import read_text
+
+_TIMEOUT_S: Final = 120
+_MOST_FILES: Final = 1000
+_INSTALL: Final = (
+    "a stack needs Docker Compose to read its files, but no Docker daemon: "
+    "install a `docker compose` or `docker-compose` that has `config --no-env-resolution`"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """The command line's arguments that say what to read; see `Project` for some."""
+
+    name: str
+    files: Sequence[Path]
+    profiles: Sequence[str] = ()
+    env_files: Sequence[Path] = ()
+    uploads: Sequence[Path] = ()
+    node: str = ""
+    volume_size: str = "1Gi"
+
+
+def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, list[str]]:
+    """Return the project, and notes: what was read for it, and the parser's warnings.
+
+    Raises:
+        ConfigError: there is no parser, it refuses the files, or they name one that may not be read.
+    """
+    files = [_absolute(file) for file in request.files]
+    directory = files[0].parent
+    own = [*files, *(_absolute(file) for file in request.env_files)]
+    readable = Readable(directory, Path.home(), [*request.uploads, *own])
+    read = _read_by_parser(files, readable)
+    if not request.env_files:
+        read |= _admit(".env", directory / ".env", readable)
+    command = [*_program(environment), "--project-name", request.name]
+    command += [f"--file={file}" for file in files]
+    command += [f"--env-file={file}" for file in own[len(files) :]]
+    command += [f"--profile={profile}" for profile in request.profiles]
+    unresolved, _ = _model([*command, "config", "--no-env-resolution"], environment)
+    for name, service in unresolved.get("services", {}).items():
+        for entry in service.get("env_file", ()):
+            path = Path(entry["path"] if isinstance(entry, dict) else entry)
+            read |= _admit(f"services.{name}.env_file", path, readable)
+    model, warnings = _model([*command, "config"], environment)
+    model.setdefault("services", {})
+
+    granted = [it for key in ("secrets", "configs") for it in model.get(key, {}).values()]
+    paths = [it["file"] for it in granted if "file" in it]
+    if not request.node:
+        mounts = [m for service in model["services"].values() for m in service.get("volumes", ())]
+        paths += [mount["source"] for mount in mounts if mount["type"] == "bind"]
+    wanted = {it["environment"] for it in granted if "environment" in it}
+    variables = dict(environment)
+    if wanted - variables.keys():  # they may stand in .env
+        lines = _run([*command, "config", "--environment"], environment).stdout.splitlines()
+        variables = dict(line.partition("=")[::2] for line in lines) | variables
+    project = Project(
+        request.name,
+        model,
+        str(directory),
+        {path: readable.read(Path(path)) for path in paths},
+        {name: variables[name] for name in wanted if name in variables},
+        request.node,
+        request.volume_size,
+    )
+    notes = [f"{key}: uses values of {project.shown(str(path))}" for path, key in read.items()]
+    if used := _variables_used(model, [*own, *read], environment):
+        notes.append(f"uses variables of your shell: {', '.join(used)}")
+    return project, notes + warnings
+
+
+def _absolute(path: Path) -> Path:
+    """Remove `..` and keep links, as the parser does."""
+    return Path(os.path.normpath(path.absolute()))
+
+
+def _admit(key: str, path: Path, readable: Readable) -> dict[Path, str]:
+    """Return path and key of a file that the parser will read; nothing if there is none."""
+    if os.path.lexists(path) and path not in readable:
+        raise ConfigError(f"{key}: {path} is not read without --upload {os.path.realpath(path)}")
+    return {path: key} if os.path.isfile(path) else {}  # noqa: PTH113 - it raises no error
+
+
+def _read_by_parser(files: Sequence[Path], readable: Readable) -> dict[Path, str]:
+    """Follow `include` and `extends` from the files of the command line."""
+    read: dict[Path, str] = {}
+    pending = [(file, base) for file in files for base in {files[0].parent, file.parent}]
+    for file, base in pending:  # the list grows
+        for key, path, its_base in _references(file, base):
+            read |= _admit(key, path, readable)
+            if its_base and path in read and (path, its_base) not in pending:
+                pending.append((path, its_base))
+            if len(pending) > _MOST_FILES:
+                raise ConfigError(f"{key}: more than {_MOST_FILES} files; is there a cycle?")
+    return read
+
+
+def _references(file: Path, base: Path) -> Iterator[tuple[str, Path, Path | None]]:
+    """Yield key and path of the files that `include` and `extends` name.
+
+    The third value of a Compose file is the folder that its own paths start from.
+    """
+
+    def resolve(key: str, text: object) -> Path:
+        if not isinstance(text, str) or re.search(r"[$:\0]|^~|^github\.com/", text):
+            raise ConfigError(f"{key}: {text!r} in {file} must be a plain path of a local file")
+        return _absolute(base / text)
+
+    for document in _documents(file):
+        for entry in _listed(document.get("include")):
+            keys = entry if isinstance(entry, dict) else {"path": entry}
+            paths = [resolve("include", text) for text in _listed(keys.get("path"))]
+            for path in paths:
+                folder = resolve("include", keys.get("project_directory", "."))
+                folder = folder if "project_directory" in keys else paths[0].parent
+                yield "include", path, folder
+                yield "include", folder / ".env", None
+            for text in _listed(keys.get("env_file")):
+                yield "include", resolve("include", text), None
+        services = document.get("services")
+        for name, service in services.items() if isinstance(services, dict) else ():
+            extends = service.get("extends") if isinstance(service, dict) else None
+            if isinstance(extends, dict) and "file" in extends:
+                path = resolve(f"services.{name}.extends", extends["file"])
+                yield f"services.{name}.extends", path, path.parent
+
+
+class _Loader(yaml.SafeLoader):
+    """Reads Compose's tags `!reset` and `!override` as if they were not there."""
+
+    def construct_undefined(self, node: yaml.Node) -> Any:
+        if isinstance(node, yaml.MappingNode):
+            return self.construct_mapping(node, deep=True)
+        if isinstance(node, yaml.SequenceNode):
+            return self.construct_sequence(node, deep=True)
+        return node.value
+
+
+for _tag in ("!reset", "!override", "tag:yaml.org,2002:value", "tag:yaml.org,2002:timestamp"):
+    _Loader.add_constructor(_tag, _Loader.construct_undefined)
+
+
+def _documents(file: Path) -> list[Object]:
+    try:
+        return [it for it in yaml.load_all(read_text(file), _Loader) if isinstance(it, dict)]
+    except (yaml.YAMLError, ValueError, RecursionError) as error:
+        raise ConfigError(f"cannot read {file}: {' '.join(str(error).split())}") from error
+
+
+def _listed(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value] if value else []
+
+
+def _variables_used(model: Object, files: Sequence[Path], shell: Mapping[str, str]) -> list[str]:
+    """Return the shell's variables that a file mentions with `$`, or that a service inherits."""
+    texts = (read_text(file) for file in files)
+    used = {name for text in texts for name in re.findall(r"\$\{?(\w+)", text.replace("$$", ""))}
+    for service in model["services"].values():
+        used |= {k for k, v in service.get("environment", {}).items() if shell.get(k) == v}
+    return sorted(used & shell.keys())
+
+
+def _program(environment: Mapping[str, str]) -> list[str]:
+    path = environment.get("PATH")
+    if docker := shutil.which("docker", path=path):
+        if _run([docker, "compose", "version"], environment, check=False).returncode == 0:
+            return [docker, "compose"]
+    if standalone := shutil.which("docker-compose", path=path):
+        return [standalone]
+    raise ConfigError(_INSTALL)
+
+
+def _run(
+    command: Sequence[str], environment: Mapping[str, str], *, check: bool = True
+) -> subprocess.CompletedProcess[str]:
+    try:
+        done = subprocess.run(  # noqa: S603
+            command,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            timeout=_TIMEOUT_S,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise ConfigError(f"cannot run {command[0]}: {error}") from error
+    if check and done.returncode != 0:
+        said = [line for line in done.stderr.splitlines() if "level=warning" not in line]
+        if re.search("^(unknown flag|Usage:)", done.stderr, re.MULTILINE):
+            raise ConfigError(_INSTALL)
+        raise ConfigError(f"docker compose config: {' '.join(said)}")
+    return done
+
+
+def _model(command: Sequence[str], environment: Mapping[str, str]) -> tuple[Object, list[str]]:
+    """Return the parser's output, in which it has doubled every `$`, and its warnings."""
+    done = _run([*command, "--format=json"], environment)
+    try:
+        model: Object = json.loads(done.stdout.replace("$$", "$"))
+    except ValueError as error:
+        raise ConfigError(f"docker compose config printed no JSON; {_INSTALL}") from error
+    said = re.findall(r'level=warning msg="(.*)"', done.stderr)
+    warnings = [text.replace('\\"', '"') for text in said if "is obsolete" not in text]
+    return model, [*dict.fromkeys(warnings)]

@@ -1,0 +1,67 @@
+"""Where the pods of a service run: `deploy.placement` and `platform`. Pure."""
+
+import re
+from typing import Final
+
+from wherry.stack.model import Keys, Object, present
+
+_HOSTNAME: Final = "kubernetes.io/hostname"
+_LABELS: Final = {
+    "node.hostname": _HOSTNAME,
+    "node.platform.os": "kubernetes.io/os",
+    "node.platform.arch": "kubernetes.io/arch",
+}
+_ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
+_MASTER: Final = "node-role.kubernetes.io/control-plane"
+
+
+def placement(service: Keys, labels: dict[str, str], node: str) -> Object:
+    """Return the fields of a pod with these labels; `node` is the only one allowed, if given."""
+    keys = service.child("deploy").child("placement")
+    required = [_requirement(keys, text) for text in keys.take("constraints", ())]
+    if architecture := service.take("platform", "").split("/")[1:2]:
+        required.append(_requirement(keys, f"node.platform.arch=={architecture[0]}"))
+    name = [{"key": "metadata.name", "operator": "In", "values": [node]}] if node else []
+    affinity: Object = {}
+    when = "requiredDuringSchedulingIgnoredDuringExecution"
+    if term := present(matchExpressions=required, matchFields=name):
+        affinity["nodeAffinity"] = {when: {"nodeSelectorTerms": [term]}}
+    pods = {"matchLabels": labels}
+    if keys.values.get("max_replicas_per_node") == 1:
+        keys.take("max_replicas_per_node")
+        affinity["podAntiAffinity"] = {when: [{"labelSelector": pods, "topologyKey": _HOSTNAME}]}
+    spread = [
+        {
+            "maxSkew": 1,
+            "topologyKey": label,
+            "whenUnsatisfiable": "ScheduleAnyway",
+            "labelSelector": pods,
+        }
+        for preference in keys.items("preferences")
+        if (label := _label(preference.values.get("spread", ""))) and preference.take("spread")
+    ]
+    return present(affinity=affinity, topologySpreadConstraints=spread)
+
+
+def _label(attribute: str) -> str:
+    if attribute.startswith("node.labels."):
+        return attribute.removeprefix("node.labels.")
+    return _LABELS.get(attribute, "")
+
+
+def _requirement(keys: Keys, constraint: str) -> Object:
+    found = re.fullmatch(r"\s*(\S+?)\s*(==|!=)\s*(\S+)\s*", constraint)
+    attribute, operator, value = found.groups() if found else ("", "", "")
+    if attribute == "node.role" and value in ("manager", "worker"):
+        master = (value == "manager") == (operator == "==")
+        return {"key": _MASTER, "operator": "Exists" if master else "DoesNotExist"}
+    if not _label(attribute):
+        known = ", ".join([*_LABELS, "node.role", "node.labels.NAME"])
+        keys.refuse("constraints", f"{constraint!r} compares none of {known}")
+    if attribute == "node.platform.arch":
+        value = _ARCHITECTURES.get(value, value)
+    return {
+        "key": _label(attribute),
+        "operator": "In" if operator == "==" else "NotIn",
+        "values": [value],
+    }

@@ -1,0 +1,47 @@
+"""What `wherry stack ls` and `ps` print. Pure."""
+
+from collections.abc import Iterable, Sequence
+
+from wherry.kinds.pod.columns import pod_state
+from wherry.stack.model import SERVICE, Object
+from wherry.stack.progress import counts
+
+
+def stacks(objects: Sequence[Object]) -> str:
+    """Return a row for each stack among these workloads, claims and Services."""
+    rows = [["NAME", "SERVICES", "READY", "CLAIMS", "PORTS"]]
+    for name in sorted({obj["metadata"]["namespace"] for obj in objects}):
+        own = [obj for obj in objects if obj["metadata"]["namespace"] == name]
+        pods = [counts(obj) for obj in own if "template" in obj["spec"]]
+        ready = f"{sum(have for have, _ in pods)}/{sum(wanted for _, wanted in pods)}"
+        claims = sum(obj["kind"] == "PersistentVolumeClaim" for obj in own)
+        ports = [text for obj in own if obj["kind"] == "Service" for text in _ports(obj)]
+        rows.append([name, str(len(pods)), ready, str(claims), ", ".join(ports) or "<none>"])
+    return _table(rows)
+
+
+def tasks(pods: Iterable[Object], now: float) -> str:
+    """Return a row for each pod."""
+    rows = [["NAME", "SERVICE", "IMAGE", "NODE", "READY", "STATUS", "RESTARTS"]]
+    for pod in pods:
+        meta, spec, state = pod["metadata"], pod["spec"], pod_state(pod, now)
+        where = [spec["containers"][0]["image"], spec.get("nodeName") or "<none>"]
+        service = meta["labels"].get(SERVICE, "<none>")
+        rows.append([meta["name"], service, *where, state.ready, state.status, state.restarts])
+    return _table(rows)
+
+
+def _ports(service: Object) -> list[str]:
+    addresses = service.get("status", {}).get("loadBalancer", {}).get("ingress") or [{}]
+    address = addresses[0].get("ip") or addresses[0].get("hostname") or "<pending>"
+    balanced = service["spec"].get("type") == "LoadBalancer"
+    return [
+        (f"{address}:{port['port']}" if balanced else f"*:{port.get('nodePort')}")
+        + f"->{port['targetPort']}/{port['protocol'].lower()}"
+        for port in service["spec"].get("ports", ())
+    ]
+
+
+def _table(rows: Sequence[Sequence[str]]) -> str:
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return "\n".join("   ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
