@@ -45,6 +45,7 @@ SUBCOMMANDS: Final = {
     "restore": ("wherry.cli.restore", "Make this machine a master again, from a backup."),
     "why": ("wherry.cli.why", "Say why an object is as it is, and what would help."),
     "stack": ("wherry.cli.stack", "Run Compose files: deploy, ls, ps, rm, convert."),
+    "logs": ("wherry.cli.logs", "Search and follow the logs of many pods, also deleted ones."),
 }
 
 

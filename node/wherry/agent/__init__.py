@@ -16,6 +16,7 @@ Each line imports only from the lines below it; `lint-imports` checks that.
     node                                `Agent`, heartbeat, admission, eviction, shutdown, static pods
     pod, stats                          a pod's worker, life cycle and status; resource usage
     images, probe, resources, storage   pulls; probes and hooks; cgroups and devices; volumes
+    logs                                the archive of containers' logs, and the search
     plugins                             how storage, devices and policies join a pod's start and end
     runtime                             the interface, containerd by the CRI, the hollow runtime, logs
     spec                                views of a pod, its requests and limits, its environment

@@ -9,6 +9,7 @@ from random import Random
 from typing import Final
 
 from wherry.agent.images.node_registries import NodeRegistries, RegistryFlags
+from wherry.agent.logs.archive import LogArchive
 from wherry.agent.node.agent import Agent, AgentConfig, AgentParts
 from wherry.agent.node.heartbeat import Heartbeats
 from wherry.agent.node.known_services import KnownServices
@@ -187,6 +188,14 @@ class NodeAgent:
             config.cgroup_root,
             config.resources.limits(machine),
         )
+        archive = LogArchive(
+            config.root / "log-archive",
+            config.log_root,
+            config.resources.log_archive,
+            clock,
+            lambda: config.resources.eviction.spare_bytes(machine.disk()),
+        )
+        self._pods.add_listener(archive.pod_changed)
         host = LinuxPodHost(
             volumes,
             cgroups,
@@ -196,6 +205,7 @@ class NodeAgent:
             settings,
             facts,
             self._alone,
+            archive,
         )
         self._registries = NodeRegistries(
             config.registries, config.root, api, runtime, clock, rng, self._warn
@@ -230,12 +240,18 @@ class NodeAgent:
             self.agent.plugins.append(gate)
         self._heartbeats = Heartbeats([self.agent.heartbeat], rng)
         self.resources: NodeResources = NodeResources(
-            config.resources, config.root, self.agent, self.storage, self._recorder.event, clock
+            config.resources,
+            config.root,
+            self.agent,
+            self.storage,
+            archive,
+            self._recorder.event,
+            clock,
         )
         self._orphans = Orphans(
             runtime,
             volumes,
-            LogFiles(config.log_root),
+            LogFiles(config.log_root, archive.keep),
             cgroups,
             checkpoint,
             self._alive,

@@ -2,12 +2,15 @@
 
 import asyncio
 from collections.abc import AsyncGenerator
-from contextlib import suppress
+from contextlib import aclosing, suppress
+from urllib.parse import quote, urlencode
 
 import orjson
 
 from wherry.api import kinds
 from wherry.api.errors import BadGatewayError, BadRequestError, NotFoundError
+from wherry.api.log_search import ALL_PODS, LogQuery
+from wherry.api.objects import Decoder, ObjectMeta, View
 from wherry.apiserver.metrics import Metrics
 from wherry.apiserver.tunnel.agent import (
     AgentAddress,
@@ -25,7 +28,7 @@ from wherry.apiserver.tunnel.pod import (
     node_of,
     websocket_protocols,
 )
-from wherry.apiserver.verbs import ApiRequest, User, Verbs
+from wherry.apiserver.verbs import ApiRequest, ListOptions, User, Verbs, check_segment
 from wherry.http.client import Answer, Connection
 from wherry.http.message import (
     NO_CACHE,
@@ -41,9 +44,17 @@ from wherry.kinds.catalogue import BUILT_IN
 
 _POD = BUILT_IN[kinds.POD]
 _NODE = BUILT_IN[kinds.NODE]
+_NAMESPACE = BUILT_IN[kinds.NAMESPACE]
 _CHUNK = 64 * 1024
 _PASSED_ON = ("x-stream-protocol-version", "sec-websocket-key", "sec-websocket-version", "origin")
 """Headers of an upgrade request that the stream server needs; no credentials among them."""
+
+
+class _Metadata(View, frozen=True):
+    metadata: ObjectMeta = ObjectMeta()
+
+
+_decode_metadata = Decoder(_Metadata)
 
 
 class PodStreams:
@@ -56,6 +67,8 @@ class PodStreams:
 
     async def log(self, request: ApiRequest, query: Query) -> Reply:
         """Return a container's log as text, as the agent sends it."""
+        if request.name == ALL_PODS:
+            return await self._search(request, query)
         pod = await self._pod(request)
         target = agent_target(pod, "log", query)
         address = await self._address(node_of(pod), request.user)
@@ -63,6 +76,43 @@ class PodStreams:
         if answer.status != 200:
             return await _failure(answer)
         return Stream(self._copy(request, answer), content_type="text/plain", headers=[NO_CACHE])
+
+    async def _search(self, request: ApiRequest, query: Query) -> Reply:
+        """Return the names of the nodes, or one node's answer; see `wherry.api.log_search`."""
+        parameters = LogQuery.parse(query.text).parameters()
+        namespace = await self._namespace(request, "")
+        if not (node := query.text("node")):
+            listing = ApiRequest("list", _NODE, user=request.user)
+            nodes = (await self._verbs.list(listing, ListOptions())).items
+            names = [decode_node(raw).metadata.name for raw in nodes]
+            return Response(body=orjson.dumps({"nodes": names}), headers=[NO_CACHE])
+        check_segment("node", node)
+        parameters |= {"node": node, "namespaceCreated": namespace.creation_timestamp or ""}
+        target = f"/logSearch/{quote(namespace.name)}?{urlencode(parameters)}"
+        address = await self._address(node, request.user)
+        answer = await ask_agent(self._dialer, address, "GET", target, [("Connection", "close")])
+        if answer.status == 400:
+            return await _failure(answer)
+        if answer.status != 200:  # a 403 or 404 of one agent must not end the whole search
+            message = (await refusal(answer)).get("message", "")
+            raise BadGatewayError(f"its agent cannot search logs, and may be older: {message}")
+        return Stream(self._while_namespace(request, answer, namespace), headers=[NO_CACHE])
+
+    async def _while_namespace(
+        self, request: ApiRequest, answer: Answer, namespace: ObjectMeta
+    ) -> AsyncGenerator[bytes, None]:
+        """Copy an answer until its namespace is gone: the user has no rights in the next one."""
+        async with aclosing(self._copy(request, answer)) as pieces:
+            with suppress(NotFoundError):
+                async for piece in pieces:
+                    current = await self._namespace(request, namespace.resource_version)
+                    if current.uid != namespace.uid:
+                        return
+                    yield piece
+
+    async def _namespace(self, request: ApiRequest, revision: str) -> ObjectMeta:
+        asking = ApiRequest("get", _NAMESPACE, "", request.namespace, user=request.user)
+        return _decode_metadata(await self._verbs.get(asking, revision)).metadata
 
     async def connect(self, request: ApiRequest, http: Request, query: Query) -> Reply:
         """Upgrade to exec, attach or port-forward.

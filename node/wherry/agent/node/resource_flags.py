@@ -7,6 +7,7 @@ from typing import Annotated, Final, TypeVar
 
 import click
 
+from wherry.agent.logs.archive import ArchivePolicy
 from wherry.agent.node.eviction.evictor import EvictionPolicy
 from wherry.agent.node.eviction.garbage import ImagePolicy
 from wherry.agent.node.eviction.thresholds import DEFAULTS, Amount, Threshold
@@ -44,6 +45,8 @@ class ResourceFlags:
     image_maximum_gc_age: Annotated[str, "An image unused for so long goes; 0: never."] = "0"
     container_log_max_size: Annotated[str, "A larger log is rotated."] = "10Mi"
     container_log_max_files: Annotated[int, click.IntRange(min=2), "For each container."] = 5
+    log_archive_max_size: Annotated[str, "For the logs of deleted containers; 0: none."] = "1Gi"
+    log_archive_max_age: Annotated[str, "How long such logs are kept."] = "168h"
 
     def settings(self) -> ResourceSettings:
         """Parse the flags.
@@ -71,6 +74,10 @@ class ResourceFlags:
             ),
             log_bytes=self._read("container_log_max_size", _quantity),
             log_files=self.container_log_max_files,
+            log_archive=ArchivePolicy(
+                self._read("log_archive_max_size", _quantity),
+                self._read("log_archive_max_age", _seconds),
+            ),
         )
 
     def _thresholds(self) -> tuple[Threshold, ...]:

@@ -5,6 +5,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from wherry.agent.logs.archive import ArchivePolicy, LogArchive
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction.evictor import EvictionPolicy, Evictor
 from wherry.agent.node.eviction.garbage import GarbageCollector, ImagePolicy
@@ -34,6 +35,7 @@ class ResourceSettings:
     images: ImagePolicy = field(default_factory=ImagePolicy)
     log_bytes: int = MOST_LOG_BYTES
     log_files: int = MOST_LOG_FILES
+    log_archive: ArchivePolicy = field(default_factory=ArchivePolicy)
 
     def offer(self, info: MachineInfo) -> Offer:
         """Return the capacity, and as allocatable that minus reservations and hard thresholds."""
@@ -64,7 +66,7 @@ class ResourceSettings:
 
 
 class NodeResources:
-    """Eviction, garbage collection, log rotation and device plugins of one agent."""
+    """Eviction, garbage collection, log rotation, the log archive and device plugins of one agent."""
 
     def __init__(
         self,
@@ -72,10 +74,13 @@ class NodeResources:
         root: Path,
         agent: Agent,
         storage: NodeStorage,
+        archive: LogArchive,
         event: Event,
         clock: Clock,
     ) -> None:
         self.settings = settings
+        self.archive = archive
+        self._agent = agent
         self._machine = agent.machine
         pods = agent.config.settings
         runtime, logs = agent.runtime, LogFiles(Path(pods.log_root))
@@ -86,7 +91,7 @@ class NodeResources:
         self._rotator = LogRotator(runtime, logs, clock, settings.log_bytes, settings.log_files)
         self._garbage = GarbageCollector(settings.images, agent, self.inspector, clock)
         self._evictor = Evictor(
-            settings.eviction, agent, self.inspector, self._garbage, event, clock
+            settings.eviction, agent, self.inspector, self._garbage, event, clock, archive
         )
         sockets = storage.kubelet_dir / "device-plugins"
         self._devices = DeviceAllocator(sockets, root / "devices.json")
@@ -111,3 +116,8 @@ class NodeResources:
         async with asyncio.TaskGroup() as tasks:
             for part in (self._evictor, self._garbage, self._rotator, self._devices.registry):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)
+            tasks.create_task(keep_running(self._keep_archive), name="LogArchive")
+
+    async def _keep_archive(self) -> None:
+        await self._agent.started.wait()
+        await self.archive.run(self._agent.pods)

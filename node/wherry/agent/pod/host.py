@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from wherry.agent.images.logins import logins
+from wherry.agent.logs.archive import LogArchive
 from wherry.agent.pod.configure import (
     MESSAGE_POLICY,
     PodSettings,
@@ -193,6 +194,7 @@ class LinuxPodHost:
         settings: The node's settings for every pod.
         node: The node's facts for the downward API.
         alone: Tells whether the agent has waited too long for its first answer from a master.
+        archive: Keeps the logs of removed containers.
     """
 
     def __init__(
@@ -205,10 +207,14 @@ class LinuxPodHost:
         settings: PodSettings,
         node: NodeFacts,
         alone: Callable[[], bool],
+        archive: LogArchive | None = None,
     ) -> None:
         self._volumes = volumes
         self._cgroups = cgroups
-        self._logs = LogFiles(Path(settings.log_root))
+        self._archive = archive
+        log_root = Path(settings.log_root)
+        self._logs = LogFiles(log_root, archive.keep) if archive else LogFiles(log_root)
+        self._archiving = asyncio.Lock()  # pods that end together must not take every thread
         self._references = references
         self._services = services
         self._tokens = tokens
@@ -244,6 +250,8 @@ class LinuxPodHost:
         spec = pod.spec
         for container in (*spec.init_containers, *spec.containers, *spec.ephemeral_containers):
             (logs / container.name).mkdir(parents=True, exist_ok=True)
+        if self._archive is not None:
+            self._archive.describe([pod])
         if pod.spec.host_network:
             of_node = Path("/etc/hosts").read_text(errors="replace")
             self._volumes.write_hosts(pod.metadata.uid, host_network_hosts_file(pod, of_node))
@@ -324,8 +332,9 @@ class LinuxPodHost:
         self._logs.link(runtime)
 
     async def remove_log(self, pod: PodRef, container: str, attempt: int) -> None:
-        """Delete `<attempt>.log`, its rotated files, and the termination message."""
-        await asyncio.to_thread(self._logs.remove, pod, container, attempt)
+        """Archive `<attempt>.log` and its rotated files, and delete the termination message."""
+        async with self._archiving:
+            await asyncio.to_thread(self._logs.remove, pod, container, attempt)
         message = self._volumes.message_file(pod.uid, container, attempt)
         await asyncio.to_thread(message.unlink, missing_ok=True)
 
@@ -345,7 +354,8 @@ class LinuxPodHost:
         self._tokens.forget(ref.uid)
         self._before_sandbox.pop(ref.uid, None)
         await self._cgroups.remove(ref.uid)
-        await asyncio.to_thread(self._logs.remove_pod, ref.uid)
+        async with self._archiving:
+            await asyncio.to_thread(self._logs.remove_pod, ref.uid)
         await self._volumes.remove(ref.uid)  # last: an orphan is found by its directory
 
 

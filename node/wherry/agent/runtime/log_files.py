@@ -8,6 +8,7 @@
 import asyncio
 import logging
 import shutil
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -28,9 +29,13 @@ _LONGEST_STEM: Final = 255 - len(".log")
 
 
 class LogFiles:
-    """The logs below `root`; their links are in the directory `containers` beside it."""
+    """The logs below `root`; their links are in the directory `containers` beside it.
 
-    def __init__(self, root: Path) -> None:
+    `keep` is given each log file before it is deleted with its container or pod, oldest first.
+    """
+
+    def __init__(self, root: Path, keep: Callable[[Path], None] = lambda _: None) -> None:
+        self._keep = keep
         self.root = root.absolute()
         self._links = self.root.parent / "containers"
         self._linked: dict[str, set[str]] = {}
@@ -71,7 +76,8 @@ class LogFiles:
         """Delete an attempt's files and link."""
         path = self.path(pod, container, attempt)
         self._unlink(path)
-        for file in (path, *rotated(path)):
+        for file in (*rotated(path), path):
+            self._keep(file)
             file.unlink(missing_ok=True)
 
     def remove_pod(self, uid: str) -> None:
@@ -81,6 +87,8 @@ class LogFiles:
             self._unlink(directory)
             # A collector may write here, so only a link like those of `adopt` is followed.
             if (real := directory.resolve()).name == directory.name:
+                for file in sorted(real.glob("*/*.log*"), key=lambda f: (f.suffix == ".log", f)):
+                    self._keep(file)
                 shutil.rmtree(real, ignore_errors=True)
             if directory.is_symlink():
                 directory.unlink()

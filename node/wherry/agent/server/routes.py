@@ -1,6 +1,7 @@
 """The agent's HTTPS server, with the kubelet's paths.
 
     GET  /containerLogs/{namespace}/{pod}/{container}  ?follow previous tailLines ...
+    GET  /logSearch/{namespace}  the lines of many pods, deleted ones included
     any  /exec/... /attach/... /portForward/{namespace}/{pod}  upgrades, passed on unchanged
     GET  /dial/{namespace}/{pod}  ?port; becomes a TCP connection to the pod's address
     POST /images  ?bytes; becomes the upload of an image archive
@@ -32,6 +33,7 @@ from wherry.agent.runtime.logs import LogOptions
 from wherry.agent.server.access import Access
 from wherry.agent.server.configz import configz
 from wherry.agent.server.image_load import load_images
+from wherry.agent.server.log_search import LogSearches
 from wherry.agent.server.stats_pages import StatsPages
 from wherry.agent.server.streaming import dial, splice
 from wherry.agent.spec.views import pod_json
@@ -102,6 +104,7 @@ class AgentServer:
         self._clock = clock
         self._access = Access(api, clock, agents[0].name if len(agents) == 1 else "")
         self._settings = resources.settings if resources else None
+        self._searches = LogSearches(resources.archive if resources else None, clock)
         inspector = resources.inspector if resources else Inspector()
         self._pages = {a: StatsPages(a, inspector, clock) for a in agents}
 
@@ -140,6 +143,8 @@ class AgentServer:
                 return load_images(
                     request.whole, request.text("bytes"), self._node(request).runtime
                 )
+            case ["logSearch", namespace]:
+                return self._searches.answer(self._node(request), namespace, request.text)
             case [_, namespace, pod, *rest]:
                 return await self._pod_route(request, parts[0], namespace, pod, rest)
             case _:

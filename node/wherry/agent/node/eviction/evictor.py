@@ -13,6 +13,7 @@ from typing import Final
 
 from prometheus_client import Counter
 
+from wherry.agent.logs.archive import LogArchive
 from wherry.agent.node.agent import Agent
 from wherry.agent.node.eviction import victims
 from wherry.agent.node.eviction.garbage import GarbageCollector
@@ -25,7 +26,7 @@ from wherry.agent.node.eviction.thresholds import (
 )
 from wherry.agent.plugins.events import Event, PodEvents
 from wherry.agent.plugins.interface import PodPlugin, Rejection
-from wherry.agent.resources.machine import Supply
+from wherry.agent.resources.machine import Filesystem, Supply
 from wherry.agent.runtime.config import pod_ref
 from wherry.agent.spec.views import Pod
 from wherry.agent.stats.inspector import Inspector, Placed
@@ -58,6 +59,23 @@ class EvictionPolicy:
         hard = (t for t in self.thresholds if t.signal == signal and t.grace_s is None)
         return sum(t.least.of(capacity) for t in hard)
 
+    def spare_bytes(self, disk: Filesystem) -> int:
+        """Return the bytes that may be used until a disk is within 1 % of a threshold.
+
+        The number is negative beyond that, and also if inodes are that short. The thresholds for
+        images count too, since images mostly share the node's disk.
+        """
+
+        def spare(supply: Supply, suffix: str) -> int:
+            size = supply.capacity
+            own = (t for t in self.thresholds if t.signal.endswith(suffix))
+            least = max((t.least.of(size) + t.reclaim.of(size) for t in own), default=0)
+            return supply.available - least - size // 100
+
+        if spare(disk.inodes, "fs.inodesFree") < 0:
+            return -disk.bytes.capacity
+        return spare(disk.bytes, "fs.available")
+
 
 class Evictor(PodPlugin):
     """Evicts pods under node pressure, and rejects new pods while the pressure lasts."""
@@ -70,7 +88,9 @@ class Evictor(PodPlugin):
         garbage: GarbageCollector,
         event: Event,
         clock: Clock,
+        archive: LogArchive | None = None,
     ) -> None:
+        self._archive = archive
         self._policy = policy
         self._agent = agent
         self._inspector = inspector
@@ -102,6 +122,8 @@ class Evictor(PodPlugin):
 
     async def _pass(self) -> bool:
         """Check limits and thresholds once; return whether a pod was evicted."""
+        if self._archive is not None and self._archive.is_in_the_way():
+            await asyncio.to_thread(self._archive.trim)  # before the node reports any pressure
         supplies = await self._observe()
         if await self._enforce_limits():
             return True

@@ -1,0 +1,195 @@
+"""Keeps the log files that the agent deletes: compressed, and bounded by age, bytes and free disk.
+
+    ARCHIVE/NAMESPACE_POD_UID/pod.json      the pod's `Description`, written when the pod starts
+    ARCHIVE/NAMESPACE_POD_UID/*.gz          see `segments.py`
+
+A file is compressed, synced and renamed before its original is deleted, so a killed agent loses
+nothing. The archive never keeps a pod from starting or ending: its failures are warnings.
+"""
+
+import asyncio
+import gzip
+import logging
+import os
+import shutil
+import threading
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from wherry.agent.logs.description import Description, describe
+from wherry.agent.logs.retention import Kept, to_remove
+from wherry.agent.logs.segments import names, open_live, parse_archived
+from wherry.agent.runtime.config import log_directory, pod_ref
+from wherry.agent.spec.views import Pod
+from wherry.api.clock import Clock
+
+log = logging.getLogger(__name__)
+PERIOD_S: Final = 300.0
+DESCRIPTION: Final = "pod.json"
+_PARTIAL: Final = "partial"
+_BLOCK: Final = 4096
+_LEVEL: Final = 3
+"""Of gzip; higher levels take several times as long, and a pod's deletion waits."""
+
+
+@dataclass(frozen=True, slots=True)
+class ArchivePolicy:
+    """The bounds of the archive; with `most_bytes` 0 it keeps nothing."""
+
+    most_bytes: int = 1 << 30
+    most_age_s: float = 7 * 86400.0
+
+
+class LogArchive:
+    """The archive in `root` for the live logs in `live_root`. All methods but `run` block.
+
+    `spare_bytes` returns how much more the disk can take; it is negative while the disk is short.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        live_root: Path,
+        policy: ArchivePolicy,
+        clock: Clock,
+        spare_bytes: Callable[[], int],
+    ) -> None:
+        self.root = root
+        self.live_root = live_root
+        self._policy = policy
+        self._clock = clock
+        self._spare_bytes = spare_bytes
+        self._used_bytes: int | None = None
+        self._changing = threading.Lock()
+        self._describing = threading.Lock()  # of its own: a pod's start waits for no compression
+        self._relabelled = asyncio.Event()
+
+    async def run(self, pods: Callable[[], Iterable[Pod]]) -> None:
+        """Keep the descriptions of `pods` current and remove old files, until cancelled."""
+        while True:
+            self._relabelled.clear()
+            await asyncio.to_thread(self.describe, list(pods()))
+            await asyncio.to_thread(self.trim)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(PERIOD_S):
+                    await self._relabelled.wait()
+
+    def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
+        """Notice new labels and owners (an informer's listener)."""
+        if old is not None and new is not None:
+            was, now = old.metadata, new.metadata
+            if was.labels != now.labels or was.owner_references != now.owner_references:
+                self._relabelled.set()
+
+    def description(self, directory: str) -> Description | None:
+        """Return the description of the pod whose directories have this name."""
+        try:
+            raw = (self.root / directory / DESCRIPTION).read_bytes()
+            return msgspec.json.decode(raw, type=Description)
+        except (OSError, ValueError):
+            return None
+
+    def describe(self, pods: Iterable[Pod]) -> None:
+        """Write the descriptions of those pods that have a log directory, where they changed."""
+        for pod in pods:
+            live = Path(log_directory(pod_ref(pod), str(self.live_root)))
+            try:
+                with self._describing:
+                    known = self.description(live.name)
+                    current = describe(pod, known.created if known else self._clock.now())
+                    if current != known and live.exists():
+                        self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
+                        (self.root / live.name).mkdir(exist_ok=True)
+                        new = self.root / live.name / f"{DESCRIPTION}.new"
+                        new.write_bytes(msgspec.json.encode(current))
+                        new.rename(new.with_name(DESCRIPTION))
+            except OSError as error:
+                log.warning("the logs of pod %s cannot be searched: %s", pod.full_name, error)
+
+    def keep(self, path: Path) -> None:
+        """Compress a live file that is about to be deleted, unless there is no room for it."""
+        directory = self.root / path.parent.parent.name
+        try:
+            with self._changing:
+                if self._policy.most_bytes and (directory / DESCRIPTION).exists():
+                    self._compress(path, directory)
+        except OSError as error:
+            log.warning("%s is not archived: %s", path, error)
+        if self._used_bytes is None or self._used_bytes > self._policy.most_bytes:
+            self.trim()
+        self.make_room()
+
+    def _compress(self, path: Path, directory: Path) -> None:
+        if self._spare_bytes() + (self._used_bytes or 0) <= 0:
+            raise OSError("the disk is short of space")
+        if (opened := open_live(path)) is None:
+            return
+        partial = self.root / _PARTIAL
+        try:
+            with opened[1] as source, partial.open("wb") as target:
+                with gzip.GzipFile("", "wb", _LEVEL, target) as packing:
+                    shutil.copyfileobj(source, packing, 1 << 20)
+                target.flush()
+                os.fsync(target.fileno())
+                size = _on_disk(target.tell())
+            now = self._clock.now()
+            os.utime(partial, (now, now))
+            partial.rename(directory / opened[0].archive_name)
+        finally:
+            partial.unlink(missing_ok=True)
+        if self._used_bytes is not None:
+            self._used_bytes += size
+
+    def is_in_the_way(self) -> bool:
+        """Tell whether the disk is short while the archive may hold files; does not block."""
+        try:
+            return self._used_bytes != 0 and self._spare_bytes() < 0
+        except OSError:
+            return False
+
+    def make_room(self) -> None:
+        """Give up files until the disk is no longer short."""
+        if self.is_in_the_way():
+            self.trim()
+
+    def trim(self) -> None:
+        """Delete the files beyond the bounds, and the directories that hold no log."""
+        try:
+            with self._changing:
+                self._trim()
+        except OSError as error:
+            log.warning("cannot trim the log archive: %s", error)
+
+    def _trim(self) -> None:
+        (self.root / _PARTIAL).unlink(missing_ok=True)
+        pods = names(self.root)
+        files = {file for pod in pods for file in self._files(pod)}
+        used = sum(file.size_bytes for file in files)
+        room = min(self._policy.most_bytes, used + self._spare_bytes())
+        if used > room:
+            room = room * 9 // 10  # or every further file would need this scan
+        oldest = self._clock.now() - self._policy.most_age_s
+        for file in to_remove(files, oldest=oldest, most_bytes=room):
+            (self.root / file.pod / file.name).unlink(missing_ok=True)
+            files.remove(file)
+        self._used_bytes = sum(file.size_bytes for file in files)
+        for pod in set(pods) - {file.pod for file in files}:
+            with self._describing:
+                if not (self.live_root / pod).exists():
+                    shutil.rmtree(self.root / pod, ignore_errors=True)
+
+    def _files(self, pod: str) -> Iterable[Kept]:
+        for name in names(self.root / pod):
+            if segment := parse_archived(name):
+                stat = (self.root / pod / name).stat()
+                yield Kept(stat.st_mtime, segment.first_ns, pod, name, _on_disk(stat.st_size))
+
+
+def _on_disk(size_bytes: int) -> int:
+    """Return whole blocks, and two more for the pod's directory and description."""
+    return (size_bytes // _BLOCK + 3) * _BLOCK

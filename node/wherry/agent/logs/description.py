@@ -1,0 +1,57 @@
+"""What a search must know of a pod, kept beside its logs because the pod may be deleted. Pure."""
+
+import re
+from collections.abc import Callable
+
+import msgspec
+
+from wherry.agent.spec.views import Pod
+from wherry.api.log_search import LogQuery
+from wherry.api.selectors import parse_labels
+from wherry.api.times import parse_time
+
+
+class Description(msgspec.Struct, frozen=True):
+    """A pod; `owners` are `Kind/name`, and `created` is in seconds since 1970."""
+
+    namespace: str
+    name: str
+    uid: str
+    created: float
+    labels: dict[str, str]
+    owners: tuple[str, ...]
+
+
+def describe(pod: Pod, first_seen: float) -> Description:
+    """Describe a pod; `first_seen` stands in for the creation time that a static pod lacks.
+
+    A node may not read ReplicaSets and Jobs, so their owners are derived from their names: a
+    Deployment appends the pods' template hash, a CronJob the scheduled time in minutes.
+    """
+    meta, owners = pod.metadata, []
+    suffix = f"-{meta.labels.get('pod-template-hash')}"
+    for owner in meta.owner_references:
+        owners.append(f"{owner.kind}/{owner.name}")
+        if owner.kind == "ReplicaSet" and owner.name.endswith(suffix):
+            owners.append(f"Deployment/{owner.name.removesuffix(suffix)}")
+        elif owner.kind == "Job" and (scheduled := re.fullmatch(r"(.+)-\d{8}", owner.name)):
+            owners.append(f"CronJob/{scheduled[1]}")
+    stamp = None if pod.static else meta.creation_timestamp
+    created = parse_time(stamp) if stamp else first_seen
+    return Description(meta.namespace, meta.name, meta.uid, created, meta.labels, tuple(owners))
+
+
+def selection(
+    namespace: str, namespace_created: float, query: LogQuery
+) -> Callable[[Description], bool]:
+    """Return the test for the pods of a search.
+
+    A pod that is older than its namespace belonged to an earlier namespace of that name.
+    """
+    labels = parse_labels(query.labels)
+    return lambda pod: (
+        pod.namespace == namespace
+        and pod.created >= namespace_created
+        and query.owner in ("", f"Pod/{pod.name}", *pod.owners)
+        and labels.matches(pod.labels)
+    )

@@ -1,0 +1,116 @@
+r"""Finds the matching lines in blocks of a container's log file. Pure.
+
+A call of RE2 for each line would cost ten times as much as decompressing it. So RE2 first searches
+the whole block, with the pattern's anchors taken out, because a record begins with time, stream and
+tag. Only the records that it finds are parsed, and tested with the real pattern.
+"""
+
+import re
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Final
+
+import re2
+
+from wherry.api.errors import BadRequestError
+from wherry.api.log_search import SECOND
+from wherry.api.times import parse_time
+
+MOST_LINE_BYTES: Final = 1 << 20
+"""A longer line is returned as several."""
+Found = tuple[int, bytes, bytes]
+"""Time in nanoseconds, stream and text."""
+_STAMP: Final = re.compile(rb"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[-+]\d\d:\d\d) ")
+_TOKEN: Final = re.compile(
+    r"(\^|\$|\\A|\\z)|\\Q.*?(?:\\E|\Z)|\\[pP]\{[^}]*\}|\\.|\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]\\])*+\]",
+    re.DOTALL,
+)
+"""An anchor, or a part of a pattern in which these characters are no anchors."""
+
+
+def time_of(record: bytes, at: int = 0) -> int:
+    """Return the time of the record that begins `at`, or 0. containerd writes local time."""
+    found = _STAMP.match(record, at)
+    if found is None:
+        return 0
+    second, fraction, zone = found.groups(b"")
+    whole = _second_ns(second + zone)
+    return whole and whole + int(fraction.ljust(9, b"0"))
+
+
+@lru_cache(1024)
+def _second_ns(text: bytes) -> int:
+    try:
+        return int(parse_time(text.decode())) * SECOND
+    except ValueError:
+        return 0
+
+
+class Pattern:
+    """A compiled pattern; the empty one matches every line.
+
+    Raises:
+        BadRequestError: RE2 refuses it.
+    """
+
+    def __init__(self, text: str) -> None:
+        options = re2.Options()
+        options.log_errors, options.never_capture, options.never_nl = False, True, True
+        loose = _TOKEN.sub(lambda token: "(?:)" if token[1] else token[0], text)
+        try:
+            self._exact = re2.compile(text.encode(), options) if text else None
+            self._loose = re2.compile(loose.encode(), options) if text else None
+        except re2.error as error:
+            why = error.args[0]
+            why = why.decode(errors="replace") if isinstance(why, bytes) else why
+            raise BadRequestError(f"invalid pattern: {why}") from error
+
+    def matches(self, text: bytes) -> bool:
+        """Tell whether the text of a line matches."""
+        return self._exact is None or self._exact.search(text) is not None
+
+    def candidates(self, block: bytes) -> Iterator[bytes]:
+        """Yield the records of a block that may match."""
+        if self._loose is None:
+            yield from block.split(b"\n")
+            return
+        at = 0
+        while at < len(block) and (found := self._loose.search(block, at)):
+            start = found.start()
+            if not (at := block.find(b"\n", start) + 1):
+                return
+            yield block[block.rfind(b"\n", 0, start) + 1 : at - 1]
+
+
+class Scanner:
+    """Reads one container's records in order, and joins the parts of long lines (tag P).
+
+    A joined line has the time of its last part, so that times do not decrease.
+    """
+
+    def __init__(self, pattern: Pattern) -> None:
+        self._pattern = pattern
+        self._begun: dict[bytes, tuple[int, bytes]] = {}
+
+    def scan(self, block: bytes) -> list[Found]:
+        """Return the matching lines of a block, which ends with a newline."""
+        parted = self._begun or b" stdout P " in block or b" stderr P " in block
+        found = []
+        for record in block.split(b"\n") if parted else self._pattern.candidates(block):
+            parts = record.split(b" ", 3)
+            if len(parts) != 4 or parts[2] not in (b"F", b"P") or not (at := time_of(record)):
+                continue  # cut short by a crash
+            _, stream, tag, text = parts
+            if parted:
+                text = self._begun.pop(stream, (0, b""))[1] + text
+                if tag == b"P" and len(text) < MOST_LINE_BYTES:
+                    self._begun[stream] = (at, text)
+                    continue
+            if self._pattern.matches(text):
+                found.append((at, stream, text))
+        return found
+
+    def finish(self) -> list[Found]:
+        """Return the matching lines that have got no end."""
+        begun, self._begun = self._begun, {}
+        return [(at, s, text) for s, (at, text) in begun.items() if self._pattern.matches(text)]

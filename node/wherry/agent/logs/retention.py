@@ -1,0 +1,56 @@
+"""Decides which files the archive gives up. Pure.
+
+Files beyond the age or the number go first, oldest first. If the rest is too large, the namespace that
+holds the most bytes loses the oldest file of its largest pod, again and again. So a noisy pod loses
+its own beginning and keeps its last lines, and a noisy namespace harms no other. Pod sizes are
+rounded to powers of two: of a CronJob's similar pods the oldest goes, not the one with a line more.
+"""
+
+import heapq
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+MOST_FILES: Final = 10_000
+"""Each search lists them."""
+
+
+class Kept(NamedTuple):
+    """A file of the archive; a pod's files sort oldest first. `pod` is `NAMESPACE_NAME_UID`."""
+
+    archived: float
+    first_ns: int
+    pod: str
+    name: str
+    size_bytes: int
+
+
+def to_remove(
+    files: Iterable[Kept], *, oldest: float, most_bytes: int, most_files: int = MOST_FILES
+) -> list[Kept]:
+    """Return the files to delete; `oldest` is the earliest time of archiving that may stay."""
+    ordered = sorted(files)
+    expired = max(sum(file.archived < oldest for file in ordered), len(ordered) - most_files)
+    removed = ordered[:expired]
+    pods: dict[str, list[Kept]] = defaultdict(list)
+    pod_bytes, namespace_bytes = Counter[str](), Counter[str]()
+    for file in reversed(ordered[expired:]):
+        pods[file.pod].append(file)
+        pod_bytes[file.pod] += file.size_bytes
+        namespace_bytes[file.pod.partition("_")[0]] += file.size_bytes
+
+    def rank(pod: str) -> tuple[int, Kept]:
+        return -pod_bytes[pod].bit_length(), pods[pod][-1]
+
+    queues: dict[str, list[tuple[int, Kept]]] = defaultdict(list)
+    for pod in pods:
+        heapq.heappush(queues[pod.partition("_")[0]], rank(pod))
+    while namespace_bytes.total() > max(most_bytes, 0):
+        namespace = max(namespace_bytes, key=namespace_bytes.__getitem__)
+        _, file = heapq.heappop(queues[namespace])
+        removed.append(pods[file.pod].pop())
+        pod_bytes[file.pod] -= file.size_bytes
+        namespace_bytes[namespace] -= file.size_bytes
+        if pods[file.pod]:
+            heapq.heappush(queues[namespace], rank(file.pod))
+    return removed

@@ -1,0 +1,216 @@
+"""One search in a node's live and archived logs, in short steps that a thread performs.
+
+A pass lists the files, and reads them in blocks, always from the container that is furthest behind.
+Lines before that container's position are final and leave in the order of time. A file is opened
+only when the merge reaches its first record, so a thousand ended Jobs need one descriptor. A followed
+search makes pass after pass, and remembers how far it has read each file.
+"""
+
+import heapq
+import itertools
+import threading
+import zlib
+from collections import defaultdict
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from wherry.agent.logs.archive import LogArchive
+from wherry.agent.logs.description import Description
+from wherry.agent.logs.records import Found, Pattern, Scanner, time_of
+from wherry.agent.logs.segments import (
+    LiveFile,
+    Segment,
+    live_segments,
+    names,
+    open_segment,
+    parse_archived,
+)
+from wherry.api.clock import Clock
+from wherry.api.log_search import SECOND, Batch, LogLine, LogQuery
+
+BLOCK_BYTES: Final = 128 << 10
+_STEP_BLOCKS: Final = 64
+_STEP_LINES: Final = 2000
+_STEP_BYTES: Final = 1 << 20
+_ALL: Final = 1 << 62
+"""The offset of a file that was read to its end, and the size of one that no longer grows."""
+_Files = list[tuple[Segment, LiveFile | None]]
+_Blocks = Generator[tuple[int, list[Found]], None, None]
+
+
+@dataclass(slots=True)
+class _Attempt:
+    """One run of a container, and how far its files were read."""
+
+    scanner: Scanner
+    offsets: dict[Segment, int] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class _Pod:
+    """`settled` is the listing of its archive at a time when it had no live files."""
+
+    attempts: dict[tuple[str, int], _Attempt] = field(default_factory=dict)
+    settled: list[str] | None = None
+
+
+class Search:
+    """Searches the pods of `namespace` that `selected` accepts.
+
+    Raises:
+        BadRequestError: the pattern is invalid.
+    """
+
+    def __init__(
+        self,
+        archive: LogArchive,
+        node: str,
+        namespace: str,
+        selected: Callable[[Description], bool],
+        query: LogQuery,
+        clock: Clock,
+    ) -> None:
+        self._archive = archive
+        self._node = node
+        self._prefix = f"{namespace}_"
+        self._selected = selected
+        self._query = query
+        self._until_ns = query.until_ns or 1 << 63
+        self._clock = clock
+        self._pattern = Pattern(query.pattern)
+        self._pods: dict[str, _Pod] = {}
+        self._problems: list[str] = []
+        self._batches = self._passes()
+        self._stepping = threading.Lock()
+
+    def step(self) -> Batch:
+        """Return the next batch; after a complete one, the next pass begins."""
+        with self._stepping:
+            return next(self._batches, Batch([], 0))
+
+    def close(self) -> None:
+        """Close the files, after a step that may still be running."""
+        with self._stepping:
+            self._batches.close()
+
+    def _passes(self) -> Generator[Batch, None, None]:
+        while True:
+            began_ns = int(self._clock.now() * SECOND)
+            with ExitStack() as stack:
+                readers = [
+                    (files[0][0].first_ns, n, pod, files[0][0], stack.enter_context(closing(read)))
+                    for n, (pod, files, read) in enumerate(self._readers())
+                ]
+                yield from self._merge(readers)
+            problems, self._problems = tuple(self._problems), []
+            yield Batch([], began_ns, complete=True, problems=problems)
+
+    def _merge(
+        self, readers: list[tuple[int, int, Description, Segment, _Blocks]]
+    ) -> Iterator[Batch]:
+        heapq.heapify(readers)
+        waiting: list[tuple[int, int, LogLine]] = []
+        ready: list[LogLine] = []
+        order, blocks, size = itertools.count(), 0, 0
+        while readers:
+            _, number, pod, segment, reader = readers[0]
+            position, found = next(reader, (None, []))
+            if position is None:
+                heapq.heappop(readers)
+            else:
+                heapq.heapreplace(readers, (position, number, pod, segment, reader))
+            source = (self._node, pod.name, pod.uid, segment.container, segment.attempt)
+            for at, stream, text in found:
+                if self._query.since_ns <= at < self._until_ns:
+                    texts = stream.decode(errors="replace"), text.decode(errors="replace")
+                    heapq.heappush(waiting, (at, next(order), LogLine(at, *source, *texts)))
+            while waiting and (not readers or waiting[0][0] <= readers[0][0]):
+                ready.append(line := heapq.heappop(waiting)[2])
+                size += len(line.text)
+                if len(ready) >= _STEP_LINES or size >= _STEP_BYTES:
+                    yield Batch(ready, line.time_ns)
+                    ready, blocks, size = [], 0, 0
+            if readers and (blocks := blocks + 1) >= _STEP_BLOCKS:
+                yield Batch(ready, readers[0][0])
+                ready, blocks, size = [], 0, 0
+        if ready:
+            yield Batch(ready, ready[-1].time_ns)
+
+    def _readers(self) -> Iterator[tuple[Description, _Files, _Blocks]]:
+        """Yield a reader for each selected attempt."""
+        listed = [name for name in names(self._archive.root) if name.startswith(self._prefix)]
+        self._pods = {name: self._pods.get(name) or _Pod() for name in listed}
+        for name, state in self._pods.items():
+            live, archived = self._archive.live_root / name, self._archive.root / name
+            if state.settled is not None and not live.exists() and state.settled == names(archived):
+                continue
+            pod = self._archive.description(name)
+            if pod is None or not self._selected(pod):
+                state.settled = None if live.exists() else names(archived)
+                continue
+            growing, kept = live_segments(live), names(archived)
+            state.settled = None if growing else kept
+            files = {**growing, **dict.fromkeys(filter(None, map(parse_archived, kept)))}
+            attempts: dict[tuple[str, int], _Files] = defaultdict(list)
+            for segment in sorted(files):
+                if self._query.container in ("", segment.container):
+                    attempts[segment[:2]].append((segment, files[segment]))
+            state.attempts = {
+                key: state.attempts.get(key) or _Attempt(Scanner(self._pattern)) for key in attempts
+            }
+            for key, own in attempts.items():
+                yield pod, own, self._read(state.attempts[key], own, live, archived)
+
+    def _read(self, attempt: _Attempt, files: _Files, live: Path, archived: Path) -> _Blocks:
+        """Yield the time reached and the matching lines, for each block that is new."""
+        attempt.offsets = {segment: attempt.offsets.get(segment, 0) for segment, _ in files}
+        position = 0
+        for segment, file in files:
+            path = file.path if file else archived / segment.archive_name
+            if segment.first_ns >= self._until_ns or self._is_before(path):
+                continue
+            try:
+                for block in _blocks(attempt.offsets, segment, file, live, archived):
+                    last = time_of(block, block.rfind(b"\n", 0, -1) + 1)
+                    position = max(position, last)
+                    wanted = not 0 < last < self._query.since_ns
+                    yield position, attempt.scanner.scan(block) if wanted else []
+            except (OSError, EOFError, zlib.error) as error:
+                attempt.offsets[segment] = _ALL
+                self._problems.append(f"cannot read {path}: {error}")
+        if not self._query.follow or not any(file for _, file in files):
+            yield position, attempt.scanner.finish()
+
+    def _is_before(self, path: Path) -> bool:
+        """Tell whether a file was last written before the search's time; file times lag a little."""
+        if self._query.since_ns and path.suffix != ".log":  # that name may be a newer file's by now
+            with suppress(FileNotFoundError):
+                return path.stat().st_mtime_ns + 2 * SECOND < self._query.since_ns
+        return False
+
+
+def _blocks(
+    offsets: dict[Segment, int], segment: Segment, file: LiveFile | None, live: Path, archived: Path
+) -> Iterator[bytes]:
+    """Yield the unread whole records of a segment, up to about the size that it was listed with."""
+    size = file.size_bytes if file else _ALL
+    if offsets[segment] >= size:
+        return
+    source = open_segment(segment, file.path if file else None, live, archived)
+    if source is None:
+        return
+    with source:
+        source.seek(offsets[segment])
+        unfinished = b""
+        while offsets[segment] < size and (data := source.read(BLOCK_BYTES)):
+            data = unfinished + data
+            end = data.rfind(b"\n") + 1
+            offsets[segment] += end
+            unfinished = data[end:]
+            if end:
+                yield data[:end]
+    if file is None:
+        offsets[segment] = _ALL

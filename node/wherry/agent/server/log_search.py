@@ -1,0 +1,112 @@
+"""`GET /logSearch/NAMESPACE`, the node's side of `wherry logs`.
+
+The parameters and the answer are those of `wherry.api.log_search`. The API server has authorized the
+user, and adds `namespaceCreated`.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from typing import Final
+
+import msgspec
+
+from wherry.agent.logs.archive import LogArchive
+from wherry.agent.logs.description import Description, describe, selection
+from wherry.agent.logs.records import Pattern, time_of
+from wherry.agent.logs.search import Search
+from wherry.agent.node.agent import Agent
+from wherry.agent.runtime.interface import ContainerState
+from wherry.agent.runtime.logs import LogOptions
+from wherry.api.clock import Clock
+from wherry.api.errors import BadRequestError
+from wherry.api.log_search import SECOND, Batch, LogLine, LogQuery
+from wherry.api.times import parse_time
+from wherry.http import Stream
+
+POLL_S: Final = 0.5
+HEARTBEAT_S: Final = 5.0
+THREADS: Final = 2
+"""For all searches together: volumes and checkpoints need the other threads of the pool."""
+_Batches = AsyncGenerator[Batch, None]
+
+
+class LogSearches:
+    """Answers the searches of one process; hollow nodes have no `archive`."""
+
+    def __init__(self, archive: LogArchive | None, clock: Clock) -> None:
+        self._archive = archive
+        self._clock = clock
+        self._threads = asyncio.Semaphore(THREADS)
+
+    def answer(self, agent: Agent, namespace: str, text: Callable[[str], str]) -> Stream:
+        """Return the answer to a request whose parameters `text` returns.
+
+        Raises:
+            BadRequestError: a parameter is invalid.
+        """
+        query = LogQuery.parse(text)
+        try:
+            selected = selection(namespace, parse_time(text("namespaceCreated")), query)
+        except ValueError as error:
+            raise BadRequestError(f"invalid namespaceCreated: {error}") from error
+        if self._archive is None:
+            batches = self._hollow(agent, selected, query, Pattern(query.pattern))
+        else:
+            batches = self._steps(
+                Search(self._archive, agent.name, namespace, selected, query, self._clock)
+            )
+        return Stream(self._encode(batches, follow=query.follow))
+
+    async def _encode(self, batches: _Batches, *, follow: bool) -> AsyncGenerator[bytes, None]:
+        due, caught_up = 0.0, False
+        async with aclosing(batches):
+            async for batch in batches:
+                now = self._clock.monotonic()
+                if batch.lines or batch.problems or not caught_up or now >= due:
+                    yield msgspec.json.encode(batch) + b"\n"
+                    due = now + HEARTBEAT_S
+                if batch.complete:
+                    if not follow:
+                        return
+                    caught_up = True
+                    await asyncio.sleep(POLL_S)
+
+    async def _steps(self, search: Search) -> _Batches:
+        try:
+            while True:
+                async with self._threads:
+                    batch = await asyncio.to_thread(search.step)
+                yield batch
+        finally:
+            await asyncio.to_thread(search.close)
+
+    async def _hollow(
+        self, agent: Agent, selected: Callable[[Description], bool], query: LogQuery, text: Pattern
+    ) -> _Batches:
+        """Yield the one line that `kubectl logs` shows of each hollow container."""
+        seen: set[str] = set()
+        options = LogOptions(timestamps=True)
+        while True:
+            now, lines = self._clock.now(), []
+            started = {
+                record.id: (worker.ref, record)
+                for worker in agent.workers()
+                if worker.pod is not None and selected(describe(worker.pod, now))
+                for record in worker.runtime.containers
+                if record.state is not ContainerState.CREATED
+                and query.container in ("", record.name)
+            }
+            for pod, record in (each for key, each in started.items() if key not in seen):
+                async for piece in agent.host.read_log(pod, record, options, _not_running):
+                    at, line = time_of(piece), piece.rstrip(b"\n").partition(b" ")[2]
+                    if query.since_ns <= at < (query.until_ns or at + 1) and text.matches(line):
+                        source = (agent.name, pod.name, pod.uid, record.name, record.attempt)
+                        lines.append(LogLine(at, *source, "stdout", line.decode()))
+            seen = set(started)
+            lines.sort(key=lambda line: line.time_ns)
+            yield Batch(lines, int(now * SECOND), complete=True)
+
+
+async def _not_running() -> bool:
+    return False

@@ -1,0 +1,115 @@
+"""A search in the logs of a namespace: its parameters, and the format of a node's answer. Pure.
+
+    GET /api/v1/namespaces/NS/pods/-/log                  {"nodes": [NAME, ...]}
+    GET /api/v1/namespaces/NS/pods/-/log?node=NAME&...    one `Batch` of JSON on each line
+
+No pod can have the name `-`, so the path takes nothing from Kubernetes' API, and it is authorized
+and audited as `get pods/log`. All times are nanoseconds since 1970.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, Self
+
+import msgspec
+
+from wherry.api.errors import BadRequestError, InvalidSelectorError
+from wherry.api.selectors import parse_labels
+from wherry.api.times import format_time
+
+ALL_PODS: Final = "-"
+SECOND: Final = 10**9
+MOST_PATTERN: Final = 4096
+
+
+@dataclass(frozen=True, slots=True)
+class LogQuery:
+    """Which lines are wanted; an empty field selects all.
+
+    Attributes:
+        owner: `Kind/name` of a pod, of its owner, or of the Deployment or CronJob above that.
+        labels: A label selector for pods.
+        container: A container's name.
+        pattern: RE2; it may match anywhere in a line's text.
+        since_ns: The time of the earliest line.
+        until_ns: Lines of this time and later are left out.
+        follow: Go on with new lines and new pods.
+    """
+
+    owner: str = ""
+    labels: str = ""
+    container: str = ""
+    pattern: str = ""
+    since_ns: int = 0
+    until_ns: int = 0
+    follow: bool = False
+
+    def parameters(self) -> dict[str, str]:
+        """Return the parameters of the URL."""
+        given = {
+            "owner": self.owner,
+            "labelSelector": self.labels,
+            "container": self.container,
+            "pattern": self.pattern,
+            "sinceNanos": self.since_ns,
+            "untilNanos": self.until_ns,
+            "follow": "true" if self.follow else "",
+        }
+        return {name: str(value) for name, value in given.items() if value}
+
+    @classmethod
+    def parse(cls, text: Callable[[str], str]) -> Self:
+        """Read the parameters of a URL; the agent checks the pattern's syntax.
+
+        Raises:
+            BadRequestError: a parameter cannot be parsed.
+        """
+        try:
+            parse_labels(text("labelSelector"))
+            since, until = (int(text(name) or 0) for name in ("sinceNanos", "untilNanos"))
+        except (InvalidSelectorError, ValueError) as error:
+            raise BadRequestError(f"invalid log search: {error}") from error
+        owner, pattern = text("owner"), text("pattern")
+        follow = text("follow").lower() in ("1", "true")
+        if owner and not all(owner.partition("/")):
+            raise BadRequestError(f"invalid log search: the owner {owner!r} is not KIND/NAME")
+        if len(pattern) > MOST_PATTERN:
+            raise BadRequestError(f"invalid log search: a pattern has at most {MOST_PATTERN} bytes")
+        if follow and until:
+            raise BadRequestError("invalid log search: a search with an end cannot follow")
+        return cls(owner, text("labelSelector"), text("container"), pattern, since, until, follow)
+
+
+class LogLine(msgspec.Struct, frozen=True, gc=False, rename="camel"):
+    """A line without its newline; `restart` counts the container's earlier runs in this pod."""
+
+    time_ns: int
+    node: str
+    pod: str
+    uid: str
+    container: str
+    restart: int
+    stream: str
+    text: str
+
+
+class Batch(msgspec.Struct, frozen=True, rename="camel"):
+    """Lines of one node, ordered by time.
+
+    Attributes:
+        lines: May be empty: the node is still searching, or nothing new was written.
+        reached_ns: The node has sent the lines before this time.
+        complete: The node has sent all that it has for now.
+        problems: Files that could not be read.
+    """
+
+    lines: list[LogLine]
+    reached_ns: int
+    complete: bool = False
+    problems: tuple[str, ...] = ()
+
+
+def format_nano_time(time_ns: int) -> str:
+    """Format a time as RFC 3339 in UTC, always with nine digits."""
+    seconds, fraction = divmod(time_ns, SECOND)
+    return f"{format_time(seconds)[:-1]}.{fraction:09}Z"
