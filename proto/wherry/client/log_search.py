@@ -63,11 +63,14 @@ async def search(api: RestApi, namespace: str, query: LogQuery, show: Show, repo
         StatusError: the user may not read these logs, the namespace is gone, or the query is invalid.
         UnavailableError: no API server answers at the start.
     """
+    failure: BaseException | None = None
     try:
         async with asyncio.TaskGroup() as tasks:
             await _Search(api, namespace, query, report, tasks).run(show)
     except* (WherryError, OSError) as errors:
-        raise errors.exceptions[0] from None
+        failure = errors.exceptions[0]
+    if failure is not None:
+        raise failure
 
 
 class Cursor:
