@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from wherry.testing.beside import Beside
 
 log = logging.getLogger(__name__)
-_NAME: Final = "kube-apiserver"
+_NAME: Final = "envtest"
 _STEP_S: Final = 0.01
 _PARENT_S: Final = 1.0
 _NOT_HERE: Final = ("--workers", "--sibling", "--grpc-port")
@@ -124,7 +124,7 @@ def main() -> None:
     except ConfigError as error:
         click.echo(f"wherry {_NAME}: {error}", err=True)
         sys.exit(2)
-    command.main(arguments, _NAME)
+    command.main(arguments, "kube-apiserver")
 
 
 if __name__ == "__main__":

@@ -20,12 +20,12 @@ def main(arguments: list[str]) -> None:
     urls = [each.removeprefix(_FLAG) for each in arguments if each.startswith(_FLAG)]
     host, _, port = "".join(urls[-1:]).removeprefix("http://").rstrip("/").rpartition(":")
     if "/" in host or not (host and port.isdecimal()):
-        sys.exit(f"wherry etcd: expected {_FLAG}http://HOST:PORT")
+        sys.exit(f"wherry envtest: etcd expected {_FLAG}http://HOST:PORT")
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
         server = socket.create_server((host.strip("[]"), int(port)), family=family)
     except (OSError, OverflowError) as error:
-        sys.exit(f"wherry etcd: cannot listen on {host}:{port}: {error}")
+        sys.exit(f"wherry envtest: etcd cannot listen on {host}:{port}: {error}")
     with server:
         server.settimeout(_WAIT_S)
         while os.getppid() == parent:
