@@ -47,14 +47,7 @@ ANNOTATIONS = {
     "upstream-vhost": "x",
     "x-forwarded-prefix": "/x",
 }
-ODD = [
-    *r"""" ' \ % %[ ] $ $1 ${uri} $http_a ? # , { } if 99999999 - é""".split(),
-    " ",
-    "\t",
-    "\n",
-    "",
-    "",
-]
+ODD = [*"\"'\\%]$?#,{}-é \t\n", "%[", "$1", "${uri}", "$http_a", "if", "99999999", "", ""]
 
 
 def test_haproxy_compiles_what_is_accepted(tmp_path):
