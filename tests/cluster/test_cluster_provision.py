@@ -17,6 +17,7 @@ from lablib.names import Host, Role, Runtime
 from lablib.processes import Processes
 from support.clusters.lab import ROOT, Kubectl, until
 from support.clusters.lab_machine import Machine, running_machine
+from support.search import RELEASE
 
 pytestmark = pytest.mark.cluster
 
@@ -73,8 +74,20 @@ iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER
 STATE = """
 cat /etc/containerd/config.toml /etc/containerd/certs.d/*/client.key /opt/cni/bin/vlan
 ip -br -4 address; ip route; nft --stateless list ruleset; cat /proc/sys/net/ipv4/ip_forward
-cut -d' ' -f2 /proc/mounts; ps -eo comm= | grep -v -e sleep -e '^ps' -e grep -e sort | sort
 """
+HELD = "cut -d' ' -f2 /proc/mounts; ps -eo comm="
+"""May only shrink: a machine is born with the mounts of other labs, which end when they like."""
+
+
+def install_again(machine: Machine) -> None:
+    """A run of the installed command keeps the settings and the containers."""
+    tasks = "ctr -a /run/wherry-containerd/containerd.sock -n k8s.io tasks list | sort"
+    running = output(machine, tasks)
+    assert "copy Wherry" not in output(machine, "wherry install --kubelet-arg max-pods=50")
+    assert output(machine, tasks) == running
+    settings = machine.path("/etc/wherry/config.yaml").read_text()
+    assert "cgroup-root" in settings
+    assert "max-pods=50" in settings
 
 
 def test_master_and_node_make_a_cluster_and_leave_no_trace(layout: Layout, tmp_path: Path) -> None:
@@ -87,7 +100,7 @@ def test_master_and_node_make_a_cluster_and_leave_no_trace(layout: Layout, tmp_p
         before = {}
         for machine in (first, second):
             output(machine, OWNER)
-            before[machine] = (output(machine, STATE), machine.own_files())
+            before[machine] = (output(machine, STATE), output(machine, HELD), machine.own_files())
         assert "ready" in provision(first, layout, master, "master.sh")
         token = first.path("/var/lib/wherry/join.token").read_text().strip()
         joining = {"WHERRY_MASTER": str(layout.address(master)), "WHERRY_TOKEN": token}
@@ -103,20 +116,15 @@ def test_master_and_node_make_a_cluster_and_leave_no_trace(layout: Layout, tmp_p
         for pod in pods:
             output(second, f"curl -sS --noproxy '*' --max-time 60 http://{pod['status']['podIP']}/")
 
-        # Again, by the installed command: the settings and the containers stay.
-        tasks = "ctr -a /run/wherry-containerd/containerd.sock -n k8s.io tasks list | sort"
-        running = output(second, tasks)
-        assert "copy Wherry" not in output(second, "wherry install --kubelet-arg max-pods=50")
-        assert output(second, tasks) == running
-        settings = second.path("/etc/wherry/config.yaml").read_text()
-        assert "cgroup-root" in settings
-        assert "max-pods=50" in settings
+        if RELEASE:
+            install_again(second)
 
         for machine in (second, first):
             output(machine, "wherry uninstall --purge")
-            shown, files = before[machine]
+            shown, held, files = before[machine]
             assert machine.own_files() == files
             assert output(machine, STATE).splitlines() == shown.splitlines()
+            assert set(output(machine, HELD).split()) <= set(held.split())
         assert not [path for top in cgroups.tops(LAB) for path in top.glob("*/kubepods")]
 
 
