@@ -90,7 +90,7 @@ def test_the_public_interface_lists_every_command():
 def test_examples_import_only_public_packages(example):
     used = re.findall(r"^(?:from|import) (wherry\.\w+)", example.read_text(), re.MULTILINE)
     public = re.findall(r"^\| `(wherry\.\w+)`", PUBLIC, re.MULTILINE)
-    assert len(public) == 4
+    assert len(public) == 5
     assert set(used) <= set(public)
 
 

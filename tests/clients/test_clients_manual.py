@@ -13,7 +13,7 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.mark.parametrize(
-    ("page", "end"), [("README.md", "With real containers"), ("docs/tutorial.md", "## Real")]
+    ("page", "end"), [("README.md", "A real machine"), ("docs/tutorial.md", "## Real")]
 )
 def test_a_hollow_cluster(page, end, tmp_path):
     install, start, *rest = steps((ROOT / page).read_text().partition(end)[0])
