@@ -21,7 +21,8 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.objects import Condition, ObjectMeta
-from wherry.controllers.deployment.revision import find_new
+from wherry.controllers.deployment import rollback
+from wherry.controllers.deployment.revision import ROLLED_BACK, find_new, revision_of
 from wherry.controllers.job.views import CronJob, Job
 from wherry.controllers.views import (
     DaemonSet,
@@ -136,14 +137,33 @@ def _allow(refusal: str, namespace: str) -> str:
 
 
 def explain_deployment(d: Deployment, reader: CachedReader) -> Answer:
-    """Say how far a rollout is, and why it does not proceed."""
-    meta, status, wanted = d.metadata, d.status, d.replicas
-    namespace = meta.namespace
+    """Say how far a rollout is, why it does not proceed, and why it was or is not rolled back."""
     sets = [
         rs
-        for rs in reader.all(REPLICA_SET, ReplicaSet, namespace)
-        if (c := rs.metadata.controller) is not None and c.uid == meta.uid
+        for rs in reader.all(REPLICA_SET, ReplicaSet, d.metadata.namespace)
+        if (c := rs.metadata.controller) is not None and c.uid == d.metadata.uid
     ]
+    answer = _rollout(d, sets, reader)
+    if why := d.metadata.annotations.get(ROLLED_BACK):
+        return replace(answer, cause=f"{answer.cause}. {why}")
+    late = find(d.status.conditions, "Progressing")
+    if late is None or late.reason != "ProgressDeadlineExceeded":
+        return answer
+    refusals = (
+        f"{each.message} (the controller tries again)"
+        for each in (reader.events(d.metadata) if rollback.target(d, sets) else ())
+        if each.reason == "RollbackFailed"
+    )
+    why = rollback.obstacle(d, sets)
+    said = f"Cannot roll back: {why}" if why else next(refusals, "")
+    return replace(answer, cause=f"{answer.cause}. {said}") if said else answer
+
+
+def _rollout(d: Deployment, sets: Sequence[ReplicaSet], reader: CachedReader) -> Answer:
+    meta, status, wanted = d.metadata, d.status, d.replicas
+    namespace = meta.namespace
+    to = rollback.target(d, sets)
+    later = f"rolls back to revision {revision_of(to)} {{}} if nothing changes" if to else _DEADLINE
     new = find_new(d, sets)
     fresh = pods_of(new.metadata, reader) if new is not None else []
     stale = [pod for rs in sets if rs is not new for pod in pods_of(rs.metadata, reader)]
@@ -157,9 +177,7 @@ def explain_deployment(d: Deployment, reader: CachedReader) -> Answer:
         cause = f"cannot create pods: {refused}"
         tries = "the ReplicaSet controller, which tries again by itself"
         helps = _allow(refused, namespace)
-        return _answer(
-            DEPLOYMENT, meta, reader, pods, cause, helps, waits_for=tries, later=_DEADLINE
-        )
+        return _answer(DEPLOYMENT, meta, reader, pods, cause, helps, waits_for=tries, later=later)
     if not wanted and not pods:
         helps = f"kubectl scale -n {namespace} deployment/{meta.name} --replicas=1"
         return _answer(DEPLOYMENT, meta, reader, pods, "is scaled to 0, so it has no pods", helps)
@@ -193,7 +211,7 @@ def explain_deployment(d: Deployment, reader: CachedReader) -> Answer:
         helps,
         because=because,
         waits_for="its new pods",
-        later=_DEADLINE,
+        later=later,
     )
 
 

@@ -6,7 +6,8 @@
 
 Every pass looks at the ReplicaSets (their spec, and what their own controller counted
 into their status) and takes the next safe step; the roll-out is not a process that is
-anywhere stored. Pods are looked at only by the Recreate strategy, which must not overlap.
+anywhere stored. Pods are looked at only by the Recreate strategy, which must not overlap,
+and for the message of an automatic rollback (`rollback.py`).
 Source: kubernetes `pkg/controller/deployment`.
 """
 
@@ -38,7 +39,7 @@ from wherry.control.framework import (
     reference,
 )
 from wherry.control.guarded import delete
-from wherry.controllers.deployment import rollout
+from wherry.controllers.deployment import rollback, rollout
 from wherry.controllers.deployment.revision import (
     REVISION,
     annotations_for,
@@ -143,6 +144,7 @@ def reconcile(
     *,
     now: float,
     old_pods: int = 0,
+    new_pods: Sequence[Pod] = (),
     name_taken: bool = False,
     failure: str = "",
 ) -> Result:
@@ -153,6 +155,7 @@ def reconcile(
         sets: The ReplicaSets that it controls.
         now: The date.
         old_pods: Pods of old ReplicaSets that have not ended yet, for Recreate.
+        new_pods: Those of the new ReplicaSet, from which a rollback takes its reason.
         name_taken: A ReplicaSet that is not one of `sets` has the name that the new one
             would get; then another hash is tried.
         failure: Why the last pass could not create the new ReplicaSet.
@@ -165,6 +168,8 @@ def reconcile(
     this = _Pass(d, new, old, now, conditions=list(d.status.conditions))
     if d.metadata.deleting:
         return _finish(this, sets, failure)
+    if patches := rollback.record(d, sets):
+        return Result(patches)
     if d.spec.paused or rollout.is_scaling(d, sets):
         _adopt_revision(this)
         this.resize(rollout.rescale(d, this.new, this.old))
@@ -177,7 +182,11 @@ def reconcile(
     if name_taken and new is None and not d.spec.paused:
         count = (d.status.collision_count or 0) + 1
         return _finish(this, sets, failure, collision_count=count)
-    return _finish(this, sets, failure)
+    result = _finish(this, sets, failure)
+    if result.actions:
+        return result
+    # Only when the status shows the timeout, so that `kubectl rollout status` reports the failure.
+    return dataclasses.replace(result, actions=rollback.roll_back(d, sets, new_pods))
 
 
 def _roll(this: _Pass, *, name_taken: bool) -> None:
@@ -258,6 +267,7 @@ def _adopt_revision(this: _Pass) -> None:
             spec=replace(new.spec, min_ready_seconds=d.spec.min_ready_seconds),
         )
     this.actions += _own_revision(d, max(revision, revision_of(new)))
+    this.conditions = rollback.with_own_deadline(this.conditions, d, new, this.now)
     if not any(c.type == "Progressing" for c in this.conditions):
         message = f'Found new replica set "{new.metadata.name}"'
         this.conditions = with_progress(
@@ -303,7 +313,8 @@ def _finish(
         actions.insert(0 if refused else len(actions), status_patch(this.d, status))
     again_s = again_after(replace(this.d, status=status), observed, this.now)
     created = any(isinstance(action, Create) for action in actions)
-    return Result(_one_status_write(actions), again_s, _FIRST_PODS_S if created else 0.0)
+    actions = _one_status_write(actions) + rollback.warnings(this.d, before, status.conditions)
+    return Result(actions, again_s, _FIRST_PODS_S if created else 0.0)
 
 
 def _one_status_write(actions: list[Action]) -> list[Action]:
@@ -358,15 +369,19 @@ class DeploymentController:
             sets,
             now=env.now,
             old_pods=sum(_unfinished(env, rs) for rs in sets if rs is not new),
+            new_pods=_pods(env, new) if new is not None and rollback.enabled(d) else (),
             name_taken=taken is not None and taken is not new,
             failure=env.failure,
         )
         return await confirmed(result, env, DEPLOYMENT, d.metadata)
 
 
+def _pods(env: Environment, rs: ReplicaSet) -> Sequence[Pod]:
+    return env.caches[POD].by_index(CONTROLLER_UID, rs.metadata.uid)
+
+
 def _unfinished(env: Environment, rs: ReplicaSet) -> int:
-    pods = env.caches[POD].by_index(CONTROLLER_UID, rs.metadata.uid)
-    return sum(not pod.finished for pod in pods)
+    return sum(not pod.finished for pod in _pods(env, rs))
 
 
 def _ended_pod_keys(caches: Caches, old: Pod | None, new: Pod | None) -> Iterable[str]:

@@ -18,6 +18,9 @@ REVISION: Final = "deployment.kubernetes.io/revision"
 REVISION_HISTORY: Final = "deployment.kubernetes.io/revision-history"
 DESIRED_REPLICAS: Final = "deployment.kubernetes.io/desired-replicas"
 MAX_REPLICAS: Final = "deployment.kubernetes.io/max-replicas"
+LAST_COMPLETE: Final = "wherry.io/last-complete"
+ROLLED_BACK: Final = "wherry.io/rolled-back"
+"""Of a ReplicaSet and of a Deployment; see `rollback.py`."""
 
 _NOT_COPIED: Final = frozenset(
     (
@@ -26,6 +29,8 @@ _NOT_COPIED: Final = frozenset(
         REVISION_HISTORY,
         DESIRED_REPLICAS,
         MAX_REPLICAS,
+        LAST_COMPLETE,
+        ROLLED_BACK,
         "deprecated.deployment.rollback.to",
     )
 )

@@ -1,0 +1,186 @@
+"""Automatic rollback of a Deployment with the annotation `wherry.io/rollback-on-failure`. Pure.
+
+    rollout completes       its ReplicaSet gets the annotation LAST_COMPLETE, and all others lose it
+    ProgressDeadlineExceeded    one patch restores that ReplicaSet's template and writes ROLLED_BACK
+    the user's next update  ROLLED_BACK is removed
+
+The controller keeps nothing in memory, so it may die between any two writes:
+
+* LAST_COMPLETE follows from the condition Progressing, and is written before that condition changes
+  again. This also covers a user who adds the annotation together with the bad update.
+* The rollback is one patch at the resourceVersion that was read. If the user changed the Deployment
+  meanwhile, or the patch is sent twice, the API server answers with a conflict.
+* After a rollback the current ReplicaSet is the last complete one. If that fails too, there is
+  nothing to return to, and the Deployment stays as it is.
+* A timeout counts only for the ReplicaSet that the condition names. Example: v2 times out, the user
+  applies v3, and the controller dies after creating v3's ReplicaSet. The condition still says
+  ProgressDeadlineExceeded, but of v2; `with_own_deadline` replaces it, and v3 gets its full time.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from wherry.api.conditions import condition, find, without
+from wherry.api.kinds import DEPLOYMENT, REPLICA_SET, Kind
+from wherry.api.objects import Condition, ObjectMeta, Pod
+from wherry.control.framework import Action, Emit, Json, Patch, Telling, reference
+from wherry.controllers.deployment.revision import LAST_COMPLETE, ROLLED_BACK, find_new, revision_of
+from wherry.controllers.deployment.status import DONE, PROGRESSING, TIMED_OUT
+from wherry.controllers.views import Deployment, ReplicaSet
+from wherry.controllers.workload.template import normalized
+
+ON_FAILURE: Final = "wherry.io/rollback-on-failure"
+_CHANGE_CAUSE: Final = "kubernetes.io/change-cause"
+_LONGEST_CAUSE: Final = 500
+
+
+def enabled(d: Deployment) -> bool:
+    """Tell whether the Deployment asks for automatic rollback."""
+    return d.metadata.annotations.get(ON_FAILURE) == "true"
+
+
+def target(d: Deployment, sets: Sequence[ReplicaSet]) -> ReplicaSet | None:
+    """Return the ReplicaSet to which the current rollout would be rolled back."""
+    marked = next((rs for rs in sets if LAST_COMPLETE in rs.metadata.annotations), None)
+    return marked if enabled(d) and marked is not find_new(d, sets) else None
+
+
+def obstacle(d: Deployment, sets: Sequence[ReplicaSet]) -> str:
+    """Say why a Deployment with the annotation is not rolled back; "" if it is, or does not ask."""
+    value = d.metadata.annotations.get(ON_FAILURE, "false")
+    if value not in ("true", "false"):
+        return f'the annotation {ON_FAILURE} must be "true" or "false", not {value[:40]!r}'
+    if value == "false" or target(d, sets) is not None:
+        return ""
+    if any(LAST_COMPLETE in rs.metadata.annotations for rs in sets):
+        return "the current revision is the last complete one"
+    return "no earlier revision is known to have completed"
+
+
+def record(d: Deployment, sets: Sequence[ReplicaSet]) -> list[Action]:
+    """Return the patches that update LAST_COMPLETE and ROLLED_BACK; they must precede all others."""
+    marked = {rs.metadata.name for rs in sets if LAST_COMPLETE in rs.metadata.annotations}
+    progress = find(d.status.conditions, PROGRESSING)
+    wanted = marked if enabled(d) else set()
+    if enabled(d) and progress is not None and progress.reason == DONE:
+        wanted = {rs.metadata.name for rs in sets if _names(progress, rs)}
+    patches = [
+        _annotate(REPLICA_SET, rs.metadata, LAST_COMPLETE, "true" if name in wanted else None)
+        for rs in sets
+        if (name := rs.metadata.name) in marked ^ wanted
+    ]
+    if ROLLED_BACK in d.metadata.annotations:
+        new = find_new(d, sets)
+        if new is None or new.metadata.name not in wanted:
+            # By way of the status, which makes no new generation.
+            patches.append(_annotate(DEPLOYMENT, d.metadata, ROLLED_BACK, None, "status"))
+    return patches
+
+
+def _annotate(
+    kind: Kind, meta: ObjectMeta, key: str, value: str | None, subresource: str = ""
+) -> Action:
+    body = {"metadata": {"annotations": {key: value}}}
+    return Patch(
+        kind, meta.namespace, meta.name, body, subresource, meta.uid, meta.resource_version
+    )
+
+
+def _names(progress: Condition, rs: ReplicaSet) -> bool:
+    """Tell whether the condition is about this ReplicaSet; only its message says so."""
+    return f'"{rs.metadata.name}"' in progress.message
+
+
+def with_own_deadline(
+    conditions: list[Condition], d: Deployment, new: ReplicaSet, now: float
+) -> list[Condition]:
+    """Start the progress deadline anew if it began with another ReplicaSet."""
+    progress = find(conditions, PROGRESSING)
+    if not enabled(d) or d.spec.paused or progress is None or _names(progress, new):
+        return conditions
+    message = f'Found new replica set "{new.metadata.name}"'
+    found = condition(PROGRESSING, "True", "FoundNewReplicaSet", message, now)
+    return [*without(conditions, PROGRESSING), found]
+
+
+def roll_back(d: Deployment, sets: Sequence[ReplicaSet], pods: Sequence[Pod]) -> list[Action]:
+    """Return the rollback, if it is due; `pods` are those of the current ReplicaSet."""
+    progress, new = find(d.status.conditions, PROGRESSING), find_new(d, sets)
+    if progress is None or progress.reason != TIMED_OUT or new is None or not _names(progress, new):
+        return []
+    to, meta = target(d, sets), d.metadata
+    if to is None or d.spec.paused or meta.deleting:
+        return []
+    message = (
+        f"Rolled back to revision {revision_of(to)}, because revision {revision_of(new)} made no "
+        f"progress for {d.spec.progress_deadline_seconds} s: {_cause(new, pods)[:_LONGEST_CAUSE]}"
+    )
+    annotations = {ROLLED_BACK: message, _CHANGE_CAUSE: to.metadata.annotations.get(_CHANGE_CAUSE)}
+    body = {
+        "metadata": {"annotations": annotations},
+        "spec": {"template": _replacing(d.spec.template, normalized(to.spec.template))},
+    }
+    ref = reference(DEPLOYMENT, meta)
+    telling = Telling(ref, failure=("RollbackFailed", "Cannot roll back: {error}"))
+    return [
+        Patch(
+            DEPLOYMENT,
+            meta.namespace,
+            meta.name,
+            body,
+            "",
+            meta.uid,
+            meta.resource_version,
+            telling,
+        ),
+        Emit(ref, "Warning", "RolledBack", message),
+    ]
+
+
+def _replacing(actual: Mapping[str, Any], desired: Mapping[str, Any]) -> Json:
+    """Return a merge patch that makes `desired` of `actual`: keys that only `actual` has are null."""
+    return dict.fromkeys(actual) | {
+        key: _replacing(actual[key], value)
+        if isinstance(value, dict) and isinstance(actual.get(key), dict)
+        else value
+        for key, value in desired.items()
+    }
+
+
+def _cause(rs: ReplicaSet, pods: Sequence[Pod]) -> str:
+    """Say what is wrong with the new pods, which the rollback deletes together with their status."""
+    if refused := find(rs.status.conditions, "ReplicaFailure"):
+        return refused.message
+    for pod in sorted(pods, key=lambda pod: pod.metadata.name):
+        if not pod.ready and not pod.metadata.deleting:
+            return f"pod {pod.metadata.name} {_trouble(pod)}"
+    return f"{rs.status.available_replicas} of its pods were available"
+
+
+def _trouble(pod: Pod) -> str:
+    scheduled = find(pod.status.conditions, "PodScheduled")
+    if scheduled is not None and scheduled.status == "False":
+        return f"had no node: {scheduled.message}"
+    for each in (*pod.status.init_container_statuses, *pod.status.container_statuses):
+        state = each.state.waiting or each.state.terminated or {}
+        if state.get("reason") not in (None, "PodInitializing", "Completed"):
+            said = ": ".join(str(state[key]) for key in ("reason", "message") if state.get(key))
+            return f"was not ready: container {each.name}: {said}"
+        if each.state.running is not None and not each.ready:
+            return f"was not ready: container {each.name} ran, with {each.restart_count} restarts"
+    return "was not ready"
+
+
+def warnings(d: Deployment, sets: Sequence[ReplicaSet], after: Sequence[Condition]) -> list[Action]:
+    """Return an Event for an invalid annotation, or for a timeout that no rollback will follow.
+
+    `after` are the conditions that this pass writes.
+    """
+    was, now = (find(each, PROGRESSING) for each in (d.status.conditions, after))
+    timed_out = now is not None and now.reason == TIMED_OUT
+    changed = d.status.observed_generation < d.metadata.generation
+    due = timed_out and (changed or was != now) if enabled(d) else changed
+    if not due or not (why := obstacle(d, sets)):
+        return []
+    ref = reference(DEPLOYMENT, d.metadata)
+    return [Emit(ref, "Warning", "RollbackFailed", f"Cannot roll back: {why}")]
