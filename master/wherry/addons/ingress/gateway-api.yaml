@@ -187,7 +187,22 @@ schemas:
       filters: *filters
       timeouts: {type: object, properties: {request: *duration, backendRequest: *duration}}
       retry: *unsupported
-      sessionPersistence: *unsupported
+      sessionPersistence:
+        description: Keeps a client with the backend and pod of its first request, whatever the weights.
+        type: object
+        properties:
+          sessionName: {type: string, maxLength: 128}
+          type: {type: string, enum: [Cookie, Header], default: Cookie}
+          absoluteTimeout: *duration
+          idleTimeout: *duration
+          cookieConfig:
+            type: object
+            properties: {lifetimeType: {type: string, enum: [Permanent, Session], default: Session}}
+        x-kubernetes-validations:
+          - rule: >-
+              has(self.absoluteTimeout) || !has(self.cookieConfig) ||
+              self.cookieConfig.lifetimeType != 'Permanent'
+            message: a Permanent cookie needs an absoluteTimeout
       backendRefs:
         <<: *list
         items:

@@ -3,6 +3,8 @@
 Weights become rules that differ in `Match.below`. For backends of weight 1 and 3, the first rule takes
 requests whose random number is below a quarter of `ALL`, and the second the rest. The share of a
 backend that cannot be used, and a rule with a filter that is not supported, answer 500.
+With `sessionPersistence`, a rule for each backend comes before these, and takes the requests that have
+that backend's token, also if its weight is 0.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,6 +18,7 @@ from wherry.addons.ingress import pattern, syntax
 from wherry.addons.ingress.cluster import Backend, Cluster, oldest_first
 from wherry.addons.ingress.filters import apply_filters
 from wherry.addons.ingress.gateway import GatewayState, ListenerState, Problem
+from wherry.addons.ingress.session import session_of
 from wherry.addons.ingress.table import (
     ALL,
     LONGEST_MS,
@@ -41,6 +44,7 @@ from wherry.addons.ingress.views import (
 )
 from wherry.api.duration import parse_duration
 from wherry.api.kinds import SERVICE
+from wherry.api.objects import ObjectMeta
 
 _PATH_TYPES: Final[dict[str, PathType]] = {"Exact": "exact", "RegularExpression": "regex"}
 _OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist")
@@ -97,7 +101,10 @@ def _attach(
     if not hosts:
         return Problem("NoMatchingListenerHostname", "no listener is for one of these hostnames")
     rules = state.route.spec.rules
-    each_host = sum(max(len(r.matches), 1) * max(len(r.backend_refs), 1) for r in rules)
+    each_host = sum(
+        max(len(r.matches), 1) * max(len(r.backend_refs), 1) * (2 if r.session_persistence else 1)
+        for r in rules
+    )
     if len(state.rules) + len(hosts) * each_host > MOST_RULES:
         what = "combinations of listener, hostname, match and backend"
         return Problem("UnsupportedValue", f"the route has more than {MOST_RULES} {what}")
@@ -142,7 +149,7 @@ def _add_rules(state: RouteState, host: Match, port: Port, cluster: Cluster) -> 
             try:
                 match = _match(host, given)
                 shares = [(match, _FAILURE)]
-                shares = list(_shares(rule, match, port, meta.namespace, cluster))
+                shares = list(_shares(rule, match, port, meta, cluster))
             except ValueError as error:
                 state.invalid[index] = str(error)
             for share in shares:
@@ -174,25 +181,35 @@ def _fields(given: Sequence[Value]) -> tuple[Field, ...]:
 
 
 def _shares(
-    rule: RouteRule, match: Match, port: Port, namespace: str, cluster: Cluster
+    rule: RouteRule, match: Match, port: Port, route: ObjectMeta, cluster: Cluster
 ) -> Iterator[tuple[Match, Action]]:
-    if rule.retry is not None or rule.session_persistence is not None:
-        raise ValueError("retry and sessionPersistence are not supported")
+    if rule.retry is not None:
+        raise ValueError("retry is not supported")
     limits_ms = [
         round(1000 * parse_duration(each)) or LONGEST_MS for each in rule.timeouts.values()
     ]
     common = Action(silence_ms=min(min(limits_ms, default=0), LONGEST_MS))
     common = apply_filters(common, rule.filters, match, port)
-    refs = [each for each in rule.backend_refs if each.weight > 0]
-    if common.redirect or not refs:
-        yield match, common if common.redirect else _FAILURE
+    if common.redirect:
+        yield match, common
         return
+
+    def action_of(ref: BackendRef) -> Action:
+        backend = _backend(ref, route.namespace, cluster)
+        if not isinstance(backend, Backend):
+            return _FAILURE
+        action = replace(backend.into(common), session=session_of(route, rule, match, ref))
+        return apply_filters(action, ref.filters, match, port)
+
+    for action in map(action_of, rule.backend_refs if rule.session_persistence else ()):
+        if action.endpoints or action.outside:  # otherwise its clients begin new sessions
+            yield replace(match, session=action.session), action
+    refs = [each for each in rule.backend_refs if each.weight > 0]
     sums = list(accumulate(each.weight for each in refs))
     for ref, so_far in zip(refs, sums, strict=True):
-        action, backend = _FAILURE, _backend(ref, namespace, cluster)
-        if isinstance(backend, Backend):
-            action = apply_filters(backend.into(common), ref.filters, match, port)
-        yield replace(match, below=ALL * so_far // sums[-1]), action
+        yield replace(match, below=ALL * so_far // sums[-1]), action_of(ref)
+    if not refs:
+        yield match, _FAILURE
 
 
 def _backend(ref: BackendRef, namespace: str, cluster: Cluster) -> Backend | Problem:

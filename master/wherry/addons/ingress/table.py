@@ -34,6 +34,25 @@ class Field(Struct, frozen=True):
     regex: bool = False
 
 
+class Session(Struct, frozen=True, kw_only=True):
+    """How clients stay with one backend of a rule: by a token in the cookie or `header` of this name.
+
+    Attributes:
+        path: Of the cookie.
+        backend: Hex digits with which the tokens of this backend begin.
+        absolute_ms: How long a session lasts; 0 means no limit, as in `idle_ms`.
+        permanent: Whether the cookie outlasts the browser's session.
+    """
+
+    name: str
+    header: bool
+    path: str
+    backend: str
+    absolute_ms: int
+    idle_ms: int
+    permanent: bool
+
+
 class Match(Struct, frozen=True, kw_only=True):
     """Which requests a rule is for.
 
@@ -44,6 +63,7 @@ class Match(Struct, frozen=True, kw_only=True):
         path_type: A prefix counts by path elements; `regex-prefix` ignores case, as ingress-nginx.
         path: A checked regular expression, or else in canonical spelling (`pattern.py`).
         below: The request's random number must be less.
+        session: The request must have a valid token of it.
         fallback: The rule is a default backend, and comes after the others of its host.
     """
 
@@ -56,6 +76,7 @@ class Match(Struct, frozen=True, kw_only=True):
     headers: tuple[Field, ...] = ()
     query: tuple[Field, ...] = ()
     below: int = ALL
+    session: Session | None = None
     fallback: bool = False
 
 
@@ -146,6 +167,7 @@ class Action(Struct, frozen=True, kw_only=True):
     redirect: Redirect | None = None
     request_headers: tuple[HeaderChange, ...] = ()
     cookie: str = ""
+    session: Session | None = None
     endpoints: tuple[Endpoint, ...] = ()
     outside: Endpoint | None = None
     server_name: str = ""

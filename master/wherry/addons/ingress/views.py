@@ -245,15 +245,32 @@ class BackendRef(Reference, frozen=True, kw_only=True):
     filters: list[Filter] = []
 
 
+class CookieConfig(View, frozen=True, kw_only=True):
+    """`.sessionPersistence.cookieConfig`."""
+
+    lifetime_type: str = "Session"
+
+
+class SessionPersistence(View, frozen=True, kw_only=True):
+    """`.sessionPersistence`."""
+
+    session_name: str = ""
+    type: str = "Cookie"
+    absolute_timeout: str = "0s"
+    idle_timeout: str = "0s"
+    cookie_config: CookieConfig = CookieConfig()
+
+
 class RouteRule(View, frozen=True, kw_only=True):
     """Entry of an HTTPRoute's `.spec.rules`."""
 
+    name: str = ""
     matches: list[RouteMatch] = []
     filters: list[Filter] = []
     backend_refs: list[BackendRef] = []
     timeouts: dict[str, str] = {}
     retry: Any = None
-    session_persistence: Any = None
+    session_persistence: SessionPersistence | None = None
 
 
 class RouteSpec(View, frozen=True, kw_only=True):

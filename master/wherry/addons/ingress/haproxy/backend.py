@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from wherry.addons.ingress import outside
+from wherry.addons.ingress.haproxy import session
 from wherry.addons.ingress.haproxy.text import digest, literal, regex, template, word
 from wherry.addons.ingress.table import (
     Action,
@@ -39,7 +40,8 @@ _ESCAPED_AGAIN: Final = (
 def backend(name: str, owner: str, action: Action) -> Iterator[str]:
     """Yield the section for an action of `owner`."""
     yield f"backend {name}"
-    steps = [_guards(owner, action), _changes(action)]
+    steps = [session.read(action.session)] if action.session else []
+    steps += [_guards(owner, action), _changes(action)]
     steps += [] if action.status or action.redirect else [servers(action)]
     yield from (f"  {line}" for lines in steps for line in lines)
 
@@ -218,8 +220,10 @@ def servers(action: Action) -> Iterator[str]:
         yield f"http-request set-header {_HOPS} '%[var(txn.hops,0),add(1)]'"
     if action.outside:
         yield from _outside(action.outside, options)
-    for address, port in action.endpoints:
-        at = word(f"{address}:{port}")
+    names = [f"{address}:{port}" for address, port in action.endpoints]
+    if action.session:
+        yield from session.keep(action.session, names)
+    for at in map(word, names):
         yield f"server {at} {at}{options}" + (f" cookie {digest(at)}" if action.cookie else "")
 
 

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
+from wherry.addons.ingress.haproxy import session
 from wherry.addons.ingress.haproxy.backend import (
     AUTH_BACKEND,
     auth_name,
@@ -212,6 +213,7 @@ def _frontend(port: Port, setup: Setup, proxies: Sequence[str]) -> Iterator[str]
     yield from (f"  {each}" for each in _behind(proxies) if proxies)
     yield _FORWARDED.strip("\n")
     yield f"  http-request set-var(txn.random) rand({ALL})"
+    yield "  http-request set-var(txn.now) date(0,ms)"
     yield f"  use_backend handover_{number} if {{ var(txn.late) -m bool }}"
     yield "  default_backend not_found"
 
@@ -290,6 +292,8 @@ def _tests(match: Match, steps: int) -> Iterator[str]:
         yield _field(f"req.fhdr({word(each.name)}{',1' if each.regex else ''})", each, steps)
     for each in match.query:
         yield _field(f"url_param({word(each.name)}),url_dec(1)", each, steps)
+    if match.session:
+        yield from session.valid(match.session)
     if match.below < ALL:
         yield f"var(txn.random) -m int lt {match.below}"
 

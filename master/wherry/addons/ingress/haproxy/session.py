@@ -1,0 +1,68 @@
+"""Renders sessions. Pure.
+
+The client holds the whole session, so every HAProxy of every node knows it, also after a reload:
+
+    0f3a9c1d22b7.5C01D2E4F6A8.1767225600000.1767225659000
+    backend      server       began         last request, in ms since the epoch
+
+A frontend chooses the backend by the first part, before it looks at weights. The backend chooses the
+server by the second; if that server is gone, another one of the same backend takes the session over.
+HAProxy's own `cookie` does only the second step, and knows no headers.
+"""
+
+import hashlib
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from wherry.addons.ingress.haproxy.text import literal, word
+from wherry.addons.ingress.table import Session
+
+_NOT_TRACKED: Final = "9" * 13
+"""As the last request, without an idle timeout: the token stays the same, and outlasts a new timeout."""
+
+
+def valid(session: Session) -> Iterator[str]:
+    """Yield the tests that a request passes if it has a token of this backend that has not expired."""
+    yield f"'{_token(session)}' -m len gt 0"
+    for part, most_ms in ((3, session.absolute_ms), (4, session.idle_ms)):
+        if most_ms:
+            yield f"'{_token(session)},field({part},.),add({most_ms}),sub(txn.now)' -m int gt 0"
+
+
+def _token(session: Session) -> str:
+    """Return the sample of the token, or of "". A client may send several cookies of one name."""
+    token = f"{session.backend}[.][0-9A-F]{{12}}(?:[.][0-9]{{13}}){{2}}"
+    header = session.name if session.header else "cookie"
+    return rf'req.fhdr({header}),regsub("^(?:.*?({token}))?.*",\1)'
+
+
+def read(session: Session) -> Iterator[str]:
+    """Yield the lines that keep a valid token, before a filter can remove its header."""
+    when = " ".join(f"{{ {each} }}" for each in valid(session))
+    yield f"http-request set-var(txn.session) '{_token(session)}' if {when}"
+    yield "http-request set-var(txn.began) var(txn.now)"
+    yield "http-request set-var(txn.began) var(txn.session),field(3,.) if { var(txn.session) -m found }"
+
+
+def keep(session: Session, servers: Sequence[str]) -> Iterator[str]:
+    """Yield the lines that choose the token's server, and give the client a token that has changed."""
+    for name in servers:
+        hashed = hashlib.sha1(name.encode(), usedforsecurity=False).hexdigest()[:12].upper()
+        yield f"use-server {word(name)} if {{ var(txn.session),field(2,.) -m str {hashed} }}"
+    last = "%[var(txn.now)]" if session.idle_ms else _NOT_TRACKED
+    token = f"{session.backend}.%[srv_name,sha1,hex,bytes(0,12)].%[var(txn.began)].{last}"
+    yield f"http-response set-var-fmt(txn.token) {token}"
+    yield "acl unchanged var(txn.token),strcmp(txn.session) eq 0"
+    # A shared cache would give one token to all clients.
+    yield "http-response add-header cache-control private if !unchanged"
+    if session.header:
+        yield f"http-response set-header {word(session.name)} %[var(txn.token)] if !unchanged"
+        return
+    cookie = f"{literal(session.name)}=%[var(txn.token)]"
+    cookie += literal(f"; Path={session.path}; HttpOnly; SameSite=Lax")
+    if session.permanent:
+        left_s = f"var(txn.began),add({session.absolute_ms + 999}),sub(txn.now),div(1000)"
+        cookie += f"{literal('; Max-Age=')}%[{left_s}]"
+    yield "acl secure var(txn.scheme) -m str https"
+    yield f"http-response add-header set-cookie {cookie}{literal('; Secure')} if !unchanged secure"
+    yield f"http-response add-header set-cookie {cookie} if !unchanged !secure"

@@ -1,0 +1,63 @@
+"""Translates `sessionPersistence` of an HTTPRoute's rule (Gateway API's GEP-1619). Pure."""
+
+import hashlib
+import re
+from typing import Final
+
+from wherry.addons.ingress import syntax
+from wherry.addons.ingress.table import Match, Session
+from wherry.addons.ingress.views import BackendRef, RouteRule
+from wherry.api.duration import parse_duration
+from wherry.api.objects import ObjectMeta
+
+_PLAIN_PATH: Final = re.compile(r"(/[\w.~-]+)*(?=/|$)", re.ASCII)
+_PLAIN_REGEX: Final = re.compile(r"(/[\w~-]+)*(?=/(?![?*{])|$)", re.ASCII)
+
+
+def session_of(route: ObjectMeta, rule: RouteRule, match: Match, ref: BackendRef) -> Session | None:
+    """Return the sessions of one backend of a rule; None if the rule keeps none.
+
+    Nothing in a token depends on weights or on the order of rules and backends, so these may change.
+
+    Raises:
+        ValueError: the rule's `sessionPersistence` is invalid.
+    """
+    given = rule.session_persistence
+    if given is None:
+        return None
+    if given.type not in ("Cookie", "Header"):
+        raise ValueError(f"sessionPersistence of type {given.type!r} is not supported")
+    header = given.type == "Header"
+    name = given.session_name or f"session-{_short(route.key, rule.name or _spelled(rule))}"
+    path = "" if header else cookie_path(match)
+    session = Session(
+        name=syntax.header_to_change(name) if header else syntax.name(name),
+        header=header,
+        path=path,
+        backend=_short(route.key, name, path, ref.namespace or route.namespace, ref.name, ref.port),
+        absolute_ms=round(1000 * parse_duration(given.absolute_timeout)),
+        idle_ms=round(1000 * parse_duration(given.idle_timeout)),
+        permanent=given.cookie_config.lifetime_type == "Permanent",
+    )
+    if session.permanent and (header or not session.absolute_ms):
+        raise ValueError("lifetimeType Permanent needs type Cookie and an absoluteTimeout")
+    return session
+
+
+def cookie_path(match: Match) -> str:
+    """Return the path elements that all requests of a match begin with, however clients escape them."""
+    regex = match.path_type == "regex"
+    found = (_PLAIN_REGEX if regex else _PLAIN_PATH).match(match.path)
+    return found[0] if found and found[0] and not (regex and "|" in match.path) else "/"
+
+
+def _spelled(rule: RouteRule) -> list[object]:
+    """Return the matches as plain values, whose text stays the same when a view gets another field."""
+    return [
+        (m.method, [(v.type, v.name, v.value) for v in (m.path, *m.headers, *m.query_params)])
+        for m in rule.matches
+    ]
+
+
+def _short(*parts: object) -> str:
+    return hashlib.sha256(repr(parts).encode()).hexdigest()[:12]
