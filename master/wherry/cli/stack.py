@@ -15,6 +15,7 @@ import yaml
 
 from wherry.api import kinds
 from wherry.api.errors import ConfigError
+from wherry.api.yaml_text import guess
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
@@ -168,10 +169,12 @@ def rm(name: str, volumes: bool, timeout: float, kubeconfig: Path | None, contex
 class _Dumper(yaml.SafeDumper):
     """Also quotes what only kubectl reads as a boolean or number, such as `y` and `1e3`."""
 
+    def represent_str(self, data: str) -> yaml.ScalarNode:
+        style = "|" if "\n" in data else None if isinstance(guess(data), str) else "'"
+        return self.represent_scalar("tag:yaml.org,2002:str", data, style)
 
-_Dumper.add_implicit_resolver(
-    "tag:yaml.org,2002:bool", re.compile(r"[yYnN]$|[-+.0-9][-+.\w]*$"), None
-)
+
+_Dumper.add_representer(str, _Dumper.represent_str)
 
 
 def _converted(request: parser.Request, say: Callable[[str], None]) -> Stack:

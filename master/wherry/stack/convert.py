@@ -9,6 +9,7 @@ from wherry.stack.model import (
     COMPLETED,
     DIGEST,
     HEALTHY,
+    ROLLBACK,
     STARTED,
     Keys,
     Object,
@@ -21,7 +22,6 @@ from wherry.stack.mounts import Mounts
 from wherry.stack.names import digest, object_name
 from wherry.stack.placement import placement
 
-ROLLBACK: Final = "wherry.io/rollback-on-failure"
 _PROGRESS_DEADLINE_S: Final = 600
 _REVISIONS: Final = 3
 """Each keeps its ConfigMaps and Secrets."""
@@ -133,7 +133,7 @@ def _dependencies(service: Keys, done: dict[str, Workload]) -> tuple[dict[str, s
     needs, followed = {}, []
     for name, keys in service.named("depends_on").items():
         condition, restart = keys.take("condition", STARTED), keys.take("restart")
-        if not keys.take("required", True) and name in done:
+        if keys.take("required") is False and name in done:
             keys.note("required", "no effect: the deploy fails if this service does")
         if name not in done:  # not required, and of another profile
             continue

@@ -26,7 +26,7 @@ from wherry.api.exchange import PatchType
 from wherry.api.kinds import Kind
 from wherry.client.rest import RestApi
 from wherry.stack.model import HEALTHY, STACK, Object, Stack, Workload
-from wherry.stack.progress import failure, key, reached, to_prune
+from wherry.stack.progress import failure, key, reached, replacement, to_prune
 
 WORKLOADS: Final = (kinds.DEPLOYMENT, kinds.DAEMON_SET, kinds.JOB)
 CLAIM: Final = kinds.PERSISTENT_VOLUME_CLAIM
@@ -133,21 +133,25 @@ class Deployer:
                 problems.append(f"{_shown(obj)} is being deleted; deploy when it is gone")
             elif not (old and kind == CLAIM):
                 try:
-                    await self._try(obj, namespace)
+                    await self._try(obj, old, namespace)
                 except StatusError as error:
                     problems.append(f"{_shown(obj)}: {error}")
         if problems:
             raise ConfigError("\n  ".join(["the stack was not deployed:", *problems]))
 
-    async def _try(self, obj: Object, namespace: str) -> None:
-        kind, query = _KINDS[obj["kind"]], "dryRun=All&fieldValidation=Strict"
-        if namespace == self._name and kind != kinds.JOB:
-            path = f"{kind.path(namespace, key(obj)[1])}?{query}&force=true&fieldManager={_MANAGER}"
-            headers = {"Content-Type": PatchType.APPLY}
-            await self._api.request("PATCH", path, json.dumps(obj).encode(), headers=headers)
-        else:  # under another name: a Job cannot be updated, and the name may be taken there
+    async def _try(self, obj: Object, old: Object | None, namespace: str) -> None:
+        """Send what `_apply` will send, as a dry run."""
+        kind, query = _KINDS[obj["kind"]], "?dryRun=All&fieldValidation=Strict"
+        path = kind.path(namespace, key(obj)[1]) + query
+        if namespace != self._name or kind == kinds.JOB:  # the name may be taken at present
             body = json.dumps(obj | {"metadata": {"generateName": f"{key(obj)[1]}-"}}).encode()
-            await self._api.request("POST", f"{kind.path(namespace)}?{query}", body)
+            await self._api.request("POST", kind.path(namespace) + query, body)
+        elif old and kind in WORKLOADS:
+            body, how = json.dumps(replacement(obj, old)).encode(), PatchType.STRATEGIC
+            await self._api.request("PATCH", path, body, headers={"Content-Type": how})
+        else:
+            path, body = f"{path}&force=true&fieldManager={_MANAGER}", json.dumps(obj).encode()
+            await self._api.request("PATCH", path, body, headers={"Content-Type": PatchType.APPLY})
 
     async def _rewrite(self, lines: Sequence[str], *, dry_run: bool = False) -> None:
         """Set or remove the stack's key among the DNS settings, and leave the others alone."""
@@ -178,11 +182,15 @@ class Deployer:
         if old and kind == kinds.JOB:  # it runs again, as with `docker compose up`
             await self._delete([old], "deleted")
             old = None
-        new = old
-        if not (old and kind == CLAIM):  # its owner may have enlarged it
+        if old and kind == CLAIM:  # its owner may have enlarged it
+            new = old
+        elif old and kind in WORKLOADS:
+            body, how = json.dumps(replacement(obj, old)).encode(), PatchType.STRATEGIC
+            new = json.loads(await self._api.patch(kind, name, body, self._name, patch_type=how))
+        else:
             body = json.dumps(obj).encode()
             new = json.loads(await self._api.apply(kind, name, body, self._name, manager=_MANAGER))
-        same = old and new and old.get("spec") == new.get("spec")
+        same = old and old.get("spec") == new.get("spec")
         self._say(f"{_shown(obj)} {'unchanged' if same else 'configured' if old else 'created'}")
 
     async def _delete(self, objects: Sequence[Object], word: str) -> None:

@@ -35,34 +35,34 @@ class Readable:
 
     def read(self, path: Path) -> Local:
         """Return what is at a path."""
-        if path not in self:
-            if path.is_relative_to(self._directory) and os.path.lexists(path):
-                return Unusable(f"is not read without --upload {_real(path)}")
-            return Missing() if path.is_relative_to(self._directory) else Outside()
+        if path not in self and not path.is_relative_to(self._directory):
+            return Outside()
         if not os.path.lexists(path):
             return Missing()
+        try:
+            return self._content(path)
+        except OSError as error:
+            return Unusable(f"cannot be read: {error.filename}: {error.strerror}")
+        except _UnusableError as error:
+            return Unusable(str(error))
+
+    def _content(self, path: Path) -> File | Folder:
         files: dict[str, File] = {}
         room = MOST_BYTES
-        try:
-            for count, found in enumerate(self._walk(path)):
-                if count > MOST_ENTRIES:
-                    return Unusable(f"has more than {MOST_ENTRIES} entries")
-                if found.is_dir():
-                    continue
+        for count, found in enumerate(self._walk(path)):
+            if count > MOST_ENTRIES:
+                raise _UnusableError(f"has more than {MOST_ENTRIES} entries")
+            if not found.is_dir():
                 file = _file(found, room)
                 if found == path:
                     return file
                 files[str(found.relative_to(path))] = file
                 room -= len(file.data)
-        except OSError as error:
-            return Unusable(f"cannot be read: {error.filename}: {error.strerror}")
-        except _UnusableError as error:
-            return Unusable(str(error))
         return Folder(files)
 
     def _walk(self, path: Path) -> Iterator[Path]:
         if path not in self:
-            raise _UnusableError(f"has a link that is not read without --upload {_real(path)}")
+            raise _UnusableError(f"is not read without --upload {_real(path)}")
         yield path
         if path.is_dir():
             for child in sorted(path.iterdir()):

@@ -12,6 +12,8 @@ SERVICE: Final = "wherry.io/stack-service"
 DIGEST: Final = "wherry.io/stack-digest"
 """On a pod template: tells the pods of this deploy from earlier ones."""
 
+ROLLBACK: Final = "wherry.io/rollback-on-failure"
+
 STARTED: Final = "service_started"
 HEALTHY: Final = "service_healthy"
 COMPLETED: Final = "service_completed_successfully"

@@ -82,25 +82,21 @@ class Mounts:
                 case other:
                     entry.refuse("type", f"{other} is not supported")
         for text in service.take("tmpfs", ()):
-            target, _, options = text.partition(":")
-            size = re.search(r"\bsize=(\d+)([kmg]?)b?(,|$)", options.lower())
-            self._memory(target, int(size[1]) * _UNITS[size[2]] if size else None)
-            others = [o for o in options.split(",") if o not in ("", "rw")]
-            if others := [o for o in others if not (size and o.startswith("size="))]:
-                service.note("tmpfs", f"{','.join(others)} of {target} has no effect")
+            self._tmpfs(service, text)
         if size_bytes := service.take("shm_size"):
             self._memory("/dev/shm", size_bytes)  # noqa: S108
         for device in service.items("devices"):
-            if not service.values.get("privileged"):
-                device.refuse("", "a pod can open a node's device only with `privileged: true`")
-            device.take("permissions")
-            self._host_path(device, device.take("source"))
-        for key, kind, folder in (
-            ("secrets", "Secret", "/run/secrets"),
-            ("configs", "ConfigMap", "/"),
-        ):
-            for entry in service.items(key):
-                self._granted(entry, self._top.child(key).child(entry.take("source")), kind, folder)
+            self._device(device, service)
+        for entry in service.items("secrets"):
+            self._granted(entry, "secrets", "Secret", "/run/secrets")
+        for entry in service.items("configs"):
+            self._granted(entry, "configs", "ConfigMap", "/")
+
+    def _device(self, device: Keys, service: Keys) -> None:
+        if not service.values.get("privileged"):
+            device.refuse("", "a pod can open a node's device only with `privileged: true`")
+        device.take("permissions")
+        self._host_path(device, device.take("source"))
 
     def _add(self, source: Object) -> str:
         name = f"v-{digest(source)}"
@@ -113,7 +109,7 @@ class Mounts:
         )
 
     def _store(self, entry: Keys, source: Object, sub_path: str = "") -> None:
-        read_only = entry.take("read_only", False)
+        read_only = bool(entry.take("read_only"))
         self.writes |= not read_only
         self._mount(entry.take("target"), source, sub_path, read_only=read_only)
 
@@ -122,6 +118,14 @@ class Mounts:
         limit = str(size_bytes) if size_bytes else None
         self.volumes[name] = {"name": name, "emptyDir": present(medium="Memory", sizeLimit=limit)}
         self.mounts[target] = {"name": name, "mountPath": target}
+
+    def _tmpfs(self, service: Keys, text: str) -> None:
+        target, _, options = text.partition(":")
+        size = re.search(r"\bsize=(\d+)([kmg]?)b?(,|$)", options.lower())
+        self._memory(target, int(size[1]) * _UNITS[size[2]] if size else None)
+        others = [option for option in options.split(",") if option not in ("", "rw")]
+        if others := [option for option in others if not (size and option.startswith("size="))]:
+            service.note("tmpfs", f"{','.join(others)} of {target} has no effect")
 
     def _claim(self, name: str) -> Object:
         requests = {"storage": self._project.volume_size}
@@ -185,11 +189,10 @@ class Mounts:
         project = self._project
         local = project.local.get(path, Outside())
         if path == "/etc/timezone":  # Debian 13 and others have no such file
-            entry.take("target"), entry.take("read_only")
+            entry.take("target")
+            entry.take("read_only")
             entry.note("", "/etc/timezone is left out; set the variable TZ")
-        elif PurePosixPath(path).name in _SOCKETS:
-            self._host_path(entry, path)
-        elif isinstance(local, Outside) and _SYSTEM.fullmatch(path):
+        elif PurePosixPath(path).name in _SOCKETS or self._of_system(path):
             self._host_path(entry, path)
         elif isinstance(local, Outside) and _FILE_NAME.fullmatch(path):
             self._host_path(entry, path, "Socket" if path.endswith(".sock") else "File")
@@ -199,23 +202,37 @@ class Mounts:
             entry.refuse("", f"{project.shown(path)} {local.reason}; --node NAME mounts it there")
         elif isinstance(local, Missing) and _FILE_NAME.fullmatch(path):
             entry.refuse("", f"the file {project.shown(path)} does not exist")
-        elif isinstance(local, File) or (_files(local) and not self._written(path)):
+        elif isinstance(local, File) or (_files(local) and not self._shared_root(path)):
             self._copy(entry, path, local)
         else:
             self._folder(entry, path)
 
-    def _written(self, path: str) -> str:
-        """Return the outermost folder around `path` that a service writes to; "" for none."""
-        around = [
-            mount["source"]
+    def _outside(self, path: str) -> bool:
+        return isinstance(self._project.local.get(path, Outside()), Outside)
+
+    def _of_system(self, path: str) -> bool:
+        return self._outside(path) and _SYSTEM.fullmatch(path) is not None
+
+    def _shared_root(self, path: str) -> str:
+        """Return the outermost mounted folder that holds data and `path`; "" if there is none.
+
+        With `./data` and `./data/db`, both services must see the same files, so there is one claim.
+        A read-only folder with local files is a configuration, and holds no data.
+        """
+        binds = [
+            mount
             for service in self._project.model["services"].values()
             for mount in service.get("volumes", ())
-            if mount["type"] == "bind"
-            and not mount.get("read_only")
-            and not _SYSTEM.fullmatch(mount["source"])
-            and PurePosixPath(path).is_relative_to(mount["source"])
+            if mount["type"] == "bind" and PurePosixPath(path).is_relative_to(mount["source"])
         ]
-        return str(min(around, key=len, default=""))
+        roots: list[str] = [
+            source
+            for mount in binds
+            if self._outside(source := mount["source"]) == self._outside(path)
+            and not self._of_system(source)
+            and not (mount.get("read_only") and _files(self._project.local.get(source, Outside())))
+        ]
+        return min(roots, key=len, default="")
 
     def _copy(self, entry: Keys, path: str, local: Local) -> None:
         name = PurePosixPath(path).name
@@ -229,7 +246,7 @@ class Mounts:
 
     def _folder(self, entry: Keys, path: str) -> None:
         """Mount a claim. Its name does not depend on where the project's folder is."""
-        root = self._written(path) or path
+        root = self._shared_root(path) or path
         shown, local = self._project.shown(root), self._project.local.get(root, Outside())
         name = hashed_name("-".join(PurePosixPath(shown).parts[-2:]), shown)
         claim = self._claim(name)
@@ -256,9 +273,10 @@ class Mounts:
         entry.note("", text)
         self._store(entry, claim, inner)
 
-    def _granted(self, entry: Keys, definition: Keys, kind: str, folder: str) -> None:
+    def _granted(self, entry: Keys, section: str, kind: str, folder: str) -> None:
         """Mount a secret or config."""
         name = entry.take("source")
+        definition = self._top.child(section).child(name)
         target = str(PurePosixPath(folder, entry.take("target", name)))
         mode = entry.take("mode", 0o444)
         mode = int(mode, 8) if isinstance(mode, str) else mode

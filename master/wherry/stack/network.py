@@ -34,7 +34,9 @@ def add_names(
         elif ("Service", alias) in stack.objects or owners.setdefault(alias, name) != name:
             keys.note(key, f"the name {given} is taken, and does not lead to {name}")
     for alias, name in owners.items():
-        if is_label(alias):
+        if ("Service", alias) in stack.objects:
+            services[name].refuse("", f"{alias} is the Service for the ports of another service")
+        elif is_label(alias):
             # As in Compose, a container finds itself before its health check passes.
             early = name in single or None
             spec = present(
@@ -65,11 +67,14 @@ def _names(project: Project, services: Mapping[str, Keys]) -> Iterator[tuple[str
     for name, service in services.items():
         if hostname := service.values.get("hostname"):
             yield name, service, "hostname", hostname
-        # These need a rewrite, and so rights in kube-system: only a stack that uses them pays.
-        swarm = f"{project.name}_{name}"
-        for alias in (swarm, f"tasks.{name}", f"tasks.{swarm}", f"{project.name}-{name}-1"):
-            if re.search(rf"(?<![\w.-]){re.escape(alias)}(?![\w-])", text):
-                yield name, service, "", alias
+        yield from ((name, service, "", alias) for alias in _mentioned(project.name, name, text))
+
+
+def _mentioned(stack: str, service: str, text: str) -> list[str]:
+    """Return the generated names that occur in `text`: each needs a rewrite, and rights for it."""
+    swarm = f"{stack}_{service}"
+    names = (swarm, f"tasks.{service}", f"tasks.{swarm}", f"{stack}-{service}-1")
+    return [name for name in names if re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", text)]
 
 
 def _all_text(project: Project) -> str:

@@ -53,11 +53,12 @@ def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, lis
     own = [*files, *(_absolute(file) for file in request.env_files)]
     readable = Readable(directory, Path.home(), [*request.uploads, *own])
     read = _read_by_parser(files, readable)
-    if not request.env_files:
-        read |= _admit(".env", directory / ".env", readable)
+    default = {} if request.env_files else _admit(".env", directory / ".env", readable)
+    read |= default
     command = [*_program(environment), "--project-name", request.name]
     command += [f"--file={file}" for file in files]
-    command += [f"--env-file={file}" for file in own[len(files) :]]
+    # Always named, so that no COMPOSE_ENV_FILES makes the parser read a file that is not reported.
+    command += [f"--env-file={file}" for file in own[len(files) :] or default or [os.devnull]]
     command += [f"--profile={profile}" for profile in request.profiles]
     unresolved, _ = _model([*command, "config", "--no-env-resolution"], environment)
     for name, service in unresolved.get("services", {}).items():
@@ -109,7 +110,9 @@ def _read_by_parser(files: Sequence[Path], readable: Readable) -> dict[Path, str
     read: dict[Path, str] = {}
     pending = [(file, base) for file in files for base in {files[0].parent, file.parent}]
     for file, base in pending:  # the list grows
-        for key, path, its_base in _references(file, base):
+        for key, path, its_base in _references(
+            file, base, nested=file not in files or file in read
+        ):
             read |= _admit(key, path, readable)
             if its_base and path in read and (path, its_base) not in pending:
                 pending.append((path, its_base))
@@ -118,7 +121,7 @@ def _read_by_parser(files: Sequence[Path], readable: Readable) -> dict[Path, str
     return read
 
 
-def _references(file: Path, base: Path) -> Iterator[tuple[str, Path, Path | None]]:
+def _references(file: Path, base: Path, *, nested: bool) -> Iterator[tuple[str, Path, Path | None]]:
     """Yield key and path of the files that `include` and `extends` name.
 
     The third value of a Compose file is the folder that its own paths start from.
@@ -132,6 +135,10 @@ def _references(file: Path, base: Path) -> Iterator[tuple[str, Path, Path | None
     for document in _documents(file):
         for entry in _listed(document.get("include")):
             keys = entry if isinstance(entry, dict) else {"path": entry}
+            if nested and keys.keys() - {
+                "path"
+            }:  # the parser would look for them in another folder
+                raise ConfigError(f"include: the included file {file} may give only a `path`")
             paths = [resolve("include", text) for text in _listed(keys.get("path"))]
             for path in paths:
                 folder = resolve("include", keys.get("project_directory", "."))
@@ -185,9 +192,9 @@ def _variables_used(model: Object, files: Sequence[Path], shell: Mapping[str, st
 
 def _program(environment: Mapping[str, str]) -> list[str]:
     path = environment.get("PATH")
-    if docker := shutil.which("docker", path=path):
-        if _run([docker, "compose", "version"], environment, check=False).returncode == 0:
-            return [docker, "compose"]
+    docker = shutil.which("docker", path=path)
+    if docker and _run([docker, "compose", "version"], environment, check=False).returncode == 0:
+        return [docker, "compose"]
     if standalone := shutil.which("docker-compose", path=path):
         return [standalone]
     raise ConfigError(_INSTALL)

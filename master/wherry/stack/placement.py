@@ -54,6 +54,7 @@ def _requirement(keys: Keys, constraint: str) -> Object:
     attribute, operator, value = found.groups() if found else ("", "", "")
     if attribute == "node.role" and value in ("manager", "worker"):
         master = (value == "manager") == (operator == "==")
+        keys.note("constraints", f"a manager is a node that you have labelled {_MASTER}")
         return {"key": _MASTER, "operator": "Exists" if master else "DoesNotExist"}
     if not _label(attribute):
         known = ", ".join([*_LABELS, "node.role", "node.labels.NAME"])

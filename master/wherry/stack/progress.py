@@ -1,8 +1,8 @@
-"""How far a workload has come, and what a deploy prunes. Pure."""
+"""How far a workload has come, and what a second deploy changes. Pure."""
 
 from collections.abc import Iterable, Sequence
 
-from wherry.stack.model import COMPLETED, DIGEST, HEALTHY, STARTED, Object, Stack
+from wherry.stack.model import COMPLETED, DIGEST, HEALTHY, ROLLBACK, STARTED, Object, Stack
 
 
 def key(obj: Object) -> tuple[str, str]:
@@ -52,12 +52,31 @@ def failure(desired: Object, actual: Object | None) -> str:
     if _digest(actual["spec"]["template"]) != _digest(desired["spec"]["template"]):
         return "it was rolled back, or changed by another deploy"
     status = actual.get("status", {})
+    # Until the new template has a pod, the condition may be that of the update before.
     current = status.get("observedGeneration", 0) >= actual["metadata"]["generation"]
+    current = current and status.get("updatedReplicas", 0) > 0
     for condition in status.get("conditions", ()):
         failed = (condition["type"], condition["status"]) == ("Failed", "True")
         if failed or (current and condition.get("reason") == "ProgressDeadlineExceeded"):
             return str(condition.get("message", "it has failed"))
     return ""
+
+
+def replacement(desired: Object, actual: Object) -> Object:
+    """Return the strategic merge patch that gives a workload exactly the desired `spec`.
+
+    Server-side apply would keep variables and volumes that a rollback has written, because they
+    then belong to another manager. The pods' annotations stay, or `kubectl rollout restart` would
+    be followed by a second restart.
+    """
+    template = desired["spec"]["template"]
+    annotations = actual["spec"]["template"]["metadata"].get("annotations", {})
+    metadata = template["metadata"] | {
+        "annotations": annotations | template["metadata"]["annotations"]
+    }
+    rollback = {ROLLBACK: desired["metadata"].get("annotations", {}).get(ROLLBACK)}
+    spec = desired["spec"] | {"template": template | {"metadata": metadata}, "$patch": "replace"}
+    return {"metadata": {"annotations": rollback}, "spec": spec}
 
 
 def to_prune(stack: Stack, actual: Iterable[Object], users: Sequence[Object]) -> list[Object]:
