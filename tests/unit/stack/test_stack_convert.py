@@ -1,0 +1,341 @@
+"""The translation, from the parser's normal form to objects."""
+
+import base64
+
+import pytest
+
+from wherry.stack.convert import convert
+from wherry.stack.model import (
+    COMPLETED,
+    DIGEST,
+    HEALTHY,
+    ROLLBACK,
+    STARTED,
+    File,
+    Folder,
+    Missing,
+    Project,
+    Unusable,
+)
+from wherry.stack.progress import failure, reached, to_prune
+
+LOCAL = {
+    "/p/app.conf": File(b"a=1"),
+    "/p/conf": Folder({"sub/run me.sh": File(b"\xff", executable=True)}),
+    "/p/empty": Folder({}),
+    "/p/data": Missing(),
+    "/p/data/db": Missing(),
+    "/p/gone.yaml": Missing(),
+    "/p/big": Unusable("is too large"),
+}
+
+
+def stack_of(services, *, node="", local=LOCAL, directory="/p", **top):
+    model = {"services": {name: {"image": "x", **keys} for name, keys in services.items()}, **top}
+    return convert(Project("s", model, directory, {} if node else local, {"V": "v"}, node))
+
+
+def workload(stack, name="a"):
+    return next(each.object for each in stack.workloads if each.name == name)
+
+
+def pod(stack, name="a"):
+    return workload(stack, name)["spec"]["template"]["spec"]
+
+
+def bind(source, **more):
+    return {"volumes": [{"type": "bind", "source": source, "target": "/t", **more}]}
+
+
+def named(stack, kind):
+    return {name: obj for (its_kind, name), obj in stack.objects.items() if its_kind == kind}
+
+
+@pytest.mark.parametrize(
+    ("keys", "field", "value"),
+    [
+        ({"command": ["echo", "$(A)", "$$"]}, "args", ["echo", "$$(A)", "$$$$"]),
+        ({"entrypoint": [], "command": ["run"]}, "command", ["run"]),
+        ({"environment": {"A": "$(B)", "B": None}}, "env", [{"name": "A", "value": "$$(B)"}]),
+        ({"user": "7:root"}, "securityContext", {"runAsUser": 7, "runAsGroup": 0}),
+        ({"cap_drop": ["CAP_chown"]}, "securityContext", {"capabilities": {"drop": ["CHOWN"]}}),
+        (
+            {"security_opt": ["no-new-privileges:true"]},
+            "securityContext",
+            {"allowPrivilegeEscalation": False},
+        ),
+        ({"healthcheck": {"test": ["NONE"]}}, "readinessProbe", None),
+        (
+            {
+                "healthcheck": {
+                    "test": ["CMD-SHELL", "ok $A"],
+                    "interval": "1m30s",
+                    "timeout": "10ms",
+                }
+            },
+            "readinessProbe",
+            {
+                "exec": {"command": ["/bin/sh", "-c", "ok $$A"]},
+                "periodSeconds": 90,
+                "timeoutSeconds": 1,
+                "failureThreshold": 3,
+            },
+        ),
+        (
+            {"cpus": 0.5, "mem_limit": "2097152", "mem_reservation": "1000"},
+            "resources",
+            {
+                "limits": {"cpu": "500m", "memory": "2Mi"},
+                "requests": {"cpu": "0", "memory": "1000"},
+            },
+        ),
+    ],
+)
+def test_the_container(keys, field, value):
+    stack = stack_of({"a": keys})
+    assert pod(stack)["containers"][0].get(field) == value
+    assert stack.notes == stack.refusals == []
+
+
+@pytest.mark.parametrize(
+    ("keys", "refusal"),
+    [
+        ({"image": None, "build": {"context": "/p"}}, "build: nodes build no images"),
+        ({"image": "postgres:"}, "image: 'postgres:' is no image name"),
+        (bind("/var/run/docker.sock"), "volumes[0]: /var/run/docker.sock is Docker's socket"),
+        (bind("/p/gone.yaml"), "volumes[0]: the file ./gone.yaml does not exist"),
+        (bind("/p/big"), "volumes[0]: ./big is too large"),
+        ({"user": "www"}, "user: a pod needs a number for 'www'"),
+        ({"network_mode": "service:b"}, "network_mode: service:b"),
+        ({"devices": [{"source": "/dev/a", "target": "/dev/a"}]}, "devices[0]: a pod can open"),
+        ({"security_opt": ["seccomp=/p/x.json"]}, "security_opt: a seccomp profile"),
+        (
+            {"deploy": {"placement": {"constraints": ["node.id == 1"]}}},
+            "deploy.placement.constraints:",
+        ),
+        ({"deploy": {"mode": "global"}, **bind("/p/data")}, "deploy.mode: global needs"),
+    ],
+)
+def test_a_refusal_names_key_and_reason(keys, refusal):
+    (only,) = stack_of({"a": keys}).refusals
+    assert only.startswith(f"services.a.{refusal}")
+
+
+def test_every_key_without_an_effect_is_named():
+    keys = {"logging": {"driver": "x"}, "new_key": False, "x-mine": 1, "command": None}
+    keys |= {"deploy": {"replicas": 2, "rollback_config": {"delay": "1s"}, "placement": {}}}
+    stack = stack_of({"a": keys}, networks={"default": {"name": "s", "ipam": {"driver": "x"}}})
+    assert stack.notes == [
+        "no effect: services.a.logging, services.a.new_key, services.a.deploy.rollback_config,"
+        " networks.default.ipam"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("source", "read_only", "kinds", "note"),
+    [
+        ("/p/app.conf", False, ["configMap"], "uploads ./app.conf (3 bytes)"),
+        ("/p/conf", True, ["configMap"], "uploads ./conf (1 bytes: sub/run me.sh)"),
+        ("/p/conf", False, ["configMap", "persistentVolumeClaim"], "uploads ./conf (1 bytes: sub"),
+        ("/p/empty", True, ["persistentVolumeClaim"], "starts empty"),
+        ("/p/data", False, ["persistentVolumeClaim"], "starts empty"),
+        ("/srv/data", False, ["persistentVolumeClaim"], "starts empty"),
+        ("/etc/pihole", False, ["persistentVolumeClaim"], "starts empty"),
+        ("/srv/app.yml", True, ["hostPath"], "where the file must exist"),
+        ("/var/log", True, ["hostPath"], "can read /var/log of its node"),
+        ("/", False, ["hostPath"], "can read and write / of its node"),
+        ("/etc/timezone", True, [], "left out"),
+    ],
+)
+def test_bind_mounts(source, read_only, kinds, note):
+    stack = stack_of({"a": bind(source, read_only=read_only)})
+    assert [
+        key for volume in pod(stack).get("volumes", ()) for key in volume if key != "name"
+    ] == kinds
+    (only,) = stack.notes
+    assert note in only
+
+
+def test_with_a_node_bind_mounts_are_its_paths():
+    stack = stack_of({"a": bind("/p/conf"), "b": {}}, node="n1")
+    assert pod(stack)["volumes"][0]["hostPath"] == {"path": "/p/conf"}
+    assert "'values': ['n1']" in str(pod(stack)["affinity"])
+    assert "affinity" not in pod(stack, "b")
+
+
+def test_a_copy_keeps_path_bytes_and_mode():
+    stack = stack_of({"a": bind("/p/conf", read_only=True)})
+    (item,) = pod(stack)["volumes"][0]["configMap"]["items"]
+    (config,) = named(stack, "ConfigMap").values()
+    assert item == {"key": "0-sub_run_me.sh", "path": "sub/run me.sh", "mode": 0o755}
+    assert base64.b64decode(config["binaryData"][item["key"]]) == b"\xff"
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+def test_nested_folders_share_a_claim(read_only):
+    stack = stack_of({"a": bind("/p/data", read_only=read_only), "b": bind("/p/data/db")})
+    assert len(named(stack, "PersistentVolumeClaim")) == 1
+    assert pod(stack, "b")["containers"][0]["volumeMounts"][0]["subPath"] == "db"
+
+
+def test_a_moved_project_keeps_its_claims():
+    here = stack_of({"a": bind("/p/data")})
+    there = stack_of({"a": bind("/q/data")}, directory="/q", local={"/q/data": Missing()})
+    assert here.manifests() == there.manifests()
+
+
+@pytest.mark.parametrize(
+    ("definition", "data", "refusal"),
+    [
+        ({"file": "/p/app.conf"}, b"a=1", ""),
+        ({"environment": "V"}, b"v", ""),
+        ({"environment": "W"}, b"", "the variable W is not set"),
+        ({"file": "/home/me/.ssh/id"}, b"", "--upload"),
+    ],
+)
+def test_secrets(definition, data, refusal):
+    stack = stack_of({"a": {"secrets": [{"source": "k"}]}}, secrets={"k": definition})
+    (secret,) = named(stack, "Secret").values()
+    assert base64.b64decode(secret["data"]["file"]) == data
+    assert pod(stack)["containers"][0]["volumeMounts"][0]["mountPath"] == "/run/secrets/k"
+    assert refusal in stack.refusals[0] if refusal else not stack.refusals
+
+
+def test_every_name_leads_to_its_service():
+    db = {"container_name": "Store", "hostname": "h", "networks": {"default": {"aliases": ["d.b"]}}}
+    app = {"links": ["my_db:sql"], "hostname": "store", "environment": {"PEERS": "tasks.a:1"}}
+    stack = stack_of({"my_db": db, "a": app})
+    services = named(stack, "Service")
+    leads = {
+        name: it["spec"]["selector"]["wherry.io/stack-service"] for name, it in services.items()
+    }
+    assert leads == {"a": "a", "s-a-1": "a"} | dict.fromkeys(
+        ["my-db", "store", "h", "sql"], "my-db"
+    )
+    assert [line.split()[-2:] for line in stack.rewrites] == [
+        ["my_db.s.svc.", "my-db.s.svc."],
+        ["d.b.s.svc.", "my-db.s.svc."],
+        ["tasks.a.s.svc.", "a.s.svc."],
+    ]
+    assert "services.a.hostname: the name store is taken, and does not lead to a" in stack.notes
+
+
+def test_an_alias_cannot_write_directives():
+    stack = stack_of({"a": {"networks": {"default": {"aliases": ["x\nforward . 192.0.2.1"]}}}})
+    assert stack.rewrites == []
+
+
+@pytest.mark.parametrize(
+    "services",
+    [
+        {"a_b": {}, "a-b": {}},
+        {"a": {"ports": [{"target": 1, "published": "1"}]}, "a-published": {}},
+    ],
+)
+def test_names_that_collide_are_refused(services):
+    assert stack_of(services).refusals
+
+
+def test_a_port_of_loopback_stays_there():
+    ports = [
+        {"target": 1, "published": "10", "host_ip": "127.0.0.1"},
+        {"target": 2, "published": "20", "protocol": "udp"},
+        {"target": 3},
+        {"target": 4, "host_ip": "127.0.0.1"},
+    ]
+    stack = stack_of({"a": {"ports": ports}})
+    assert pod(stack)["containers"][0]["ports"] == [
+        {"containerPort": 1, "protocol": "TCP", "hostPort": 10, "hostIP": "127.0.0.1"}
+    ]
+    specs = [service["spec"] for service in named(stack, "Service").values()]
+    assert [(s["type"], p["name"], p["targetPort"]) for s in specs for p in s.get("ports", ())] == [
+        ("LoadBalancer", "udp-20", 2),
+        ("NodePort", "tcp-3", 3),
+    ]
+
+
+def test_networks():
+    joins = {"a": ["front"], "b": ["front", "back"], "c": ["back"]}
+    services = {name: {"networks": dict.fromkeys(its)} for name, its in joins.items()}
+    stack = stack_of(services, networks={"front": {}, "back": {"internal": True}})
+    policies = {name: it["spec"] for name, it in named(stack, "NetworkPolicy").items()}
+    types = {name: spec["policyTypes"] for name, spec in policies.items()}
+    assert types == {"a": ["Ingress"], "c": ["Ingress", "Egress"]}
+    peers = [peer["podSelector"]["matchLabels"] for peer in policies["c"]["egress"][0]["to"]]
+    assert [labels["wherry.io/stack-service"] for labels in peers] == ["b", "c"]
+
+
+@pytest.mark.parametrize(
+    ("replicas", "update", "more", "steps"),
+    [
+        (1, {}, {}, None),
+        (1, {"order": "start-first"}, {}, (1, 0)),
+        (1, {"order": "start-first"}, bind("/p/data"), None),
+        (3, {"parallelism": 2}, {}, (0, 2)),
+        (3, {"parallelism": 0}, {}, (0, "100%")),
+        (3, {}, bind("/p/data"), None),
+    ],
+)
+def test_updates(replicas, update, more, steps):
+    stack = stack_of({"a": {"deploy": {"replicas": replicas, "update_config": update}, **more}})
+    strategy = workload(stack)["spec"]["strategy"]
+    assert strategy["type"] == ("RollingUpdate" if steps else "Recreate")
+    assert tuple(strategy.get("rollingUpdate", {}).values()) == (steps or ())
+
+
+def test_rollback():
+    stack = stack_of({"a": {"deploy": {"update_config": {"failure_action": "rollback"}}}})
+    assert workload(stack)["metadata"]["annotations"] == {ROLLBACK: "true"}
+
+
+def test_dependencies_come_first_and_may_restart_their_dependents():
+    def of(image):
+        needs = {"job": {"condition": COMPLETED}, "db": {"condition": STARTED, "restart": True}}
+        return stack_of({"a": {"depends_on": needs}, "db": {"image": image}, "job": {}})
+
+    stack = of("db:1")
+    assert stack.workloads[-1].needs == {"job": COMPLETED, "db": STARTED}
+    assert workload(stack, "job")["kind"] == "Job"
+    assert workload(stack) != workload(of("db:2"))
+
+
+def live(**status):
+    desired = workload(stack_of({"a": {}}))
+    status = {"observedGeneration": 2, "replicas": 1, "updatedReplicas": 1} | status
+    return desired | {"metadata": {"generation": 2}, "status": status}
+
+
+@pytest.mark.parametrize(
+    ("status", "new_pod", "conditions"),
+    [
+        ({"availableReplicas": 1}, True, {STARTED, HEALTHY}),
+        ({}, True, {STARTED}),
+        ({"availableReplicas": 1, "observedGeneration": 1}, False, set()),
+        ({"availableReplicas": 1, "replicas": 2}, False, set()),
+    ],
+)
+def test_only_the_new_template_fulfils_a_condition(status, new_pod, conditions):
+    deployment = live(**status)
+    metadata = (
+        deployment["spec"]["template"]["metadata"] if new_pod else {"annotations": {DIGEST: "old"}}
+    )
+    running = {"metadata": metadata, "status": {"containerStatuses": [{"state": {"running": {}}}]}}
+    assert reached(deployment, [running]) == conditions
+
+
+def test_failures():
+    late = [{"type": "Progressing", "status": "False", "reason": "ProgressDeadlineExceeded"}]
+    assert failure(live(), live(conditions=late))
+    assert not failure(live(), live(conditions=late, updatedReplicas=0))
+    assert "rolled back" in failure(workload(stack_of({"a": {"image": "y"}})), live())
+
+
+def test_pruning_spares_claims_and_what_a_rollback_needs():
+    old = stack_of({"a": bind("/p/app.conf"), "b": bind("/p/conf")})
+    pruned = to_prune(stack_of({"a": {}}), old.manifests(), [workload(old)])
+    assert [(obj["kind"], obj["metadata"]["name"].split("-")[0]) for obj in pruned] == [
+        ("ConfigMap", "conf"),
+        ("Service", "b"),
+        ("Service", "s"),
+        ("Deployment", "b"),
+    ]

@@ -1,0 +1,51 @@
+"""Which local files a Compose file can have read."""
+
+import os
+
+import pytest
+
+from support.clients.stack import write
+from wherry.stack.local import MOST_BYTES, Readable
+from wherry.stack.model import File, Folder, Missing, Outside, Unusable
+
+
+@pytest.fixture
+def home(tmp_path):
+    write(tmp_path, {"key": "private", "p/conf/a/b": "1", "p/leak/a": "", "p/loop/a": ""})
+    write(tmp_path, {"p/big/a": "x" * MOST_BYTES, "p/big/b": "x"})
+    (tmp_path / "p/link").symlink_to("../key")
+    (tmp_path / "p/up").symlink_to("..")
+    (tmp_path / "p/leak/link").symlink_to("../../key")
+    (tmp_path / "p/loop/self").symlink_to(".")
+    os.mkfifo(tmp_path / "p/pipe")
+    return tmp_path
+
+
+@pytest.mark.parametrize(
+    ("path", "found"),
+    [("p/conf", Folder({"a/b": File(b"1")})), ("p/no", Missing()), ("key", Outside())],
+)
+def test_what_is_at_a_path(home, path, found):
+    assert Readable(home / "p", home).read(home / path) == found
+
+
+@pytest.mark.parametrize(
+    ("path", "reason"),
+    [
+        ("link", "--upload"),
+        ("up/key", "--upload"),
+        ("leak", "--upload"),
+        ("loop", "symbolic links"),
+        ("pipe", "not a regular file"),
+        ("big", "1 MB"),
+    ],
+)
+def test_what_is_not_uploaded(home, path, reason):
+    found = Readable(home / "p", home).read(home / "p" / path)
+    assert isinstance(found, Unusable)
+    assert reason in found.reason
+
+
+def test_the_home_directory_is_no_project(home):
+    assert isinstance(Readable(home, home).read(home / "key"), Unusable)
+    assert Readable(home, home, [home / "key"]).read(home / "key") == File(b"private")
