@@ -42,10 +42,11 @@ def convert(project: Project) -> Stack:
         top, "volumes", {k: v.get("name", k).removeprefix(prefix) for k, v in volumes.items()}
     )
     order = {name: [*service.values.get("depends_on", {})] for name, service in services.items()}
+    mounts = {name: _mounts(project, top, name, stack) for name in services}
     done: dict[str, Workload] = {}
     for name in TopologicalSorter(order).static_order():  # the parser has refused cycles
         if name in services:
-            done[name] = _workload(project, top, name, stack, done)
+            done[name] = _workload(project, services[name], name, stack, mounts, done)
     stack.workloads = [*done.values()]
     single = {name for name, workload in done.items() if _never_two(workload.object)}
     network.add_names(project, services, stack, single)
@@ -69,18 +70,46 @@ def _never_two(workload: Object) -> bool:
     return bool(spec.get("replicas") == 1 and spec["strategy"]["type"] == "Recreate")
 
 
-def _workload(
-    project: Project, top: Keys, name: str, stack: Stack, done: dict[str, Workload]
-) -> Workload:
-    service = top.child("services").child(name)
-    service.take("profiles")
+def _shape(project: Project, name: str, service: Keys) -> tuple[str, int]:
+    """Return the kind of a service's workload, and its replicas."""
     deploy = service.child("deploy")
     kind = _kind(project, name, deploy)
-    replicas = 1 if kind == "DaemonSet" else deploy.take("replicas", service.take("scale", 1))
+    return kind, 1 if kind == "DaemonSet" else deploy.take("replicas", service.take("scale", 1))
+
+
+def _mounts(project: Project, top: Keys, name: str, stack: Stack) -> Mounts:
+    service = top.child("services").child(name)
+    kind, replicas = _shape(project, name, service)
     mounts = Mounts(project, top, stack, single=replicas <= 1 and kind != "DaemonSet")
     mounts.read(service, name)
+    return mounts
+
+
+def _neighbours(name: str, mounts: dict[str, Mounts]) -> list[str]:
+    """Return the services that need the same node as this one, itself included.
+
+    If `c` mounts the claims of `a` and of `b`, those two must not start on different nodes.
+    """
+    group = [name]
+    for member in group:  # the list grows
+        claims = mounts[member].claims
+        group += [other for other in mounts if other not in group and claims & mounts[other].claims]
+    return sorted(map(object_name, group))
+
+
+def _workload(
+    project: Project,
+    service: Keys,
+    name: str,
+    stack: Stack,
+    all_mounts: dict[str, Mounts],
+    done: dict[str, Workload],
+) -> Workload:
+    service.take("profiles")
+    deploy, mounts = service.child("deploy"), all_mounts[name]
+    kind, replicas = _shape(project, name, service)
     volumes = [*mounts.volumes.values()]
-    if any("persistentVolumeClaim" in volume for volume in volumes):
+    if mounts.claims:
         if kind == "DaemonSet":
             deploy.refuse("mode", "global needs a volume on each node, and a claim is on one")
         elif replicas > 1:
@@ -95,7 +124,9 @@ def _workload(
         **present(volumes=volumes),
         **pod_settings(service),
         **network.pod_network(service),
-        **placement(service, labels, project.node if mounts.pinned else ""),
+        **placement(
+            service, labels, project.node if mounts.pinned else "", _neighbours(name, all_mounts)
+        ),
     }
     needs, followed = _dependencies(service, done)
     annotations = {DIGEST: digest([pod, followed])}

@@ -43,7 +43,8 @@ _COPY: Final = (
 _SOCKETS: Final = ("docker.sock", "podman.sock", "docker_engine")
 _SYSTEM: Final = re.compile(
     r"/(etc|var)?|/etc/(localtime|machine-id|os-release|passwd|group|hostname|hosts|ssl/certs)"
-    r"|/(dev|proc|sys|run|boot|lib|usr/(src|lib|share)|var/(run|log)|tmp/\.X11-unix)(/.*)?"
+    r"|/(dev|proc|sys|run|boot|lib|var/(run|log)|tmp/\.X11-unix)(/.*)?"
+    r"|/usr/(src|lib|share/(zoneinfo|ca-certificates|fonts))(/.*)?"
 )
 _FILE_NAME: Final = re.compile(
     r".*\.(ya?ml|json|toml|ini|conf|cfg|cnf|config|env|xml|properties|txt|sh|js|py|php|sql"
@@ -57,6 +58,7 @@ class Mounts:
     """Collects the volumes and mounts of one pod, and adds their objects to the stack.
 
     Attributes:
+        claims: The names of its claims that the stack creates.
         writes: The pod writes to storage that outlives it.
         pinned: It needs the node of `--node`.
     """
@@ -65,6 +67,7 @@ class Mounts:
         self.volumes: dict[str, Object] = {}
         self.mounts: dict[str, Object] = {}
         self.init_containers: dict[str, Object] = {}
+        self.claims: set[str] = set()
         self.writes = self.pinned = False
         self._project, self._top, self._stack, self._single = project, top, stack, single
 
@@ -128,6 +131,7 @@ class Mounts:
             service.note("tmpfs", f"{','.join(others)} of {target} has no effect")
 
     def _claim(self, name: str) -> Object:
+        self.claims.add(name)
         requests = {"storage": self._project.volume_size}
         spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": requests}}
         self._stack.add("v1", "PersistentVolumeClaim", name, spec=spec)

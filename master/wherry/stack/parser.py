@@ -70,9 +70,11 @@ def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, lis
 
     granted = [it for key in ("secrets", "configs") for it in model.get(key, {}).values()]
     paths = [it["file"] for it in granted if "file" in it]
-    if not request.node:
-        mounts = [m for service in model["services"].values() for m in service.get("volumes", ())]
-        paths += [mount["source"] for mount in mounts if mount["type"] == "bind"]
+    mounts = [m for service in model["services"].values() for m in service.get("volumes", ())]
+    for mount in mounts:
+        if mount["type"] == "bind":
+            mount["source"] = os.path.normpath(mount["source"])  # /data/ is /data
+            paths += [] if request.node else [mount["source"]]
     wanted = {it["environment"] for it in granted if "environment" in it}
     variables = dict(environment)
     if wanted - variables.keys():  # they may stand in .env

@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from wherry.stack.model import Keys, Object, present
+from wherry.stack.model import SERVICE, Keys, Object, present
 
 _HOSTNAME: Final = "kubernetes.io/hostname"
 _LABELS: Final = {
@@ -15,8 +15,11 @@ _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 _MASTER: Final = "node-role.kubernetes.io/control-plane"
 
 
-def placement(service: Keys, labels: dict[str, str], node: str) -> Object:
-    """Return the fields of a pod with these labels; `node` is the only one allowed, if given."""
+def placement(service: Keys, labels: dict[str, str], node: str, together: list[str]) -> Object:
+    """Return the fields of a pod with these labels.
+
+    It runs on `node`, if that is given, and on the node of the services `together`.
+    """
     keys = service.child("deploy").child("placement")
     required = [_requirement(keys, text) for text in keys.take("constraints", ())]
     if architecture := service.take("platform", "").split("/")[1:2]:
@@ -26,6 +29,9 @@ def placement(service: Keys, labels: dict[str, str], node: str) -> Object:
     when = "requiredDuringSchedulingIgnoredDuringExecution"
     if term := present(matchExpressions=required, matchFields=name):
         affinity["nodeAffinity"] = {when: {"nodeSelectorTerms": [term]}}
+    if len(together) > 1:
+        others = {"matchExpressions": [{"key": SERVICE, "operator": "In", "values": together}]}
+        affinity["podAffinity"] = {when: [{"labelSelector": others, "topologyKey": _HOSTNAME}]}
     pods = {"matchLabels": labels}
     if keys.values.get("max_replicas_per_node") == 1:
         keys.take("max_replicas_per_node")

@@ -141,6 +141,7 @@ def test_every_key_without_an_effect_is_named():
         ("/p/data", False, ["persistentVolumeClaim"], "starts empty"),
         ("/srv/data", False, ["persistentVolumeClaim"], "starts empty"),
         ("/etc/pihole", False, ["persistentVolumeClaim"], "starts empty"),
+        ("/usr/share/app/data", False, ["persistentVolumeClaim"], "starts empty"),
         ("/srv/app.yml", True, ["hostPath"], "where the file must exist"),
         ("/var/log", True, ["hostPath"], "can read /var/log of its node"),
         ("/", False, ["hostPath"], "can read and write / of its node"),
@@ -176,6 +177,15 @@ def test_nested_folders_share_a_claim(read_only):
     stack = stack_of({"a": bind("/p/data", read_only=read_only), "b": bind("/p/data/db")})
     assert len(named(stack, "PersistentVolumeClaim")) == 1
     assert pod(stack, "b")["containers"][0]["volumeMounts"][0]["subPath"] == "db"
+
+
+def test_services_that_claims_connect_run_on_one_node():
+    both = bind("/p/data")["volumes"] + bind("/srv/b", target="/u")["volumes"]
+    stack = stack_of(
+        {"a": bind("/p/data"), "b": bind("/srv/b"), "c": {"volumes": both}, "d": bind("/srv/d")}
+    )
+    assert "'values': ['a', 'b', 'c']" in str(pod(stack)["affinity"]["podAffinity"])
+    assert "affinity" not in pod(stack, "d")
 
 
 def test_a_moved_project_keeps_its_claims():
