@@ -229,7 +229,11 @@ async def at_the_rollback(shop: Shop, act: Callable[[], Awaitable[None]]) -> Non
 )
 def test_a_change_that_arrives_just_before_the_rollback_stays(change: Json, image: str) -> None:
     async def story(shop: Shop) -> None:
-        await at_the_rollback(shop, lambda: shop.update(**change))
+        async def once() -> None:
+            shop.late.before.clear()
+            await shop.update(**change)
+
+        await at_the_rollback(shop, once)
         assert await shop.image(after_s=4 * DEADLINE_S) == image
         d = await shop.get()
         assert d["spec"]["replicas"] == change.get("replicas", 2)
