@@ -38,6 +38,9 @@ def test_a_pod_runs_logs_and_goes(play: Play) -> None:
         directory = world.host.directory
         await settled(lambda: not (directory / "agent/pods" / uid).exists())
         await settled(lambda: not list((directory / "logs").glob(f"*{uid}")))
+        search = f"/logSearch/default?namespaceCreated=1970-01-01T00:00:00Z&owner=Pod/{name}"
+        _, archived = await world.ask(f"{search}&pattern=there")
+        assert (archived.count('"text":'), archived.count('"text":"there"')) == (1, 1)
 
     play(scenario)
 

@@ -72,12 +72,13 @@ class LogArchive:
     async def run(self, pods: Callable[[], Iterable[Pod]]) -> None:
         """Keep the descriptions of `pods` current and remove old files, until cancelled."""
         while True:
-            self._relabelled.clear()
-            await asyncio.to_thread(self.describe, list(pods()))
             await asyncio.to_thread(self.trim)
             with suppress(TimeoutError):
                 async with asyncio.timeout(PERIOD_S):
-                    await self._relabelled.wait()
+                    while True:
+                        self._relabelled.clear()
+                        await asyncio.to_thread(self.describe, list(pods()))
+                        await self._relabelled.wait()
 
     def pod_changed(self, old: Pod | None, new: Pod | None) -> None:
         """Notice new labels and owners (an informer's listener)."""
@@ -100,9 +101,8 @@ class LogArchive:
             live = Path(log_directory(pod_ref(pod), str(self.live_root)))
             try:
                 with self._describing:
-                    known = self.description(live.name)
-                    current = describe(pod, known.created if known else self._clock.now())
-                    if current != known and live.exists():
+                    current = describe(pod, self._clock.now())
+                    if current != self.description(live.name) and live.exists():
                         self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
                         (self.root / live.name).mkdir(exist_ok=True)
                         new = self.root / live.name / f"{DESCRIPTION}.new"
@@ -120,20 +120,22 @@ class LogArchive:
                     self._compress(path, directory)
         except OSError as error:
             log.warning("%s is not archived: %s", path, error)
-        if self._used_bytes is None or self._used_bytes > self._policy.most_bytes:
+        used = self._used_bytes
+        if used is None or used > self._policy.most_bytes or self.is_in_the_way():
             self.trim()
-        self.make_room()
 
     def _compress(self, path: Path, directory: Path) -> None:
-        if self._spare_bytes() + (self._used_bytes or 0) <= 0:
-            raise OSError("the disk is short of space")
+        room = min(self._policy.most_bytes, self._spare_bytes() + (self._used_bytes or 0))
         if (opened := open_live(path)) is None:
             return
         partial = self.root / _PARTIAL
         try:
             with opened[1] as source, partial.open("wb") as target:
                 with gzip.GzipFile("", "wb", _LEVEL, target) as packing:
-                    shutil.copyfileobj(source, packing, 1 << 20)
+                    while block := source.read(1 << 20):
+                        if target.tell() > room:
+                            raise OSError("the archive or its disk has no room for it")
+                        packing.write(block)
                 target.flush()
                 os.fsync(target.fileno())
                 size = _on_disk(target.tell())
@@ -151,11 +153,6 @@ class LogArchive:
             return self._used_bytes != 0 and self._spare_bytes() < 0
         except OSError:
             return False
-
-    def make_room(self) -> None:
-        """Give up files until the disk is no longer short."""
-        if self.is_in_the_way():
-            self.trim()
 
     def trim(self) -> None:
         """Delete the files beyond the bounds, and the directories that hold no log."""

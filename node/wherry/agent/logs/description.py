@@ -22,8 +22,8 @@ class Description(msgspec.Struct, frozen=True):
     owners: tuple[str, ...]
 
 
-def describe(pod: Pod, first_seen: float) -> Description:
-    """Describe a pod; `first_seen` stands in for the creation time that a static pod lacks.
+def describe(pod: Pod, now: float) -> Description:
+    """Describe a pod; a static pod counts as created `now`, as it also runs in a new namespace.
 
     A node may not read ReplicaSets and Jobs, so their owners are derived from their names: a
     Deployment appends the pods' template hash, a CronJob the scheduled time in minutes.
@@ -37,7 +37,7 @@ def describe(pod: Pod, first_seen: float) -> Description:
         elif owner.kind == "Job" and (scheduled := re.fullmatch(r"(.+)-\d{8}", owner.name)):
             owners.append(f"CronJob/{scheduled[1]}")
     stamp = None if pod.static else meta.creation_timestamp
-    created = parse_time(stamp) if stamp else first_seen
+    created = parse_time(stamp) if stamp else now
     return Description(meta.namespace, meta.name, meta.uid, created, meta.labels, tuple(owners))
 
 

@@ -94,7 +94,7 @@ class Scanner:
 
     def scan(self, block: bytes) -> list[Found]:
         """Return the matching lines of a block, which ends with a newline."""
-        parted = self._begun or b" stdout P " in block or b" stderr P " in block
+        parted = bool(self._begun) or b" stdout P " in block or b" stderr P " in block
         found = []
         for record in block.split(b"\n") if parted else self._pattern.candidates(block):
             parts = record.split(b" ", 3)

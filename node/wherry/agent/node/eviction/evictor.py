@@ -72,7 +72,7 @@ class EvictionPolicy:
             least = max((t.least.of(size) + t.reclaim.of(size) for t in own), default=0)
             return supply.available - least - size // 100
 
-        if spare(disk.inodes, "fs.inodesFree") < 0:
+        if disk.inodes.capacity and spare(disk.inodes, "fs.inodesFree") < 0:
             return -disk.bytes.capacity
         return spare(disk.bytes, "fs.available")
 
