@@ -4,6 +4,7 @@ Each step leaves a state that `down` can remove. A failed `up` leaves everything
 be looked at; the next `up` or `down` clears it away.
 """
 
+import os
 import shutil
 import ssl
 import urllib.error
@@ -11,6 +12,7 @@ import urllib.request
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from lablib import (
@@ -36,6 +38,7 @@ from lablib.steps import Steps
 from lablib.waiting import until
 from wherry.client.clock import SystemClock
 from wherry.machine.certificates.front_proxy import ensure_front_proxy
+from wherry.machine.layout import addon_identity
 from wherry.machine.masters.lists import write_lists
 from wherry.machine.ranges import Ranges
 
@@ -180,7 +183,14 @@ def launch(layout: Layout, processes: Processes, at: Sequence[Host], process: st
         command = components.command(layout, host, process)
         if process in ("containerd", "agent"):
             command = mounts.inside(layout, host, command)
-        processes.start(host, process, command)
+        is_addon = process in map(addon_identity, layout.addons)
+        processes.start(host, process, command, {"PATH": _addon_path()} if is_addon else None)
+
+
+def _addon_path() -> str:
+    """Where an add-on finds its program: as the lab's user would, or from `scripts/programs`."""
+    cache = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
+    return f"{os.environ.get('PATH', os.defpath)}:{cache}/wherry/conda-forge/bin"
 
 
 def check_ports(layout: Layout, host: Host, process: str) -> None:

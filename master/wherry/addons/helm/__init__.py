@@ -1,0 +1,9 @@
+"""The controller for k3s' HelmChart and HelmChartConfig (ADR 123, docs/helm.md).
+
+master.py      watches, and queues HelmCharts
+reconciler.py  one pass: reads as the chart's ServiceAccount (account.py), asks decide.py, acts
+inputs.py      HelmChart, HelmChartConfig and Secrets -> helm's files and arguments
+operations.py  install, upgrade, rollback, uninstall
+release.py     helm's records of a release
+program.py     runs helm in an empty root directory (confine.py)
+"""

@@ -1,0 +1,173 @@
+"""The API as the ServiceAccount `wherry-helm` of a HelmChart's namespace sees it.
+
+Whatever a HelmChart names is read and written with this account's token, by helm and by the
+controller alike. So a HelmChart gives its author no right that the account lacks.
+"""
+
+import asyncio
+import base64
+import contextlib
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+import orjson
+
+from wherry.addons.helm.release import Record
+from wherry.addons.helm.views import BlockedError, HelmChart, Stored
+from wherry.api import kinds, yaml_text
+from wherry.api.errors import NotFoundError
+from wherry.api.kinds import Kind
+from wherry.api.objects import Decoder
+from wherry.client.api import Api
+from wherry.client.credentials import StaticCredentials
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
+
+NAME: Final = "wherry-helm"
+_CONNECT_S: Final = 5.0
+_ESTABLISH_TRIES: Final = 300
+_decode = Decoder(Stored)
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Account:
+    """A client with the account's token, for one pass over one HelmChart."""
+
+    api: Api
+    chart: HelmChart
+    address: str
+    """Of the API server."""
+    kubeconfig: bytes
+
+    async def data(self, kind: Kind, name: str) -> dict[str, bytes] | None:
+        """Return the data of a Secret or ConfigMap beside the HelmChart; None if there is none."""
+        try:
+            data = _decode(await self.api.get(kind, name, self.chart.metadata.namespace)).data
+        except NotFoundError:
+            return None
+        convert = base64.b64decode if kind == kinds.SECRET else str.encode
+        return {key: convert(value) for key, value in data.items()}
+
+    async def required(self, kind: Kind, name: str, field: str) -> dict[str, bytes]:
+        """Return the data of the object that `spec.FIELD` names; empty if it names none."""
+        if (data := await self.data(kind, name) if name else {}) is None:
+            raise BlockedError("MissingInput", f"{field}: {kind.kind} {name!r} does not exist")
+        return data
+
+    async def records(self) -> list[Record]:
+        """Return the release's records, the oldest first."""
+        kind = kinds.CONFIG_MAP if self.chart.spec.driver == "configmap" else kinds.SECRET
+        labels, token = f"owner=helm,name={self.chart.metadata.name}", ""
+        found: list[Stored] = []
+        while True:
+            page = await self.api.list(
+                kind, self.chart.target, labels=labels, limit=20, continue_token=token
+            )
+            found += map(_decode, page.items)
+            if not (token := page.continue_token):
+                break
+        numbered = (s for s in found if s.metadata.labels.get("version", "").isdecimal())
+        return sorted((Record(kind, s) for s in numbered), key=lambda r: r.revision.number)
+
+    async def change(self, record: Record, patch: Mapping[str, Any]) -> None:
+        """Patch a record."""
+        meta = record.stored.metadata
+        await self.api.patch(record.kind, meta.name, orjson.dumps(patch), meta.namespace)
+
+    async def forget(self, record: Record) -> None:
+        """Delete a record; the revision's objects stay."""
+        meta = record.stored.metadata
+        await self.api.delete(record.kind, meta.name, meta.namespace, uid=meta.uid)
+
+    async def protect(self, record: Record) -> None:
+        """Keep an upgrade or a rollback from deleting the revision's claims."""
+        patch = orjson.dumps({"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}})
+        for kind, namespace, name in record.kept():
+            with contextlib.suppress(NotFoundError):
+                await self.api.patch(kind, name, patch, namespace)
+
+    async def define(self, definitions: Mapping[str, Mapping[str, Any]]) -> None:
+        """Apply CustomResourceDefinitions, and wait until their kinds are served."""
+        kind = kinds.CUSTOM_RESOURCE_DEFINITION
+        for name, definition in definitions.items():
+            # helm's own manager, so that a field which the chart has dropped is removed.
+            await self.api.apply(kind, name, orjson.dumps(definition), manager="helm")
+        for name in definitions:
+            for _ in range(_ESTABLISH_TRIES):
+                status = orjson.loads(await self.api.get(kind, name)).get("status") or {}
+                conditions = {c["type"]: c["status"] for c in status.get("conditions") or ()}
+                if conditions.get("Established") == "True":
+                    break
+                await asyncio.sleep(0.2)
+            else:
+                message = f"CustomResourceDefinition {name} is not Established; see its conditions"
+                raise BlockedError("InvalidChart", message)
+
+
+@contextlib.asynccontextmanager
+async def sign_in(api: Api, chart: HelmChart, *, for_s: float) -> AsyncIterator[Account]:
+    """Get a token that lasts `for_s`.
+
+    Raises:
+        BlockedError: the namespace has no such ServiceAccount, or no API server is reached.
+    """
+    namespace = chart.metadata.namespace
+    request = orjson.dumps({"spec": {"expirationSeconds": int(for_s)}})
+    try:
+        answer = await api.create(
+            kinds.SERVICE_ACCOUNT, request, namespace, name=NAME, subresource="token"
+        )
+    except NotFoundError as error:
+        raise BlockedError(
+            "ServiceAccountMissing",
+            f"a chart has the rights of ServiceAccount {namespace}/{NAME}, which does not exist. "
+            f"An administrator creates and binds it: kubectl -n {namespace} create serviceaccount "
+            f"{NAME}; kubectl -n {chart.target} create rolebinding {NAME} --clusterrole=admin "
+            f"--serviceaccount={namespace}:{NAME}",
+        ) from error
+    token = orjson.loads(answer)["status"]["token"]
+    root = _decode(await api.get(kinds.CONFIG_MAP, "kube-root-ca.crt", "kube-system"))
+    ca = root.data["ca.crt"].encode()
+    address, port = await _live_server(api)
+    server = f"https://[{address}]:{port}" if ":" in address else f"https://{address}:{port}"
+    cluster = {"server": server, "certificate-authority-data": base64.b64encode(ca).decode()}
+    context = {"cluster": NAME, "user": NAME, "namespace": chart.target}
+    kubeconfig = {
+        "clusters": [{"name": NAME, "cluster": cluster}],
+        "users": [{"name": NAME, "user": {"token": token}}],
+        "contexts": [{"name": NAME, "context": context}],
+        "current-context": NAME,
+    }
+    config = ClientConfig(server=server, ca=ca, credentials=StaticCredentials(token=token))
+    async with RestApi(config, user_agent=NAME) as rest:
+        yield Account(rest, chart, address, orjson.dumps(kubeconfig))
+
+
+async def _live_server(api: Api) -> tuple[str, int]:
+    """Return an API server that accepts connections: a dead one stays listed for a while."""
+    servers = await _servers(api)
+    for server in servers:
+        with contextlib.suppress(OSError):
+            async with asyncio.timeout(_CONNECT_S):
+                _, writer = await asyncio.open_connection(*server)
+            writer.close()
+            return server
+    tried = ", ".join(f"{address} port {port}" for address, port in servers)
+    raise BlockedError(
+        "CannotRun",
+        f"no API server accepts connections at {tried}; see Endpoints default/kubernetes, or on "
+        "loopback ConfigMap kube-public/cluster-info",
+    )
+
+
+async def _servers(api: Api) -> list[tuple[str, int]]:
+    endpoints = orjson.loads(await api.get(kinds.ENDPOINTS, "kubernetes", "default"))
+    if subsets := endpoints.get("subsets"):
+        return [(a["ip"], s["ports"][0]["port"]) for s in subsets for a in s["addresses"]]
+    # Endpoints cannot hold a loopback address.
+    info = _decode(await api.get(kinds.CONFIG_MAP, "cluster-info", "kube-public"))
+    kubeconfig, _ = yaml_text.decode(info.data["kubeconfig"].encode())
+    url = urlsplit(kubeconfig["clusters"][0]["cluster"]["server"])
+    return [(url.hostname, url.port)]

@@ -1,0 +1,71 @@
+"""Becomes helm, in a root directory of its own and without privileges.
+
+    python -I -S confine.py PARENT-PID ROOT PROGRAM ARGUMENTS...
+
+A script, because nothing of this is safe between fork and exec of a process with threads. It imports
+only the standard library. The program is opened before the root changes, so the new root holds no
+executable file at all; it must therefore be linked statically, as Helm's releases are.
+"""
+
+import ctypes
+import os
+import resource
+import signal
+import sys
+
+USER = 65533
+"""User and group when root starts helm. Not `nobody`, whose other processes could read its memory."""
+FAILED = 125
+"""The exit status if helm was not started."""
+_MEMORY_BYTES = 2 << 30
+_FILE_BYTES = 256 << 20
+_CLONE_NEWUSER = 0x10000000
+_PR_SET_PDEATHSIG = 1
+_PR_SET_NO_NEW_PRIVS = 38
+
+
+def _call(function: str, *arguments: int) -> None:
+    if getattr(ctypes.CDLL(None, use_errno=True), function)(*map(ctypes.c_ulong, arguments)):
+        raise OSError(ctypes.get_errno(), f"{function}: {os.strerror(ctypes.get_errno())}")
+
+
+def _write(name: str, text: str) -> None:
+    with open(f"/proc/self/{name}", "w", encoding="ascii") as file:  # noqa: PTH123
+        file.write(text)
+
+
+def _enter(root: str) -> None:
+    user, group = os.geteuid(), os.getegid()
+    _write("oom_score_adj", "1000")  # the kernel takes helm before the store
+    if user:  # in a user namespace everybody may call chroot; exec drops that right again
+        _call("unshare", _CLONE_NEWUSER)
+        _write("setgroups", "deny")
+        _write("uid_map", f"{user} {user} 1")
+        _write("gid_map", f"{group} {group} 1")
+    os.chroot(root)
+    os.chdir("/input")
+    if not user:
+        os.setgroups([])
+        os.setresgid(USER, USER, USER)
+        os.setresuid(USER, USER, USER)
+
+
+def main(parent: str, root: str, program: str, *arguments: str) -> None:
+    """Never returns."""
+    try:
+        executable = os.open(program, os.O_RDONLY)
+        _enter(root)
+        resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY_BYTES, _MEMORY_BYTES))
+        resource.setrlimit(resource.RLIMIT_FSIZE, (_FILE_BYTES, _FILE_BYTES))
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        _call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+        _call("prctl", _PR_SET_PDEATHSIG, signal.SIGKILL)  # last: a change of user clears it
+        if os.getppid() == int(parent):
+            os.execve(executable, ["helm", *arguments], os.environ)  # noqa: S606
+    except (OSError, ValueError) as error:
+        sys.stderr.write(str(error))
+    sys.exit(FAILED)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,96 @@
+"""Chooses the next step from a release's history and the HelmChart's status. Pure.
+
+    the last revision                          step
+    none, or none was ever deployed            Install, over what earlier attempts have left
+    pending, and its helm is dead              Unlock: mark it failed
+    deployed from the wanted inputs            Done
+    failed just now, and an earlier one runs   Rollback, unless `failurePolicy` forbids it
+    any other                                  Upgrade
+
+No step uninstalls. An interrupted operation is repeated and not rolled back: nothing says that it
+was bad, and a first installation has nothing to return to.
+
+A pending revision is helm's lock, and it names no holder. So the controller notes in the status which
+revision it is about to make. Example: the status says 4, and revision 4 is pending. Only one pass runs
+for a HelmChart and helm dies with its parent, so that helm is dead. Had the status said 3, a person
+might be running helm, and gets the HelmChart's timeout to finish.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from wherry.addons.helm.release import Revision
+from wherry.addons.helm.views import Status
+from wherry.api.times import parse_time
+
+MOST_ROLLBACKS: Final = 3
+"""Without `backOffLimit`. Each attempt that has to be rolled back disturbs a running application."""
+_BACK_OFF_LIMIT: Final = 1000
+_SETTLED: Final = ("deployed", "failed", "superseded", "uninstalled")
+
+
+class Step(Enum):
+    """What a pass does."""
+
+    DONE = auto()
+    INSTALL = auto()
+    UPGRADE = auto()
+    ROLLBACK = auto()
+    UNLOCK = auto()
+    WAIT_FOR_OTHER = auto()
+    BACK_OFF = auto()
+    GIVE_UP = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Wanted:
+    """What the HelmChart asks for."""
+
+    digest: str
+    failure_policy: str
+    back_off_limit: int | None
+    timeout_s: float
+
+
+def decide(wanted: Wanted, history: Sequence[Revision], status: Status, now: float) -> Step:
+    """Return the next step; `history` is ordered by number, and `status` counts for this digest."""
+    last = history[-1] if history else Revision(0, "uninstalled")
+    ours = last.number == status.attempted_revision
+    if last.status not in _SETTLED:
+        dead = ours or now >= last.changed_s + wanted.timeout_s
+        return Step.UNLOCK if dead else Step.WAIT_FOR_OTHER
+    if (last.status, last.digest) == ("deployed", wanted.digest):
+        return Step.DONE
+    if status.failures and (step := _after_failure(wanted, history, status, now)):
+        return step
+    deployed = any(each.status in ("deployed", "superseded") for each in history)
+    return Step.UPGRADE if deployed and last.status != "uninstalled" else Step.INSTALL
+
+
+def _after_failure(
+    wanted: Wanted, history: Sequence[Revision], status: Status, now: float
+) -> Step | None:
+    """Return None if the next attempt is due."""
+    good = last_good(history)
+    to_undo = good is not None and good != history[-1] and wanted.failure_policy == "reinstall"
+    if to_undo and (history[-1].number, history[-1].digest) == (
+        status.attempted_revision,
+        wanted.digest,
+    ):
+        return Step.ROLLBACK
+    if wanted.back_off_limit is None:
+        spent = status.failures > _BACK_OFF_LIMIT or status.rollbacks >= MOST_ROLLBACKS
+    else:
+        spent = status.failures > wanted.back_off_limit
+    if wanted.failure_policy == "abort" or (spent and not to_undo):
+        return Step.GIVE_UP
+    if status.retry_after and now < parse_time(status.retry_after):
+        return Step.BACK_OFF
+    return Step.ROLLBACK if spent else None  # the last rollback has failed, or was interrupted
+
+
+def last_good(history: Sequence[Revision]) -> Revision | None:
+    """Return the newest revision that is deployed."""
+    return next((each for each in reversed(history) if each.status == "deployed"), None)

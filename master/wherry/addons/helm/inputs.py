@@ -1,0 +1,216 @@
+"""Turns a HelmChart, its HelmChartConfig and their Secrets into helm's files and arguments. Pure.
+
+Text from users never becomes a flag or a path: a value follows `--flag=`, a chart follows `--`, and
+files have names of our own. The order of values and the typing of `set` are those of k3s.
+"""
+
+import base64
+import hashlib
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+import orjson
+
+from wherry.addons.helm.views import BlockedError, HelmChart, Settings, Spec
+from wherry.api.duration import parse_duration
+
+WAIT: Final = "wherry.io/helm-wait"
+"""Annotation; with `false`, a revision is good as soon as its objects are applied."""
+RETRY: Final = "wherry.io/helm-retry"
+"""Annotation; a new value counts as a change of the spec."""
+INLINE: Final = "chart.tgz"
+REGISTRY_CONFIG: Final = "registry.json"
+AUTHORITIES: Final = "authorities.pem"
+_STABLE: Final = "https://charts.helm.sh/stable"
+_MOST_TIMEOUT_S: Final = 24 * 3600
+Data = Mapping[str, bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class Inputs:
+    """All that an installation or upgrade is made from."""
+
+    files: Data
+    values: Sequence[str]
+    """The flags that give values."""
+    apply: Sequence[str]
+    """The flags that say how objects are written, for rollbacks too."""
+    failure_policy: str
+    digest: str
+    """Changes when the release has to be upgraded."""
+
+
+@dataclass(frozen=True, slots=True)
+class Download:
+    """How helm gets a chart that is not inline."""
+
+    files: Data
+    add: Sequence[str]
+    """The arguments of `helm repo add`; none if the chart has a URL."""
+    password: bytes
+    """The standard input of that command: every user of a machine can read arguments."""
+    pull: Sequence[str]
+
+
+def secret_names(chart: HelmChart, config: Settings) -> set[str]:
+    """Return the names of the Secrets that hold values."""
+    entries = (*chart.spec.values_secrets, *config.values_secrets)
+    return {entry.name for entry in entries if entry.name and entry.keys}
+
+
+def unused(spec: Spec) -> list[str]:
+    """Return the fields that are set, and describe the Job in which k3s runs helm."""
+    fields = {
+        "jobImage": spec.job_image,
+        "podSecurityContext": spec.pod_security_context,
+        "securityContext": spec.security_context,
+    }
+    return [f"spec.{name}" for name, value in fields.items() if value]
+
+
+def timeout_s(spec: Spec) -> float:
+    """Return how long helm waits for a hook, or for the objects to be ready."""
+    try:
+        seconds = parse_duration(spec.timeout or "5m")
+    except ValueError as error:
+        raise _invalid(f"spec.timeout: {error}") from error
+    if not 0 < seconds <= _MOST_TIMEOUT_S:
+        raise _invalid("spec.timeout must be more than 0, and at most 24h")
+    return seconds
+
+
+def waits(chart: HelmChart) -> bool:
+    """Tell whether helm waits until the objects are ready."""
+    given = chart.metadata.annotations.get(WAIT, "true")
+    if given not in ("true", "false"):
+        raise _invalid(f'the annotation {WAIT} must be "true" or "false"')
+    return given == "true"
+
+
+def gather(chart: HelmChart, config: Settings, secrets: Mapping[str, Data]) -> Inputs:
+    """Combine the settings; `secrets` has those of `secret_names` that exist.
+
+    Raises:
+        BlockedError: a Secret or key is missing, or the spec cannot be used.
+    """
+    spec = chart.spec
+    if spec.helm_version not in ("", "v3", "v4"):
+        raise _invalid(f"spec.helmVersion: {spec.helm_version!r} is not supported")
+    values = [*_values(spec, secrets), *_values(config, secrets)]
+    files = {f"values-{number}.yaml": text for number, (text, _) in enumerate(values)}
+    sets = [_set(key, value) for key, value in sorted(spec.set.items())]
+    flags = [*(f"--values={name}" for name in files), *sets]
+    if spec.chart_content:
+        try:
+            files[INLINE] = base64.b64decode("".join(spec.chart_content.split()), validate=True)
+        except ValueError as error:
+            raise _invalid(f"spec.chartContent is not base64: {error}") from error
+    elif not spec.chart:
+        raise _invalid("spec.chart or spec.chartContent is required")
+
+    server_side = config.server_side or spec.server_side or "auto"
+    force = spec.force_conflicts if config.force_conflicts is None else config.force_conflicts
+    apply = [] if server_side == "auto" else [f"--server-side={server_side}"]
+    if force and server_side != "false":
+        apply = ["--server-side=true", "--force-conflicts"]
+    policy = config.failure_policy or spec.failure_policy or "reinstall"
+    counted = (
+        (spec.chart, spec.version, spec.repo, spec.chart_content, sets, apply, policy),
+        (spec.create_namespace, spec.take_ownership, timeout_s(spec), waits(chart)),
+        [text.hex() for text, counts in values if counts],
+        chart.metadata.annotations.get(RETRY, ""),
+    )
+    digest = hashlib.sha256(orjson.dumps(counted)).hexdigest()[:32]
+    return Inputs(files, flags, apply, policy, digest)
+
+
+def _values(settings: Settings, secrets: Mapping[str, Data]) -> Iterator[tuple[bytes, bool]]:
+    """Yield each file of values, and whether a change of it asks for an upgrade."""
+    if settings.values_content:
+        yield settings.values_content.encode(), True
+    if settings.values:
+        yield orjson.dumps(settings.values, option=orjson.OPT_SORT_KEYS), True
+    for entry in settings.values_secrets:
+        for key in entry.keys:
+            if key in secrets.get(entry.name, {}):
+                yield secrets[entry.name][key], not entry.ignore_updates
+            elif not entry.ignore_updates:
+                what = f"has no key {key!r}" if entry.name in secrets else "does not exist"
+                raise BlockedError("MissingInput", f"valuesSecrets: Secret {entry.name!r} {what}")
+
+
+def _set(key: str, value: int | str) -> str:
+    if isinstance(value, int) or value.lower() in ("true", "false", "null"):
+        return f"--set={key}={value}"
+    # A comma would begin the next key, unless an odd number of backslashes stands before it.
+    text = re.sub(r"\\*,", lambda match: "\\" * (len(match[0]) % 2) + match[0], value)
+    return f"--set-string={key}={text}"
+
+
+def download(spec: Spec, auth: Data, docker: Data, authorities: Sequence[str]) -> Download:
+    """Say how to fetch `spec.chart`.
+
+    Args:
+        spec: Of the HelmChart.
+        auth: The data of `authSecret`.
+        docker: The data of `dockerRegistrySecret`.
+        authorities: The values of `repoCAConfigMap`.
+
+    Raises:
+        BlockedError: the chart is not named by a repository or a URL, or a Secret is unusable.
+    """
+    repo, chart = _locate(spec)
+    files = {AUTHORITIES: "\n".join([spec.repo_ca, *authorities]).encode()}
+    tls = ["--insecure-skip-tls-verify"] if spec.insecure else []
+    basic = {"username", "password"} <= auth.keys()
+    if {"tls.crt", "tls.key"} <= auth.keys():
+        files |= {"tls.crt": auth["tls.crt"], "tls.key": auth["tls.key"]}
+        tls += ["--cert-file=tls.crt", "--key-file=tls.key"]
+    elif spec.auth_secret.name and not basic:
+        raise _invalid("authSecret needs the keys username and password, or tls.crt and tls.key")
+    logins = _logins(docker) if spec.docker_registry_secret.name else {}
+    add = ["repo", "add", *tls, *["--pass-credentials"] * spec.auth_pass_credentials]
+    if basic and repo:
+        add += [f"--username={auth['username'].decode(errors='replace')}", "--password-stdin"]
+    elif basic and chart.startswith("oci://"):
+        login = base64.b64encode(auth["username"] + b":" + auth["password"]).decode()
+        logins[chart.split("/")[2]] = {"auth": login}
+    elif basic:
+        raise _invalid("the password of authSecret needs spec.repo, or a chart at oci://")
+    files[REGISTRY_CONFIG] = orjson.dumps({"auths": logins})
+    pull = ["pull", *tls, *["--plain-http"] * spec.plain_http, f"--version={spec.version}", "--"]
+    if repo:
+        add += ["--", "repo", repo]
+        return Download(files, add, auth.get("password", b""), [*pull, f"repo/{chart}"])
+    return Download(files, (), b"", [*pull, chart])
+
+
+def _locate(spec: Spec) -> tuple[str, str]:
+    """Return a repository and the chart's name in it, or "" and a URL."""
+    if "%{KUBERNETES_API}%" in spec.chart:
+        raise _invalid("spec.chart: the API server serves no charts; use spec.chartContent")
+    if re.match(r"(https?|oci)://", spec.chart):
+        return "", spec.chart
+    if re.match(r"https?://", spec.repo):
+        return spec.repo, spec.chart
+    if spec.repo.startswith("oci://"):
+        return "", f"{spec.repo.removesuffix('/')}/{spec.chart}"
+    if spec.repo:
+        raise _invalid("spec.repo must begin with https://, http:// or oci://")
+    if spec.chart.startswith("stable/"):
+        return _STABLE, spec.chart.removeprefix("stable/")
+    raise _invalid("spec.chart needs spec.repo, or must begin with https://, http:// or oci://")
+
+
+def _logins(docker: Data) -> dict[str, object]:
+    """Take only `auths` from Docker's file: `credsStore` and `credHelpers` name programs."""
+    try:
+        return dict(orjson.loads(docker[".dockerconfigjson"])["auths"])
+    except (KeyError, TypeError, ValueError) as error:
+        raise _invalid("dockerRegistrySecret needs a key .dockerconfigjson with auths") from error
+
+
+def _invalid(message: str) -> BlockedError:
+    return BlockedError("InvalidSpec", message)

@@ -1,0 +1,304 @@
+"""One pass over one HelmChart: reads live, takes the step that `decide.py` chooses, and reports.
+
+The condition Ready says where the release stands and what comes next; Failed has the last error.
+"""
+
+import contextlib
+import logging
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+import orjson
+from msgspec.structs import replace
+
+from wherry.addons.helm import inputs
+from wherry.addons.helm.account import Account, sign_in
+from wherry.addons.helm.decide import Step, Wanted, decide, last_good
+from wherry.addons.helm.inputs import Inputs
+from wherry.addons.helm.operations import deadline_s, operations
+from wherry.addons.helm.program import HelmError
+from wherry.addons.helm.release import Record
+from wherry.addons.helm.views import (
+    HELM_CHART,
+    HELM_CHART_CONFIG,
+    BlockedError,
+    HelmChart,
+    HelmChartConfig,
+    Settings,
+    Status,
+)
+from wherry.api import conditions, kinds
+from wherry.api.clock import Clock
+from wherry.api.errors import BadRequestError, ForbiddenError, InvalidError, NotFoundError
+from wherry.api.objects import Decoder, Meta
+from wherry.api.times import format_time, parse_time
+from wherry.client.api import Api
+from wherry.client.backoff import exponential_s
+from wherry.client.events import EventRecorder
+
+log = logging.getLogger(__name__)
+FINALIZER: Final = "wherry.io/helm-uninstall"
+UNMANAGED: Final = "helmcharts.helm.cattle.io/unmanaged"
+_MANAGED_BY: Final = "helmcharts.cattle.io/managed-by"
+_FINALIZERS: Final = (FINALIZER, "wrangler.cattle.io/on-helm-chart-remove")
+"""The second is on objects that were exported from k3s."""
+_NEXT: Final = f"change the HelmChart or its annotation {inputs.RETRY} for another"
+_decode_chart = Decoder(HelmChart)
+_decode_config = Decoder(HelmChartConfig)
+
+
+class Pass:
+    """A HelmChart as it was read, and its status as it was last written."""
+
+    def __init__(self, api: Api, clock: Clock, events: EventRecorder, chart: HelmChart) -> None:
+        self._api = api
+        self._clock = clock
+        self._events = events
+        self._chart = chart
+        self._meta = chart.metadata
+        self._status = chart.status
+
+    async def run(self) -> float | None:
+        """Take one step; return the seconds until the next pass, or None if only a change needs one.
+
+        Raises:
+            BlockedError: the conditions say why.
+            StatusError, UnavailableError: the API server has refused, or has not answered.
+        """
+        notes = self._meta.annotations
+        if notes.get(_MANAGED_BY, "helm-controller") != "helm-controller":
+            return None
+        if UNMANAGED in notes:
+            await self._let_go()
+            return None
+        try:
+            try:
+                return await (self._delete() if self._meta.deleting else self._deploy())
+            except (BadRequestError, ForbiddenError, InvalidError) as error:
+                reason = "Forbidden" if isinstance(error, ForbiddenError) else "Refused"
+                raise BlockedError(reason, str(error)) from error
+        except BlockedError as error:
+            if self._meta.deleting and await self._namespace_ends():
+                # The account ends with its namespace, which must not wait for ever.
+                log.warning("%s: not uninstalled, its namespace ends: %s", self._meta.key, error)
+                await self._let_go()
+                return None
+            then = "the controller keeps trying"
+            if self._meta.deleting:
+                then += f" to uninstall; to leave the release, set the annotation {UNMANAGED}"
+            await self._report(error.reason, then, error=str(error))
+            raise
+
+    async def _deploy(self) -> float | None:
+        spec = self._chart.spec
+        async with self._sign_in() as account:
+            given = await self._gather(account)
+            records = await account.records()
+            history = [record.revision for record in records]
+            if history:
+                await self._check_owner(history[-1].owner)
+            status, good = self._status, last_good(history)
+            if status.attempted_digest != given.digest:
+                status = Status(attempted_revision=status.attempted_revision)
+            status = replace(
+                status, attempted_digest=given.digest, revision=good.number if good else 0
+            )
+            wanted = Wanted(
+                digest=given.digest,
+                failure_policy=given.failure_policy,
+                back_off_limit=spec.back_off_limit,
+                timeout_s=inputs.timeout_s(spec),
+            )
+            step = decide(wanted, history, status, self._clock.now())
+            if step in (Step.INSTALL, Step.UPGRADE, Step.ROLLBACK):
+                await self._operate(step, account, records, given, status)
+            elif step is Step.UNLOCK:
+                last = records[-1]
+                await account.change(last, last.as_failed())
+                was = f"revision {last.revision.number} was left {last.revision.status}"
+                self._event("Warning", "Interrupted", f"{was}, and is now marked as failed")
+            else:
+                return await self._rest(step, records, status)
+            return 0
+
+    async def _rest(self, step: Step, records: Sequence[Record], status: Status) -> float | None:
+        """Report a step that changes nothing."""
+        if step is Step.DONE:
+            await self._hold()
+            done = Status(revision=status.revision, attempted_digest=status.attempted_digest)
+            await self._report("Deployed", f"revision {status.revision} is deployed", done)
+            return None
+        if step is Step.WAIT_FOR_OTHER:
+            last = records[-1].revision
+            until_s = last.changed_s + inputs.timeout_s(self._chart.spec)
+            message = (
+                f"another helm has left revision {last.number} {last.status}; "
+                f"it counts as dead at {format_time(until_s)}"
+            )
+            await self._report("OperationInProgress", message, status)
+            return max(1, until_s - self._clock.now())
+        reason = "UpgradeFailed" if status.revision else "InstallFailed"
+        failed = f"attempt {status.failures} has failed"
+        if status.revision and records[-1].revision.status == "deployed":
+            failed += f", and the earlier version runs as revision {status.revision}"
+        if step is Step.GIVE_UP:
+            await self._report(reason, f"{failed}; {_NEXT}", status)
+            return None
+        await self._report(reason, f"{failed}; the next is at {status.retry_after}", status)
+        return max(1, parse_time(status.retry_after) - self._clock.now())
+
+    async def _operate(
+        self, step: Step, account: Account, records: Sequence[Record], given: Inputs, status: Status
+    ) -> None:
+        number = records[-1].revision.number + 1 if records else 1
+        status = replace(status, attempted_revision=number)
+        async with operations(account, records) as helm:
+            archive = "" if step is Step.ROLLBACK else await helm.prepare(given)
+            await self._hold()
+            verb = step.name.lower()
+            reason = {Step.INSTALL: "Installing", Step.UPGRADE: "Upgrading"}.get(
+                step, "RollingBack"
+            )
+            await self._report(reason, f"helm {verb} is making revision {number}", status)
+            if fields := inputs.unused(self._chart.spec):
+                self._event("Warning", "NoEffect", f"{', '.join(fields)}: helm runs in no Job")
+            try:
+                if step is Step.ROLLBACK:
+                    await helm.rollback(given, status.revision)
+                    await self._write(replace(self._status, rollbacks=status.rollbacks + 1))
+                else:
+                    await (helm.install if step is Step.INSTALL else helm.upgrade)(given, archive)
+            except HelmError as error:
+                await self._count(error, step)
+
+    async def _count(self, error: HelmError, step: Step) -> None:
+        status, text = self._status, str(error)
+        if step is Step.ROLLBACK:
+            first = status.last_error.partition("; the rollback has failed too")[0]
+            text = f"{first}; the rollback has failed too: {text}"
+        elif "conflict with" in text or "conflicts with" in text:
+            text += "; spec.forceConflicts overwrites such fields"
+        self._event("Warning", f"{step.name.title()}Failed", text)
+        delay_s = exponential_s(status.failures, first_s=10, most_s=600)
+        retry_after = format_time(self._clock.now() + delay_s)
+        failures = status.failures + 1
+        await self._write(
+            replace(status, failures=failures, last_error=text, retry_after=retry_after)
+        )
+
+    async def _delete(self) -> None:
+        if FINALIZER in self._meta.finalizers:
+            async with self._sign_in() as account:
+                records = await account.records()
+                owners = [record.revision.owner for record in records if record.revision.owner]
+                if owners and owners[-1] == self._meta.namespace:
+                    async with operations(account, records) as helm:
+                        await self._report("Uninstalling", "helm uninstall is running", error="")
+                        await helm.uninstall()
+                    self._event("Normal", "Uninstalled", "the release is gone; its claims stay")
+        await self._let_go()
+
+    def _sign_in(self) -> contextlib.AbstractAsyncContextManager[Account]:
+        return sign_in(self._api, self._chart, for_s=deadline_s(self._chart.spec) + 1800)
+
+    async def _gather(self, account: Account) -> Inputs:
+        try:
+            raw = await self._api.get(HELM_CHART_CONFIG, self._meta.name, self._meta.namespace)
+            config = _decode_config(raw).spec
+        except NotFoundError:
+            config = Settings()
+        secrets = {
+            name: data
+            for name in inputs.secret_names(self._chart, config)
+            if (data := await account.data(kinds.SECRET, name)) is not None
+        }
+        return inputs.gather(self._chart, config, secrets)
+
+    async def _check_owner(self, namespace: str) -> None:
+        """Keep two HelmCharts from upgrading one release in turn."""
+        if namespace and namespace != self._meta.namespace:
+            other = await read(self._api, namespace, self._meta.name)
+            if other is not None and other.target == self._chart.target:
+                message = f"the release belongs to HelmChart {other.metadata.key}"
+                raise BlockedError("Conflict", message)
+
+    async def _namespace_ends(self) -> bool:
+        raw = await self._api.get(kinds.NAMESPACE, self._meta.namespace)
+        return Decoder(Meta)(raw).metadata.deleting
+
+    async def _hold(self) -> None:
+        if FINALIZER not in self._meta.finalizers:
+            await self._set_finalizers([*self._meta.finalizers, FINALIZER])
+
+    async def _let_go(self) -> None:
+        others = [name for name in self._meta.finalizers if name not in _FINALIZERS]
+        if others != self._meta.finalizers:
+            await self._set_finalizers(others)
+
+    async def _set_finalizers(self, names: list[str]) -> None:
+        meta = {"finalizers": names, "resourceVersion": self._meta.resource_version}
+        await self._patch({"metadata": meta})
+
+    async def _report(
+        self, reason: str, message: str, status: Status | None = None, *, error: str | None = None
+    ) -> None:
+        """Write the conditions; `error` is the status' last one by default."""
+        status, now = status or self._status, self._clock.now()
+        error = status.last_error if error is None else error
+        rows = (("Ready", reason == "Deployed", message), ("Failed", bool(error), error))
+        new = [
+            replace(
+                conditions.condition(type_, str(holds), reason, text, now),
+                last_update_time=None,
+                last_transition_time=conditions.transition_time(
+                    conditions.find(self._status.conditions, type_), str(holds), now
+                ),
+                observed_generation=self._meta.generation,
+            )
+            for type_, holds, text in rows
+        ]
+        before = [(each.reason, each.message) for each in self._status.conditions]
+        await self._write(replace(status, conditions=new))
+        if before != [(each.reason, each.message) for each in new]:
+            log.info("%s: %s: %s", self._meta.key, reason, message)
+            if error and error != status.last_error:
+                self._event("Warning", reason, error)
+            else:
+                self._event("Normal", reason, message)
+
+    async def _write(self, status: Status) -> None:
+        if status != self._status:
+            body = msgspec.to_builtins(status)
+            body["conditions"] = [
+                {**conditions.to_json(each), "observedGeneration": each.observed_generation}
+                for each in status.conditions
+            ]
+            body = {key: value or None for key, value in body.items()}
+            await self._patch({"metadata": {"uid": self._meta.uid}, "status": body}, "status")
+            self._status = status
+
+    async def _patch(self, body: Mapping[str, Any], subresource: str = "") -> None:
+        meta = self._meta
+        raw = await self._api.patch(
+            HELM_CHART, meta.name, orjson.dumps(body), meta.namespace, subresource=subresource
+        )
+        if (new := _decode_chart(raw).metadata).finalizers == meta.finalizers or not subresource:
+            # The generation stays that of the spec which this pass acts on.
+            self._meta = replace(
+                meta, resource_version=new.resource_version, finalizers=new.finalizers
+            )
+
+    def _event(self, type_: str, reason: str, message: str) -> None:
+        meta = self._meta
+        kind = {"apiVersion": HELM_CHART.api_version, "kind": HELM_CHART.kind}
+        about = {**kind, "namespace": meta.namespace, "name": meta.name, "uid": meta.uid}
+        self._events.event(about, type_, reason, message)
+
+
+async def read(api: Api, namespace: str, name: str) -> HelmChart | None:
+    """Read a HelmChart live."""
+    try:
+        return _decode_chart(await api.get(HELM_CHART, name, namespace))
+    except NotFoundError:
+        return None

@@ -1,0 +1,143 @@
+"""Reads and changes helm's records: one Secret or ConfigMap for each revision of a release. Pure.
+
+A record has the revision's number and status in labels, and everything in the key `release`: JSON,
+compressed by gzip, as base64. The format has been the same since Helm 3.0. helm has no command for
+the two changes here; its plugins `set-status` and `mapkubeapis` rewrite the records too.
+"""
+
+import base64
+import gzip
+import re
+import zlib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+import orjson
+
+from wherry.addons.helm.views import BlockedError, Stored
+from wherry.api import kinds, yaml_text
+from wherry.api.errors import UnreadableError
+from wherry.api.kinds import Kind
+from wherry.api.times import parse_time
+
+DIGEST: Final = "wherry.io/helm-digest"
+"""Label of a record: the `Inputs.digest` that the revision was made from."""
+OWNER: Final = "wherry.io/helm-chart-namespace"
+"""Label of a record: the namespace of the HelmChart."""
+_KEPT: Final = {
+    kind.kind: kind
+    for kind in (kinds.PERSISTENT_VOLUME_CLAIM, kinds.PERSISTENT_VOLUME, kinds.NAMESPACE)
+}
+"""Deleting an object of these kinds loses data."""
+_MAY_BE_KEPT: Final = re.compile(rf"\b({'|'.join(_KEPT)})\b")
+_SEPARATOR: Final = re.compile(r"^---(?=\s|\Z)", re.MULTILINE)
+_MOST_BYTES: Final = 128 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class Revision:
+    """What the labels of a record say."""
+
+    number: int
+    status: str
+    digest: str = ""
+    owner: str = ""
+    changed_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """A Secret or ConfigMap with the labels `owner=helm` and `version=NUMBER`."""
+
+    kind: Kind
+    stored: Stored
+
+    @property
+    def revision(self) -> Revision:
+        """Return what the labels say."""
+        meta = self.stored.metadata
+        labels, modified = meta.labels, meta.labels.get("modifiedAt", "")
+        created_s = parse_time(meta.creation_timestamp) if meta.creation_timestamp else 0.0
+        return Revision(
+            int(labels["version"]),
+            labels.get("status", ""),
+            labels.get(DIGEST, ""),
+            labels.get(OWNER, ""),
+            max(created_s, int(modified) if modified.isdecimal() else 0),
+        )
+
+    def as_failed(self) -> dict[str, Any]:
+        """Return the merge patch that ends an operation whose helm has died."""
+        release = self._read()
+        release["info"] |= {"status": "failed", "description": "Interrupted"}
+        return self._patch(release, status="failed")
+
+    def without_kept(self) -> dict[str, Any]:
+        """Return the merge patch after which `helm uninstall` leaves claims alone."""
+        release = self._read()
+        parts = _SEPARATOR.split(release["manifest"])
+        release["manifest"] = "---".join(part for part in parts if not any(_kept(part)))
+        return self._patch(release)
+
+    def kept(self) -> list[tuple[Kind, str, str]]:
+        """Return kind, namespace and name of the revision's claims, volumes and namespaces."""
+        return [
+            (kind, (namespace or self.stored.metadata.namespace) if kind.namespaced else "", name)
+            for part in _SEPARATOR.split(self._read()["manifest"])
+            for kind, namespace, name in _kept(part)
+        ]
+
+    def _read(self) -> dict[str, Any]:
+        try:
+            data = base64.b64decode(self.stored.data["release"])
+            if self.kind == kinds.SECRET:
+                data = base64.b64decode(data)
+            release = orjson.loads(zlib.decompressobj(31).decompress(data, _MOST_BYTES))
+            manifest = str(release.get("manifest", ""))
+            return {**release, "info": dict(release["info"]), "manifest": manifest}
+        except (AttributeError, KeyError, TypeError, ValueError, zlib.error) as error:
+            where = f"{self.kind.kind} {self.stored.metadata.key}"
+            message = f"helm's record {where} cannot be read ({error!r}); restore or delete it"
+            raise BlockedError("DamagedRelease", message) from error
+
+    def _patch(self, release: dict[str, Any], **labels: str) -> dict[str, Any]:
+        data = base64.b64encode(gzip.compress(orjson.dumps(release), mtime=0))
+        if self.kind == kinds.SECRET:
+            data = base64.b64encode(data)
+        meta = {"resourceVersion": self.stored.metadata.resource_version, "labels": labels}
+        return {"metadata": meta, "data": {"release": data.decode()}}
+
+
+def definitions(manifest: str) -> dict[str, dict[str, Any]]:
+    """Return the CustomResourceDefinitions in helm's output, by name.
+
+    Raises:
+        BlockedError: a document is not YAML.
+    """
+    kind = kinds.CUSTOM_RESOURCE_DEFINITION.kind
+    return {
+        str(obj["metadata"].get("name", "")): obj
+        for part in _SEPARATOR.split(manifest)
+        if kind in part
+        for obj in _objects(part)
+        if obj.get("kind") == kind
+    }
+
+
+def _kept(document: str) -> Iterator[tuple[Kind, str, str]]:
+    for obj in _objects(document) if _MAY_BE_KEPT.search(document) else ():
+        if obj.get("apiVersion") == "v1" and (kind := _KEPT.get(str(obj.get("kind")))):
+            meta = obj["metadata"]
+            yield kind, str(meta.get("namespace") or ""), str(meta.get("name", ""))
+
+
+def _objects(document: str) -> list[dict[str, Any]]:
+    """Return the object of a document, or the items of a List."""
+    try:
+        value, _ = yaml_text.decode(document.encode())
+    except UnreadableError as error:
+        raise BlockedError("InvalidChart", f"a manifest cannot be read: {error}") from error
+    items = value.get("items") if isinstance(value, dict) else None
+    found = items if isinstance(items, list) else [value]
+    return [o for o in found if isinstance(o, dict) and isinstance(o.get("metadata"), dict)]

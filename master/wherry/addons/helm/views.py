@@ -1,0 +1,112 @@
+"""The kinds of helm.cattle.io, as far as the controller reads them. Pure."""
+
+from typing import Any, Final
+
+import msgspec
+
+from wherry.api.errors import WherryError
+from wherry.api.kinds import Kind
+from wherry.api.objects import Condition, ObjectMeta, View
+
+HELM_CHART: Final = Kind("helm.cattle.io", "v1", "HelmChart", "helmcharts")
+HELM_CHART_CONFIG: Final = Kind("helm.cattle.io", "v1", "HelmChartConfig", "helmchartconfigs")
+
+
+class BlockedError(WherryError):
+    """A pass cannot go on; `reason` and the message go into the HelmChart's conditions."""
+
+    def __init__(self, reason: str, message: str) -> None:
+        super().__init__(message)
+        self.reason = reason
+
+
+class Reference(View, frozen=True, kw_only=True):
+    """Names an object in the HelmChart's namespace."""
+
+    name: str = ""
+
+
+class ValuesSecret(View, frozen=True, kw_only=True):
+    """Entry of `.spec.valuesSecrets`."""
+
+    name: str = ""
+    keys: list[str] = []
+    ignore_updates: bool = False
+
+
+class Settings(View, frozen=True, kw_only=True):
+    """The spec of a HelmChartConfig, whose fields a HelmChart has too."""
+
+    values: Any = None
+    values_content: str = ""
+    values_secrets: list[ValuesSecret] = []
+    failure_policy: str = ""
+    server_side: str = ""
+    force_conflicts: bool | None = None
+
+
+class Spec(Settings, frozen=True, kw_only=True):
+    """The spec of a HelmChart."""
+
+    chart: str = ""
+    version: str = ""
+    repo: str = ""
+    chart_content: str = ""
+    target_namespace: str = ""
+    create_namespace: bool = False
+    take_ownership: bool = False
+    set: dict[str, int | str] = {}
+    timeout: str = ""
+    back_off_limit: int | None = None
+    driver: str = "secret"
+    helm_version: str = ""
+    repo_ca: str = msgspec.field(default="", name="repoCA")
+    repo_ca_config_map: Reference = msgspec.field(default=Reference(), name="repoCAConfigMap")
+    auth_secret: Reference = Reference()
+    auth_pass_credentials: bool = False
+    docker_registry_secret: Reference = Reference()
+    insecure: bool = msgspec.field(default=False, name="insecureSkipTLSVerify")
+    plain_http: bool = msgspec.field(default=False, name="plainHTTP")
+    job_image: str = ""
+    pod_security_context: Any = None
+    security_context: Any = None
+
+
+class Status(View, frozen=True, kw_only=True):
+    """What the next leader must know of earlier attempts; `manifests/` describes the fields."""
+
+    conditions: list[Condition] = []
+    revision: int = 0
+    attempted_revision: int = 0
+    attempted_digest: str = ""
+    failures: int = 0
+    rollbacks: int = 0
+    last_error: str = ""
+    retry_after: str = ""
+
+
+class HelmChart(View, frozen=True, kw_only=True):
+    """A release that is wanted; it has the name of this object."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: Spec = Spec()
+    status: Status = Status()
+
+    @property
+    def target(self) -> str:
+        """Return the namespace of the release."""
+        return self.spec.target_namespace or self.metadata.namespace
+
+
+class HelmChartConfig(View, frozen=True, kw_only=True):
+    """More settings for the HelmChart of the same namespace and name."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: Settings = Settings()
+
+
+class Stored(View, frozen=True, kw_only=True):
+    """A Secret or a ConfigMap."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    data: dict[str, str] = {}

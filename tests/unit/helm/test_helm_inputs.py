@@ -1,0 +1,117 @@
+"""What a HelmChart says becomes helm's data, never its flags, paths or programs."""
+
+import base64
+import gzip
+import json
+
+import msgspec
+import pytest
+
+from wherry.addons.helm import inputs
+from wherry.addons.helm.release import Record
+from wherry.addons.helm.views import BlockedError, HelmChart, Settings, Stored
+from wherry.api import kinds
+from wherry.api.objects import ObjectMeta
+
+SECRET = [{"name": "s", "keys": ["k"]}]
+
+
+def chart(**spec):
+    return msgspec.convert({"spec": {"chart": "oci://host/app", **spec}}, HelmChart)
+
+
+def gather(secrets=None, **spec):
+    return inputs.gather(chart(**spec), Settings(), secrets or {})
+
+
+@pytest.mark.parametrize(
+    ("value", "flag"),
+    [
+        (3, "--set=k=3"),
+        ("True", "--set=k=True"),
+        ("3", "--set-string=k=3"),
+        (r"a,b\,c\\,d", r"--set-string=k=a\,b\,c\\\,d"),
+        ("--post-renderer x", "--set-string=k=--post-renderer x"),
+    ],
+)
+def test_set(value, flag):
+    assert gather(set={"k": value}).values == [flag]
+
+
+def test_only_a_secret_that_is_followed_changes_the_digest():
+    def digests(entries):
+        return {gather({"s": {"k": text}}, valuesSecrets=entries).digest for text in (b"1", b"2")}
+
+    ignored = [{**SECRET[0], "ignoreUpdates": True}]
+    assert (len(digests(SECRET)), len(digests(ignored))) == (2, 1)
+    assert not gather(valuesSecrets=ignored).files
+
+
+@pytest.mark.parametrize(
+    ("spec", "said"),
+    [
+        ({"chart": ""}, "is required"),
+        ({"chartContent": "é"}, "not base64"),
+        ({"helmVersion": "v2"}, "not supported"),
+        ({"valuesSecrets": SECRET}, "does not exist"),
+        ({"chart": "/srv/chart"}, "needs spec.repo"),
+        ({"chart": "file:///srv/chart.tgz"}, "needs spec.repo"),
+        ({"chart": "--help"}, "needs spec.repo"),
+        ({"chart": "app", "repo": "file:///srv"}, "must begin with"),
+        ({"chart": "https://%{KUBERNETES_API}%/static/charts/a.tgz"}, "chartContent"),
+        ({"authSecret": {"name": "empty"}}, "needs the keys"),
+        ({"dockerRegistrySecret": {"name": "empty"}}, ".dockerconfigjson"),
+    ],
+)
+def test_refused(spec, said):
+    def use():
+        gather(**spec)
+        inputs.download(chart(**spec).spec, {}, {}, [])
+
+    with pytest.raises(BlockedError, match=said):
+        use()
+
+
+def test_a_password_is_in_no_argument():
+    spec = chart(chart="-app", repo="https://host", authSecret={"name": "s"}).spec
+    download = inputs.download(spec, {"username": b"me", "password": b"hidden"}, {}, [])
+    assert download.password == b"hidden"
+    assert "hidden" not in str((download.add, download.pull))
+    assert download.pull[-2:] == ["--", "repo/-app"]
+
+
+def test_dockers_file_names_no_program():
+    given = {"auths": {"host": {"auth": "eDp5"}}, "credsStore": "x", "credHelpers": {"host": "x"}}
+    spec = chart(dockerRegistrySecret={"name": "s"}).spec
+    download = inputs.download(spec, {}, {".dockerconfigjson": json.dumps(given).encode()}, [])
+    assert json.loads(download.files[inputs.REGISTRY_CONFIG]) == {"auths": given["auths"]}
+
+
+def record(data):
+    return Record(
+        kinds.CONFIG_MAP, Stored(metadata=ObjectMeta(namespace="n"), data={"release": data})
+    )
+
+
+def test_a_record_without_its_claims():
+    text = "---\napiVersion: v1\nkind: ConfigMap\ndata:\n  a: |\n    ---\n    kind: Namespace\n"
+    claim = (
+        '---\n{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "c"}}\n'
+    )
+    space = "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: s}\n"
+    release = {"info": {"status": "pending-install"}, "manifest": claim + text + space, "other": 1}
+    stored = record(base64.b64encode(gzip.compress(json.dumps(release).encode())).decode())
+
+    def after(patch):
+        return json.loads(gzip.decompress(base64.b64decode(patch["data"]["release"])))
+
+    assert stored.kept() == [(kinds.PERSISTENT_VOLUME_CLAIM, "n", "c"), (kinds.NAMESPACE, "", "s")]
+    assert after(stored.without_kept()) == {**release, "manifest": text}
+    assert after(stored.as_failed())["info"]["status"] == "failed"
+    assert stored.as_failed()["metadata"]["labels"] == {"status": "failed"}
+
+
+@pytest.mark.parametrize("data", ["", "x", "eA==", base64.b64encode(gzip.compress(b"[]")).decode()])
+def test_a_damaged_record(data):
+    with pytest.raises(BlockedError, match="cannot be read"):
+        record(data).kept()
