@@ -42,6 +42,7 @@ from wherry.explain.deletion import dependents, held_by
 from wherry.explain.missing import missing
 from wherry.explain.other import (
     UNREPORTED,
+    complaints,
     explain_any,
     explain_budget,
     explain_claim,
@@ -111,7 +112,9 @@ def ask(
     if obj is None:
         raise NotFoundError(f'{kind.qualified} "{name}" not found{_elsewhere(kind, name, reader)}')
     if obj.metadata.deleting and kind not in _HAS_OWN_DELETION:
-        return _held(kind, obj.metadata, reader, depth)
+        held = _held(kind, obj.metadata, reader, depth)
+        told = complaints(obj.conditions) if view is AnyObject else []
+        return replace(held, cause="; ".join([held.cause, *told]))
     answer = explain(obj, reader)
     whole = None if obj.metadata.deleting else reader.json(kind, name, namespace)
     if whole is None or not (lacking := missing(kind, whole, reader)):

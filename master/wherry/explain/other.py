@@ -44,10 +44,11 @@ def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
         return held_by(kind, meta, reader)
     conditions = obj.conditions
     events = tuple(reader.events(meta))
-    bad = [c for c in conditions if _is_bad(c)]
-    warnings = [event for event in events if event.type == "Warning"]
+    # A warning from before the object became Ready is history.
+    ready = [c.last_transition_time or "" for c in conditions if c.type == "Ready"]
+    warnings = [e for e in events if e.type == "Warning" and not (ready and e.date <= ready[0])]
     phase = f"is {obj.phase}" if obj.phase else ""
-    told = [f"{c.type} is {c.status}: {c.message or c.reason}" for c in bad]
+    told = complaints(conditions)
     if not told and warnings:
         told = [f"{warnings[-1].reason}: {warnings[-1].message}"]
     cause = "; ".join([*([phase] if phase else []), *told]) if told or phase else ""
@@ -59,6 +60,11 @@ def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     return Answer(
         subject, cause or well, details=(*condition_table(conditions), *event_table(events))
     )
+
+
+def complaints(conditions: Sequence[Condition]) -> list[str]:
+    """Return a sentence for each condition that is not as it should be."""
+    return [f"{c.type} is {c.status}: {c.message or c.reason}" for c in conditions if _is_bad(c)]
 
 
 def _is_bad(condition: Condition) -> bool:

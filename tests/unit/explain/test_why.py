@@ -366,6 +366,25 @@ def test_conditions_of_a_kind_that_nothing_else_is_known_of() -> None:
     assert text == f"horizontalpodautoscaler/web {said}\n"
 
 
+@pytest.mark.parametrize(("ready_s", "said"), [(30, "is as it"), (90, "is not as it")])
+def test_a_warning_counts_only_if_it_came_after_ready(ready_s: float, said: str) -> None:
+    boat = Kind("example.com", "v1", "Boat", "boats")
+    ready = {"type": "Ready", "status": "True", "lastTransitionTime": format_time(NOW - ready_s)}
+    warning = event("Leak", "water", "b")
+    warning["involvedObject"]["kind"] = "Boat"
+    obj = of(boat, {"metadata": {"name": "b"}, "status": {"conditions": [ready]}})
+    assert why(boat, "b", obj, warning).startswith(f"boat/b {said} should be")
+
+
+def test_a_deleted_object_tells_its_bad_conditions() -> None:
+    boat = Kind("example.com", "v1", "Boat", "boats")
+    meta = {"name": "b", "deletionTimestamp": AGO, "finalizers": ["example.com/sink"]}
+    status = {"conditions": [{"type": "Failed", "status": "True", "message": "it floats"}]}
+    assert "Failed is True: it floats" in why(
+        boat, "b", of(boat, {"metadata": meta, "status": status})
+    )
+
+
 def test_what_a_deletion_in_the_foreground_waits_for() -> None:
     meta = {"deletionTimestamp": AGO, "finalizers": ["foregroundDeletion"]}
     web = of(DEPLOYMENT, {"metadata": {"name": "web", **meta}})
