@@ -113,6 +113,28 @@ def test_a_service_that_does_not_start_holds_back_its_dependents(stack, hollow, 
         stack("deploy", *arguments, files={"compose.yaml": text})
 
 
+@pytest.mark.release
+def test_a_failed_update_is_rolled_back_with_its_files(stack, hollow, namespace):
+    here = ("--kubeconfig", hollow.kubeconfig, namespace)
+    path = f"/apis/apps/v1/namespaces/{namespace}/deployments/a"
+    good = service("volumes: [./a.conf:/a], deploy: {update_config: {failure_action: rollback}}")
+    stack("deploy", *here, files={"compose.yaml": good, "a.conf": "good"})
+    before = hollow.ask(path)[1]["spec"]["template"]
+    bad = good.replace("image: x", "image: does-not-exist/x")
+    stack("deploy", "--detach", *here, files={"compose.yaml": bad, "a.conf": "bad"})
+
+    def hurry():
+        body = hollow.ask(path)[1]
+        body["spec"]["progressDeadlineSeconds"] = 1
+        return hollow.ask(path, method="PUT", body=body)[0] == 200
+
+    until(hurry, "an update without a conflict")
+    until(lambda: hollow.ask(path)[1]["spec"]["template"] == before, "the rollback")
+    name = before["spec"]["volumes"][0]["configMap"]["name"]
+    config = hollow.ask(f"/api/v1/namespaces/{namespace}/configmaps/{name}")[1]
+    assert config["data"] == {"file": "good"}
+
+
 def service(keys):
     return f"services: {{a: {{image: x, {keys}}}}}\n"
 

@@ -4,12 +4,12 @@ import base64
 
 import pytest
 
+from wherry.controllers.deployment.rollback import ON_FAILURE
 from wherry.stack.convert import convert
 from wherry.stack.model import (
     COMPLETED,
     DIGEST,
     HEALTHY,
-    ROLLBACK,
     STARTED,
     File,
     Folder,
@@ -295,7 +295,7 @@ def test_updates(replicas, update, more, steps):
 
 def test_rollback():
     stack = stack_of({"a": {"deploy": {"update_config": {"failure_action": "rollback"}}}})
-    assert workload(stack)["metadata"]["annotations"] == {ROLLBACK: "true"}
+    assert workload(stack)["metadata"]["annotations"] == {ON_FAILURE: "true"}
 
 
 def test_dependencies_come_first_and_may_restart_their_dependents():
