@@ -58,7 +58,7 @@ def parse(arguments: Sequence[str]) -> Flags:
 def _kept(given: Flags) -> Flags:
     """Return the settings so far: of an installation, of provisioning, or of the last start."""
     flags = {**(_provisioned() or {}), **(_read(paths.SETTINGS) if paths.SETTINGS.exists() else {})}
-    data_dir = Path(str(given.get("data-dir") or flags.get("data-dir", paths.DATA)))
+    data_dir = Path(str(given.get("data-dir") or flags.get("data-dir") or paths.DATA))
     installed = observe_installed(data_dir)
     if not flags and (start := read_last_start(data_dir)):
         flags = settings.of_last_start(start.flags, ran_pods=installed.ran_pods)
