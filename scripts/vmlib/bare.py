@@ -5,9 +5,11 @@ An emulated processor is slow, so what an owner does before `wherry install` (in
 wheel into a virtual environment) is a script that runs here, in a chroot of the machine's files.
 """
 
+import re
 import shutil
 import sys
 import tomllib
+import zipfile
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -84,12 +86,27 @@ def supplies(release: str) -> Path:
         (new / "requirements.txt").write_text(wanted)
         (new / "script").write_text(_FETCH)
         image.script(_log(release), "try", files, new, _debs(release))
+        _drop_unread_schemas(new / "wheels")
 
     with state.exclusive(f"machine-{release}"):
         if not found.exists():
             image.make_whole(found, fetch)
             image.prune(IMAGES, f"supplies-{release}")
     return found
+
+
+def _drop_unread_schemas(wheels: Path) -> None:
+    """Take 17,000 files out of the extra `explain`: they cost an emulated machine ten minutes."""
+    unread = re.compile(r"kubernetes_validate/kubernetes-json-schema/(?![^/]*-local/_definitions)")
+    [wheel] = wheels.glob("kubernetes_validate-*.whl")
+    small = wheel.with_suffix(".new")
+    with zipfile.ZipFile(wheel) as whole, zipfile.ZipFile(small, "w") as part:
+        for name in (name for name in whole.namelist() if not unread.match(name)):
+            lines = whole.read(name).decode().splitlines(keepends=True)
+            if name.endswith("/RECORD"):
+                lines = [line for line in lines if not unread.match(line)]
+            part.writestr(name, "".join(lines))
+    small.replace(wheel)
 
 
 def start(
