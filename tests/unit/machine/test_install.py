@@ -13,10 +13,21 @@ from wherry.api.errors import ConfigError
 from wherry.cli import install, up, up_settings
 from wherry.host.iptables import FakeIptables
 from wherry.host.ruleset import parse_save
+from wherry.kinds.schema import prose
 from wherry.machine import preflight
-from wherry.machine.install import firewall, packages, paths, provisioned, rules, settings, texts
+from wherry.machine.install import (
+    firewall,
+    packages,
+    paths,
+    provisioned,
+    rules,
+    settings,
+    software,
+    texts,
+)
 from wherry.machine.install import steps as do
 from wherry.machine.install.checks import check
+from wherry.machine.install.commands import run
 from wherry.machine.install.facts import Facts, Installed, Software, Wanted
 from wherry.machine.install.plan import plan
 from wherry.machine.install.record import Node, Record, digest, format_record, parse_record
@@ -330,3 +341,15 @@ def test_settings_that_a_process_refuses_are_taken_back() -> None:
     assert plan(WANTED, FACTS)[-1] == do.WaitReady()
     write, start = plan(replace(WANTED, old_settings="name: a"), FACTS)[-1].otherwise
     assert (write.path, write.text, start.service) == (paths.SETTINGS, "name: a", "wherry")
+
+
+@pytest.mark.release
+def test_the_copy_runs_by_itself_and_has_the_extras(tmp_path) -> None:
+    found = software.find_software()
+    if found.required or found.extras:
+        pytest.skip("root's Python is another version: pip would need the network")
+    software.copy(replace(found, directory=tmp_path / "copy"))
+    script = f"from {prose.__name__} import _read, __file__; print(__file__, len(_read('v1.36.0')))"
+    file, definitions = run(f"{tmp_path}/copy/bin/python", "-I", "-c", script).split()
+    assert Path(file).is_relative_to(tmp_path)
+    assert int(definitions) > 0

@@ -156,6 +156,8 @@ def _own_files() -> Iterator[tuple[Path, Path]]:
 
 def _files(distribution: str) -> Iterator[tuple[Path, Path]]:
     for file in metadata.files(distribution) or ():
+        if "kubernetes-json-schema" in file.parts and file.name != "_definitions.json":
+            continue  # 17,000 files of the extra `explain` that Wherry does not read
         source = Path(str(file.locate()))
         if ".." not in file.parts and source.is_file():  # scripts name the user's Python
             yield source, Path(file)
