@@ -27,9 +27,10 @@ _TOPICS: Final = {
     "processes": "ps -eo comm= | grep -i 'wherry\\|python\\|shim\\|pause\\|nginx\\|haproxy' || true",
 }
 _BOOKKEEPING: Final = re.compile(
-    r"/var/lib/(apt|dpkg|systemd)/|/etc/ld\.so\.cache$|/root/\.cache(/|$)|/(var/)?tmp/systemd-private-"
+    r"/var/lib/(apt|dpkg|systemd)/|/(var/)?tmp/systemd-private-|.*/etc/alternatives/"
+    r"|/etc/ld\.so\.cache\t|/root/\.cache[/\t]|/usr/lib/python3[^\t]*/__pycache__"
 )
-"""What apt, dpkg and systemd keep for themselves, and caches."""
+"""What apt, dpkg and systemd keep for themselves, the links of update-alternatives, and caches."""
 
 
 def snapshot(machine: Machine) -> Snapshot:
@@ -60,7 +61,7 @@ def differences(before: Snapshot, after: Snapshot, of_packages: Collection[str])
         ):
             for line in sorted(lines):
                 path = line.partition("\t")[0]
-                if topic == "files" and (_BOOKKEEPING.match(path) or path in of_packages):
+                if topic == "files" and (_BOOKKEEPING.match(line) or path in of_packages):
                     continue
                 if (topic, sign) != ("packages", "+"):
                     found.append(f"{sign} {topic}: {line}")

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from lablib.errors import LabError
-from vmlib import image, qemu
+from vmlib import image, qemu, traces
 from vmlib.layout import MASTER, Layout, guest, nodes
 
 ROOT = Path(__file__).parents[3]
@@ -97,3 +97,25 @@ def test_an_image_is_made_anew_when_what_decides_it_changes(
     (project / file).write_text(text.replace(old, new))
     assert (image.tree_key(project) != before[0]) is tree_changes
     assert (image.disk_key(project) != before[1]) is disk_changes
+
+
+def test_only_new_packages_their_files_and_caches_are_no_traces() -> None:
+    before = {
+        "files": frozenset({"/etc/kept\t1", "/etc/changed\t1"}),
+        "packages": frozenset({"docker.io 1"}),
+        "rules": frozenset[str](),
+    }
+    excused = {"/usr/bin/runc\t1", "/var/lib/dpkg/status\t2", "/root/.cache\t1"}
+    after = {
+        "files": frozenset({"/etc/kept\t1", "/etc/changed\t2", "/etc/wherry\t1", *excused}),
+        "packages": frozenset({"runc 1"}),
+        "rules": frozenset({"table ip nat {"}),
+    }
+    assert traces.new_packages(before, after) == {"runc"}
+    assert traces.differences(before, after, {"/usr/bin/runc"}) == [
+        "- files: /etc/changed\t1",
+        "+ files: /etc/changed\t2",
+        "+ files: /etc/wherry\t1",
+        "- packages: docker.io 1",
+        "+ rules: table ip nat {",
+    ]
