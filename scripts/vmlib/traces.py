@@ -29,8 +29,9 @@ _TOPICS: Final = {
 _BOOKKEEPING: Final = re.compile(
     r"/var/lib/(apt|dpkg|systemd)/|/(var/)?tmp/systemd-private-|.*/etc/alternatives/"
     r"|/etc/ld\.so\.cache\t|/root/\.cache[/\t]|/usr/lib/python3[^\t]*/__pycache__"
+    r"|/var/lib/docker/containers/[^\t]*\.log\t"
 )
-"""What apt, dpkg and systemd keep for themselves, the links of update-alternatives, and caches."""
+"""What apt, dpkg and systemd keep for themselves, the links of update-alternatives, caches, logs."""
 
 
 def snapshot(machine: Machine) -> Snapshot:

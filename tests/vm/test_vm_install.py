@@ -186,7 +186,7 @@ def test_a_node_of_the_last_release_keeps_its_pods_and_volumes(
     assert checks.instances(on) == before
     assert machine.run("sh", "-c", runtime) == runtime_before
 
-    # A pod that the new agent starts gets the same claim.
+    # The new agent tears the old one's volumes down, keeps the claim's data, and starts pods.
     on.kubectl("delete", "pod", "db", "-n", NAMESPACE, timeout_s=PODS_S)
     assert machine.run("sh", "-c", f"cat {cluster.STATE}/agent/storage/*/file") == "rows\n"
     run_database(on)
