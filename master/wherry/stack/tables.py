@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from wherry.kinds.pod.columns import pod_state
+from wherry.process.text_table import format_columns
 from wherry.stack.model import SERVICE, Object
 from wherry.stack.progress import counts
 
@@ -43,5 +44,4 @@ def _ports(service: Object) -> list[str]:
 
 
 def _table(rows: Sequence[Sequence[str]]) -> str:
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return "\n".join("   ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
+    return "\n".join(format_columns(rows, gap=3))

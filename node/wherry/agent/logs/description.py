@@ -1,6 +1,5 @@
 """What a search must know of a pod, kept beside its logs because the pod may be deleted. Pure."""
 
-import re
 from collections.abc import Callable
 
 import msgspec
@@ -23,22 +22,11 @@ class Description(msgspec.Struct, frozen=True):
 
 
 def describe(pod: Pod, now: float) -> Description:
-    """Describe a pod; a static pod counts as created `now`, as it also runs in a new namespace.
-
-    A node may not read ReplicaSets and Jobs, so their owners are derived from their names: a
-    Deployment appends the pods' template hash, a CronJob the scheduled time in minutes.
-    """
-    meta, owners = pod.metadata, []
-    suffix = f"-{meta.labels.get('pod-template-hash')}"
-    for owner in meta.owner_references:
-        owners.append(f"{owner.kind}/{owner.name}")
-        if owner.kind == "ReplicaSet" and owner.name.endswith(suffix):
-            owners.append(f"Deployment/{owner.name.removesuffix(suffix)}")
-        elif owner.kind == "Job" and (scheduled := re.fullmatch(r"(.+)-\d{8}", owner.name)):
-            owners.append(f"CronJob/{scheduled[1]}")
+    """Describe a pod; a static pod counts as created `now`, as it also runs in a new namespace."""
+    meta = pod.metadata
     stamp = None if pod.static else meta.creation_timestamp
     created = parse_time(stamp) if stamp else now
-    return Description(meta.namespace, meta.name, meta.uid, created, meta.labels, tuple(owners))
+    return Description(meta.namespace, meta.name, meta.uid, created, meta.labels, pod.owners)
 
 
 def selection(

@@ -1,5 +1,6 @@
 """The agent's views of Pods, ConfigMaps and Secrets. Pure."""
 
+import re
 from typing import Any, Final
 
 import msgspec
@@ -280,6 +281,22 @@ class Pod(View, frozen=True, kw_only=True):
     def full_name(self) -> str:
         """Return `name_namespace(uid)`, as in messages."""
         return f"{self.metadata.name}_{self.metadata.namespace}({self.metadata.uid})"
+
+    @property
+    def owners(self) -> tuple[str, ...]:
+        """Return the owners as `Kind/name`, with the Deployment or CronJob that one is named after.
+
+        A node may not read ReplicaSets and Jobs. A Deployment appends the pods' template hash to
+        its name, and a CronJob the scheduled time in minutes.
+        """
+        suffix, found = f"-{self.metadata.labels.get('pod-template-hash')}", []
+        for owner in self.metadata.owner_references:
+            found.append(f"{owner.kind}/{owner.name}")
+            if owner.kind == "ReplicaSet" and owner.name.endswith(suffix):
+                found.append(f"Deployment/{owner.name.removesuffix(suffix)}")
+            elif owner.kind == "Job" and (scheduled := re.fullmatch(r"(.+)-\d{8}", owner.name)):
+                found.append(f"CronJob/{scheduled[1]}")
+        return tuple(found)
 
     def container(self, name: str) -> Container | None:
         """Return the app, init or ephemeral container of that name."""

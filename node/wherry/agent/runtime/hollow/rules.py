@@ -11,7 +11,7 @@ and the pod's annotations (`life.py`) win over all rules.
 """
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from pathlib import Path
@@ -32,8 +32,6 @@ _Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e9)] | Literal["never"]
 _Key = Annotated[str, msgspec.Meta(pattern=r"\A[-._a-zA-Z0-9]+\Z")]
 _Name = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9]([-.a-z0-9]*[a-z0-9])?\Z", max_length=253)]
 _ANNOTATIONS: Final = (RUN_SECONDS, EXIT_CODE, OOM, READY_AFTER, LOAD)
-_SCHEDULED: Final = re.compile(r"(.+)-\d{8}")
-"""A CronJob's name, and the minute since 1970 for which it made the Job."""
 _selector = lru_cache(256)(parse_labels)
 
 
@@ -75,7 +73,7 @@ class Match(_Part, frozen=True, kw_only=True):
             fnmatchcase(meta.namespace, self.namespace)
             and fnmatchcase(meta.name, self.name)
             and fnmatchcase(container.image, self.image)
-            and (not self.owner or any(fnmatchcase(each, owner) for each in _owners(pod)))
+            and (not self.owner or any(fnmatchcase(each, owner) for each in pod.owners))
             and (
                 _selector(labels).matches(meta.labels)
                 if isinstance(labels, str)
@@ -192,14 +190,3 @@ def creations_of(rules: Sequence[Rule], pod: Pod, container: Container) -> list[
         if rule.creates and rule.match.matches(pod, container)
         for each in rule.creates
     ]
-
-
-def _owners(pod: Pod) -> Iterator[str]:
-    """Yield the pod's owners as KIND/NAME, and the Deployment or CronJob that one is named after."""
-    template = f"-{pod.metadata.labels.get('pod-template-hash')}"
-    for owner in pod.metadata.owner_references:
-        yield f"{owner.kind}/{owner.name}"
-        if owner.kind == "ReplicaSet" and owner.name.endswith(template):
-            yield f"Deployment/{owner.name.removesuffix(template)}"
-        elif owner.kind == "Job" and (scheduled := _SCHEDULED.fullmatch(owner.name)):
-            yield f"CronJob/{scheduled[1]}"
