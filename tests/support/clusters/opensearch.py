@@ -80,7 +80,7 @@ class OpenSearch:
 def opensearch(address: str, port: int) -> Iterator[OpenSearch]:
     """Copy the installation to where an unprivileged user can read it."""
     if not (PREFIX / "bin/opensearch").exists():
-        missing("OpenSearch", f"micromamba create -p {PREFIX} -c conda-forge opensearch")
+        missing("OpenSearch", "run scripts/programs --release")
     with tempfile.TemporaryDirectory(prefix="wherry-opensearch-") as name:
         directory = Path(name)
         directory.chmod(0o755)
