@@ -131,6 +131,7 @@ def _workload(
     needs, followed = _dependencies(service, done)
     annotations = {DIGEST: digest([pod, followed])}
     template = {"metadata": {"labels": labels, "annotations": annotations}, "spec": pod}
+    spec: Object
     if kind == "Job":
         pod["restartPolicy"] = "Never"
         spec = {"completions": replicas, "parallelism": replicas, "backoffLimit": _retries(service)}

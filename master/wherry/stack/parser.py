@@ -58,7 +58,8 @@ def load(request: Request, environment: Mapping[str, str]) -> tuple[Project, lis
     command = [*_program(environment), "--project-name", request.name]
     command += [f"--file={file}" for file in files]
     # Always named, so that no COMPOSE_ENV_FILES makes the parser read a file that is not reported.
-    command += [f"--env-file={file}" for file in own[len(files) :] or default or [os.devnull]]
+    env_files = own[len(files) :] or list(default) or [Path(os.devnull)]
+    command += [f"--env-file={file}" for file in env_files]
     command += [f"--profile={profile}" for profile in request.profiles]
     unresolved, _ = _model([*command, "config", "--no-env-resolution"], environment)
     for name, service in unresolved.get("services", {}).items():

@@ -102,7 +102,9 @@ class Controller:
             key = await self._queue.get()
             try:
                 chart = await read(self._api, *key.split("/"))
-                after_s = chart and await Pass(self._api, self._clock, self._events, chart).run()
+                after_s = None
+                if chart is not None:
+                    after_s = await Pass(self._api, self._clock, self._events, chart).run()
                 self._errors.pop(key, None)
             except WherryError as error:
                 count = self._errors[key] = self._errors.get(key, 0) + 1
