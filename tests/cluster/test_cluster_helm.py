@@ -162,7 +162,11 @@ def test_no_claim_is_lost_and_no_release_stays_stuck(tmp_path, monkeypatch):
                 "from-repo": {"repo": url, "chart": "app"},
                 "from-oci": {"chart": f"oci://{registry.host}/charts/app", "plainHTTP": True},
             }
-            live(story)
+            try:
+                live(story)
+            finally:  # shown with a failure
+                print(story.kubectl.printed("get", "nodes,leases,pvc,all,events", "-A"))
+                print(lab.attempt("status").stdout)
 
 
 def live(story):

@@ -6,6 +6,7 @@ import os
 import re
 import secrets
 import ssl
+import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -184,7 +185,7 @@ def test_passwords_and_authorities(team, tmp_path):
     pem, login = ca.certificate.decode(), f"me:{PASSWORD}"
     basic = ["--from-literal=username=me", f"--from-literal=password={PASSWORD}"]
     team("create", "secret", "generic", "basic", *basic)
-    team("create", "configmap", "ca", f"--from-literal=ca.crt={pem}")
+    team("create", "configmap", "pem", f"--from-literal=ca.crt={pem}")
     with (
         helm.repository("127.0.0.1", charts, login, tls) as url,
         helm.registry("127.0.0.1", tmp_path, HTPASSWD) as registry,
@@ -197,7 +198,7 @@ def test_passwords_and_authorities(team, tmp_path):
         oci = {"chart": f"oci://{registry.host}/charts/app", "plainHTTP": True}
         cases = {
             "ca": ({**repo, **auth, "repoCA": pem}, "Deployed", ""),
-            "map": ({**repo, **auth, "repoCAConfigMap": {"name": "ca"}}, "Deployed", ""),
+            "map": ({**repo, **auth, "repoCAConfigMap": {"name": "pem"}}, "Deployed", ""),
             "any": ({**repo, **auth, "insecureSkipTLSVerify": True}, "Deployed", ""),
             "no-ca": ({**repo, **auth}, "ChartUnavailable", "unknown authority"),
             "no-auth": ({**repo, "repoCA": pem}, "ChartUnavailable", "401"),
@@ -228,7 +229,7 @@ def test_definitions_of_a_subchart_that_is_off_are_not_applied(system):
 
 
 @pytest.mark.release
-def test_a_failure_that_passes_by_itself_and_a_conflict(team):
+def test_a_failure_that_passes_by_itself_a_dead_helm_and_a_conflict(team, tmp_path):
     allow(team)
     hook = {
         "name": "late.a.test",
@@ -257,6 +258,19 @@ def test_a_failure_that_passes_by_itself_and_a_conflict(team):
     apply(team, "app", chartContent=CONTENT)
     wait_for(team, "app", "InstallFailed", "late.a.test")
     team("delete", "validatingwebhookconfiguration", "late")
+    wait_for(team, "app", "Deployed")
+
+    # Somebody else's helm is killed while it waits for a claim that is never bound.
+    (tmp_path / "app.tgz").write_bytes(helm.archive({**APP, "templates/claims.yaml": helm.CLAIM}))
+    flags = ["--kubeconfig", team.kubeconfig, "-n", team.namespace, "--set=claims={c}", "--wait"]
+    command = [helm.program("helm"), "upgrade", "app", tmp_path / "app.tgz", *flags]
+    with subprocess.Popen(command, env={"HOME": str(tmp_path)}) as other:
+        try:
+            wait_for(team, "app", "OperationInProgress")
+        finally:
+            other.kill()
+    assert "another operation" in call(command).stderr
+    apply(team, "app", chartContent=CONTENT, timeout="20s")
     wait_for(team, "app", "Deployed")
 
     team("patch", "configmap", "app", "-p", '{"data": {"values": "1"}}')

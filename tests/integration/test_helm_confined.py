@@ -6,6 +6,7 @@ Each chart or file is first given to a helm that is not confined, which must fal
 import asyncio
 import json
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -133,6 +134,8 @@ def test_helm_has_no_privileges_and_ends_with_its_pass(public):
         (process,) = (c for c in children if (c / "cmdline").read_text().startswith("helm\0"))
         lines = (line.partition(":") for line in (process / "status").read_text().splitlines())
         files = sorted(p.name for p in (process / "root").iterdir())
+        limits = (process / "limits").read_text()
+        assert re.search(r"Max data size +2147483648 ", limits), limits
         return process, {key: value.split() for key, _, value in lines}, files
 
     with confined() as jailed:

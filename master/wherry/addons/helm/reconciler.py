@@ -138,6 +138,7 @@ class Pass:
             )
             await self._report("OperationInProgress", message, status)
             return max(1, until_s - self._clock.now())
+        status = replace(status, attempted_revision=0)  # a person's helm may make that one now
         reason = "UpgradeFailed" if status.revision else "InstallFailed"
         failed = f"attempt {status.failures} has failed"
         if status.revision and records[-1].revision.status == "deployed":
@@ -179,6 +180,7 @@ class Pass:
             text = f"{first}; the rollback has failed too: {text}"
         elif "conflict with" in text or "conflicts with" in text:
             text += "; spec.forceConflicts overwrites such fields"
+        log.warning("%s: %s", self._meta.key, error)
         self._event("Warning", f"{step.name.title()}Failed", text)
         delay_s = exponential_s(status.failures, first_s=10, most_s=600)
         retry_after = format_time(self._clock.now() + delay_s)
