@@ -1,0 +1,59 @@
+"""The start script of the add-on `logging`, with a program in rsyslogd's place that prints its settings."""
+
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+import yaml
+
+from wherry.machine import addons
+
+URL = "https://logs.example:9200"
+
+
+def start(directory: Path, **secret: str) -> subprocess.CompletedProcess[str]:
+    objects = yaml.safe_load_all(addons.manifest(*addons.find(["logging"])))
+    (files,) = (each["data"] for each in objects if each["kind"] == "ConfigMap")
+    for name, text in {**files, "rsyslogd": '#!/bin/sh\nenv; cat "$4"'}.items():
+        (directory / name).write_text(text)
+    (directory / "rsyslogd").chmod(0o755)
+    environment = {f"LOG_{key.upper()}": value for key, value in secret.items()}
+    environment |= {"LOG_STATE": str(directory), "LOG_CA": str(directory / "ca.crt")}
+    return subprocess.run(
+        ["bash", directory / "start.sh", directory],
+        env=environment | {"PATH": f"{directory}:{os.defpath}"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+
+@pytest.mark.parametrize(
+    ("secret", "has", "lacks"),
+    [
+        ({"url": f"\ufeff{URL}\r\n"}, f"LOG_URL={URL}\n", "uid=`"),
+        ({"url": URL, "username": "u", "password": 'a"`b'}, "pwd=`echo $LOG_PASSWORD`", "cacert"),
+        ({"url": "syslog+udp://[fd00::1]:514"}, "LOG_HOST=fd00::1\n", "omelasticsearch"),
+    ],
+)
+def test_settings(tmp_path: Path, secret: dict, has: str, lacks: str):
+    printed = start(tmp_path, **secret).stdout
+    assert has in printed
+    assert lacks not in printed
+
+
+@pytest.mark.parametrize(
+    ("secret", "message"),
+    [
+        ({"url": "logs.example"}, "url must be SCHEME://HOST:PORT"),
+        ({"url": URL, "index": 'a"b'}, "index may have"),
+        ({"url": URL, "password": "p"}, "password needs a username"),
+        ({"url": URL, "username": "u", "password": "a b"}, "no white space"),
+        ({"url": "syslog://logs.example:514", "username": "u"}, "without TLS and login"),
+    ],
+)
+def test_refusals(tmp_path: Path, secret: dict, message: str):
+    done = start(tmp_path, **secret)
+    assert done.returncode == 1
+    assert message in done.stderr
