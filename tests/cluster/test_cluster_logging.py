@@ -67,10 +67,10 @@ def test_lines_arrive_in_opensearch_also_after_it_was_down(own_lab: Lab):
         return lab("exec", "node-1", "--", "find", "/var/log/pods").count("0.log.")
 
     with opensearch(str(state.running(lab.name).root_address), 9200) as store:
-        send_to(lab, store.url)
-        for pod in ("stays", "goes", "odd"):
-            start_pod(kubectl, pod)
         with store.running():
+            send_to(lab, store.url)
+            for pod in ("stays", "goes", "odd"):
+                start_pod(kubectl, pod)
             write(kubectl, "stays", f"seq {LINES}")
             write(kubectl, "odd", r"""printf '"a\\b"\t\303\244 \377\n\n'""")
             assert numbers("stays", LINES) == [*range(1, LINES + 1)]
@@ -79,6 +79,10 @@ def test_lines_arrive_in_opensearch_also_after_it_was_down(own_lab: Lab):
             fields = {"namespace": "default", "pod": "odd", "container": "odd", "node": "node-1"}
             assert fields.items() <= odd[0].items()
 
+        # rsyslog drops the request that it is retrying when it stops: that is this line alone.
+        write(kubectl, "odd", "echo retried")
+        system = Kubectl(debian_build(), lab.kubeconfig, "kube-system")
+        until(lambda: "' suspended" in system("logs", COLLECTOR), "the failed request")
         until(lambda: rotations() >= 1, "a rotation")
         write(kubectl, "stays", f"seq {LINES + 1} {2 * LINES}")
         write(kubectl, "goes", f"seq {LINES}")

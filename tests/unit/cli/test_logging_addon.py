@@ -20,6 +20,7 @@ def start(directory: Path, **secret: str) -> subprocess.CompletedProcess[str]:
     (directory / "rsyslogd").chmod(0o755)
     environment = {f"LOG_{key.upper()}": value for key, value in secret.items()}
     environment |= {"LOG_STATE": str(directory), "LOG_CA": str(directory / "ca.crt")}
+    environment["LOG_DIR"] = str(directory)
     return subprocess.run(
         ["bash", directory / "start.sh", directory],
         env=environment | {"PATH": f"{directory}:{os.defpath}"},

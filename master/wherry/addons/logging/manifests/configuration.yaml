@@ -34,7 +34,7 @@ data:
     sed -e '' "${unused[@]}" "$1/pods.conf" "$1/$output.conf" > "$LOG_STATE/rsyslog.conf"
     find "$LOG_STATE" -name 'imfile-state:*' -mtime +30 -exec rm {} +  # each rotation leaves one
     echo "sending to $LOG_URL"
-    exec rsyslogd -n -iNONE -f "$LOG_STATE/rsyslog.conf"
+    LOG_FILES="$LOG_DIR/*/*/*.log" exec rsyslogd -n -iNONE -f "$LOG_STATE/rsyslog.conf"
 
   pods.conf: |
     global(workDirectory=`echo $LOG_STATE` maxMessageSize="64k" abortOnUncleanConfig="on"
@@ -42,14 +42,15 @@ data:
     module(load="imfile" mode="inotify")
     module(load="mmutf8fix")
     input(type="imfile" file=`echo $LOG_FILES` tag="pod" addMetadata="on" ruleset="pods"
-          persistStateInterval="100")
+          persistStateAfterSubmission="on")
     template(name="own" type="string" string="%msg%\n")
     action(type="omfile" file="/dev/stdout" template="own")
 
     # A file is .../NAMESPACE_POD_UID/CONTAINER/RESTART.log, a record "TIME STREAM TAG TEXT".
-    ruleset(name="pods") {
+    # Direct, because rsyslog would drop its main queue when it stops.
+    ruleset(name="pods" queue.type="Direct") {
       action(type="mmutf8fix")
-      set $.path = re_extract($!metadata!filename, "[^/]+/[^/]+/[^/]+\$", 0, 0, "");
+      set $.path = replace($!metadata!filename, getenv("LOG_DIR") & "/", "");
       set $.offset = $!metadata!fileoffset;
       unset $!metadata;
       set $.pod = field($.path, 47, 1);
@@ -86,7 +87,7 @@ data:
     }
 
     ruleset(name="send" queue.type="LinkedList" queue.size="10000" queue.filename="opensearch"
-            queue.maxDiskSpace="512m" queue.saveOnShutdown="on" queue.dequeueBatchSize="500") {
+            queue.maxDiskSpace="512m" queue.saveOnShutdown="on" queue.dequeueBatchSize="128") {
       action(type="omelasticsearch" server=`echo $LOG_URL` esVersion.major="8" bulkmode="on"
              uid=`echo $LOG_USERNAME` pwd=`echo $LOG_PASSWORD`
              tls.cacert=`echo $LOG_CA`

@@ -34,7 +34,7 @@ spec:
             - {name: LOG_PASSWORD, valueFrom: {secretKeyRef: {name: wherry-logging, key: password, optional: true}}}
             - {name: LOG_NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
             - {name: LOG_CA, value: /etc/logging-secret/ca.crt}
-            - {name: LOG_FILES, value: /var/log/pods/*/*/*.log}
+            - {name: LOG_DIR, value: /var/log/pods}
             - {name: LOG_STATE, value: /var/spool/rsyslog}
           resources:
             requests: {cpu: 50m, memory: 64Mi}
