@@ -49,6 +49,8 @@ def snapshot(machine: Machine) -> Snapshot:
 def files_of(machine: Machine, packages: Collection[str]) -> frozenset[str]:
     """The paths of these packages' files, as `snapshot` spells them."""
     paths = machine.run("dpkg", "--listfiles", *packages).splitlines() if packages else []
+    if "netbase" in packages:
+        paths.append("/etc/networks")  # written by its postinst
     return frozenset(re.sub(r"^/(bin|sbin|lib)/", r"/usr/\1/", path) for path in paths)
 
 
