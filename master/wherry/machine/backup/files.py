@@ -28,6 +28,7 @@ _OWN: Final = (
 )
 _INPUT: Final = re.compile(
     r".*(file|config|certificate|key)|path|privateregistry|manifests|podmanifestpath|staticpodpath"
+    r"|hollowrules"
 )
 _REFERRING: Final = frozenset({"config", "admission-control-config-file", "private-registry"})
 """Flags whose files name further files."""
