@@ -73,6 +73,8 @@ def row(address: str) -> Any:
 )  # fmt: skip
 def test_warnings(address: str, meta: Object, spec: Object, expected: list[str]) -> None:
     async def run(w: World) -> None:
+        served = {"metadata": {"name": "nginx"}, "spec": {"controller": "example.com/ingress"}}
+        await w.registry.create(ApiRequest("create", row(f"{ING}Class"), "", user=ADMIN), served)
         request = ApiRequest("create", row(address), "default", user=ADMIN)
         body = orjson.loads(orjson.dumps({"metadata": meta, "spec": spec}))
         await w.registry.create(request, body)
