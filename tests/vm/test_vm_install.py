@@ -107,7 +107,7 @@ def test_debian_12_serves_an_ingress_reboots_and_is_left_as_it_was(layout: Layou
     machine = bare.start(layout, MASTER, "bookworm")
     cluster.add_image(layout, ingress.RECIPE)
     before = traces.snapshot(machine)
-    # On one emulated processor these two miss the deadline of their Lease, and start over for ever.
+    # On one emulated processor these two miss the deadline of their Lease, and keep starting over.
     alone = [f"--kube-{name}-arg=no-leader-elect" for name in ("controller-manager", "scheduler")]
     install(machine, *MIRROR, "--enable", "ingress", *alone)
     layout.kubeconfig.write_text(machine.run("cat", f"{cluster.STATE}/admin.kubeconfig"))
