@@ -133,12 +133,12 @@ def test_the_node_runs_with_what_it_got(cluster: HollowCluster, tmp_path: Path) 
             until(lambda: ready(cluster, "n2"), f"node n2: {(tmp_path / 'up.log')}")
             second = join([*arguments(cluster, tmp_path / "second"), *named])
             assert second.returncode == 2
-            assert "a node n2 is Ready already, at 127.0.0.1" in second.stderr
+            assert "a node n2 is Ready already, at 198.18." in second.stderr
         finally:
             process.send_signal(signal.SIGTERM)
             assert process.wait(60) == 0
     _, node = cluster.ask("/api/v1/nodes/n2")
-    assert node["status"]["addresses"][0]["address"] == "127.0.0.1"
+    assert {"type": "AgentIP", "address": "127.0.0.1"} in node["status"]["addresses"]
 
 
 def ready(cluster: HollowCluster, name: str) -> bool:
