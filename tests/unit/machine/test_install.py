@@ -33,6 +33,7 @@ from wherry.machine.install.plan import plan
 from wherry.machine.install.record import Node, Record, digest, format_record, parse_record
 from wherry.machine.install.removal import plan_removal
 from wherry.process.config import parse_flags
+from wherry.store.tools import recovery, rejoin
 
 GIB = 1 << 30
 NODE = Node(endpoint=paths.OWN_ENDPOINT)
@@ -288,6 +289,14 @@ def test_a_removal_takes_what_was_made_and_data_only_with_purge() -> None:
     }
     kinds = [type(step) for step in purge]
     assert kinds.index(do.EndPods) < kinds.index(do.Unmount) < kinds.index(do.Remove)
+
+
+def test_a_purge_takes_the_stores_that_a_recovery_or_a_rejoin_has_left() -> None:
+    ours = {f"store.{tool.ASIDE}-1" for tool in (recovery, rejoin)}
+    ours |= {f"store.{tool.BUILDING}" for tool in (recovery, rejoin)}
+    found = Installed(data=frozenset({*ours, "store.before-upgrade"}))
+    removed = paths_of(plan_removal(RECORD, found, purge=True), do.Remove)
+    assert {path.name for path in removed if path.parent == paths.DATA} == ours
 
 
 def test_a_removal_spares_the_k3s_that_has_taken_over() -> None:

@@ -32,6 +32,7 @@ _DATA: Final = (
     *("agent", "containerd", "dns", "overlay", "proxy", "logs", "run", "lock"),
     *("store", "store.sock*", "snapshots", "manifests", "pki", "encryption.yaml"),
     *("store.restoring", "store.before-restore-*", "before-restore-*"),
+    *("store.recovering", "store.before-recovery-*", "store.rejoining", "store.before-rejoin-*"),
     *("admin.kubeconfig", "join.token", "tokens.csv", "apiservers", "stores"),
     *("cluster.yaml", "machine.yaml", "last-*.json", "*.unfinished", ".*.tmp"),
 )
