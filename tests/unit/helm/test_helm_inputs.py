@@ -111,7 +111,9 @@ def test_a_record_without_its_claims():
     assert stored.as_failed()["metadata"]["labels"] == {"status": "failed"}
 
 
-@pytest.mark.parametrize("data", ["", "x", "eA==", base64.b64encode(gzip.compress(b"[]")).decode()])
+@pytest.mark.parametrize(
+    "data", ["", "x", "eA==", base64.b64encode(gzip.compress(b"[]", mtime=0)).decode()]
+)
 def test_a_damaged_record(data):
     with pytest.raises(BlockedError, match="cannot be read"):
         record(data).kept()
