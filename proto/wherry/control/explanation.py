@@ -1,0 +1,129 @@
+"""The values in which `wherry why` and add-ons describe a connection. Pure.
+
+An add-on takes part in `wherry why --from --to` with a module `why.py` in its folder, which has
+one or both of these functions:
+
+    leave(connection, read) -> Route | None      in the client's pod, after DNS
+    arrive(connection, read) -> Sequence[Step]   in the server's pod, after NetworkPolicies
+
+Both are called whether or not the add-on is on, and return nothing for pods that are not theirs.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final, Literal, Protocol, Self
+
+from wherry.api.kinds import Kind
+from wherry.api.objects import ObjectMeta
+
+Json = dict[str, Any]
+State = Literal["fine", "waiting", "broken"]
+FINE: Final = "fine"
+WAITING: Final = "waiting"
+"""Not as specified, but on its way there, or halted on purpose."""
+BROKEN: Final = "broken"
+"""Stays wrong until somebody acts."""
+
+
+def worst(*states: State) -> State:
+    """Return the worst of the states; `fine` of none."""
+    return BROKEN if BROKEN in states else WAITING if WAITING in states else FINE
+
+
+@dataclass(frozen=True, slots=True)
+class Ref:
+    """The full reference to an object; `uid` is "" for one that does not exist or was not read."""
+
+    kind: Kind
+    name: str
+    namespace: str = ""
+    uid: str = ""
+
+    @classmethod
+    def of(cls, kind: Kind, meta: ObjectMeta) -> Self:
+        """Return the reference to an object that was read."""
+        return cls(kind, meta.name, meta.namespace, meta.uid)
+
+    def __str__(self) -> str:
+        return f"{self.kind.kind.lower()}/{self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One place on a connection's way. A broken step is the last of its branch.
+
+    Attributes:
+        stage: `client`, `dns`, `service`, `egress`, `overlay`, `ingress`, `port`, or an add-on's word.
+        state: `fine` if the connection passes; `waiting` if that cannot be known.
+        reason: A word for programs, such as `NetworkPolicyDenies`.
+        text: What happens here, as a sentence.
+        helps: What the user can do.
+        objects: The objects that decide.
+        rules: The rules that the packet matches, in order.
+        node: Where it happens.
+        endpoint: `ADDRESS:PORT` of its branch; "" before the way divides. `wherry why` sets it.
+        share: The part of all connections that take this branch. `wherry why` sets it.
+    """
+
+    stage: str
+    state: State
+    reason: str
+    text: str
+    helps: str = ""
+    objects: tuple[Ref, ...] = ()
+    rules: tuple[str, ...] = ()
+    node: str = ""
+    endpoint: str = ""
+    share: float = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Connection:
+    """What the user asks about, with whole objects.
+
+    Attributes:
+        client: The pod that connects.
+        service: The Service that it names, None if it names a pod or an address.
+        port: The port that it names.
+        protocol: `TCP`, `UDP` or `SCTP`.
+        method: Of the HTTP request, for those who look into it.
+        path: Of that request.
+        headers: Of that request, with names in lower case.
+        server: The pod that is reached; set for `arrive` only.
+        server_port: The port there; set for `arrive` only.
+    """
+
+    client: Json
+    service: Json | None
+    port: int
+    protocol: str = "TCP"
+    method: str = "GET"
+    path: str = "/"
+    headers: tuple[tuple[str, str], ...] = ()
+    server: Json | None = None
+    server_port: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Destination:
+    """An address that gets a share (0 to 1) of the connections."""
+
+    address: str
+    port: int
+    share: float
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """What a proxy in the client's pod does. With `destinations`, the Service's rules are not used."""
+
+    steps: tuple[Step, ...]
+    destinations: tuple[Destination, ...] = ()
+
+
+class Read(Protocol):
+    """Lists objects with the user's rights, at the moment that the user asks about."""
+
+    def __call__(self, kind: Kind, namespace: str = "") -> Sequence[Json]:
+        """Return none of a kind that is not served. `wherry why` reports a ForbiddenError."""
+        ...
