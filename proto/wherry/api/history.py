@@ -1,0 +1,118 @@
+"""The documents of the routes `/history` and `/raft`, which only Wherry serves. Pure.
+
+Times are epoch seconds with microseconds. Each revision has a time of its own, so the state at a
+change's `time` is the state right after that change.
+"""
+
+from datetime import datetime, tzinfo
+from typing import Final, Literal
+
+import msgspec
+
+from wherry.api.duration import parse_duration
+
+HISTORY: Final = "/history"
+RAFT: Final = "/raft"
+ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
+
+
+class Gap(msgspec.Struct, frozen=True):
+    """A time between whose ends the master recorded nothing; both ends can be read."""
+
+    since: float
+    until: float
+    reason: str = ""
+
+
+class Span(msgspec.Struct, frozen=True):
+    """The times that can be read; `problem` says why the master does not record right now."""
+
+    since: float
+    until: float
+    gaps: tuple[Gap, ...] = ()
+    problem: str = ""
+
+
+class Change(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+    """One write of one object."""
+
+    type: ChangeType
+    time: float
+    revision: int
+    api_version: str
+    kind: str
+    resource: str
+    name: str
+    namespace: str = ""
+    uid: str = ""
+    owner: str = ""
+    """The uid of the object's controller."""
+    user: str = ""
+    """The authenticated user. Empty for the API server itself, an expired Event, or `etcdctl`."""
+    impersonated: str = ""
+    """The user that `user` acted as; a controller acts as its ServiceAccount."""
+    manager: str = ""
+    """The field manager, such as `kubectl-client-side-apply`."""
+    subresource: str = ""
+    found: bool = False
+    """The master did not see this write: it found the object so when recording began or resumed."""
+    fields: tuple[str, ...] = ()
+    """Of a modification: the first paths that changed, such as `spec.replicas`."""
+    object: msgspec.Raw = msgspec.Raw(b"null")
+    """The object after the change, or the last version of a deleted one; in one object's changes."""
+
+
+class Changes(msgspec.Struct, frozen=True):
+    """A page of changes, the oldest first. Only an empty `continue_token` ends the list."""
+
+    items: list[Change]
+    continue_token: str = msgspec.field(default="", name="continue")
+
+
+class Member(msgspec.Struct, frozen=True):
+    """A member of the store; with a `problem` it did not answer, and its numbers are 0."""
+
+    name: str
+    address: str
+    learner: bool = False
+    problem: str = ""
+    leader: str = ""
+    """The leader as this member knows it."""
+    term: int = 0
+    index: int = 0
+    applied: int = 0
+    lag: int = 0
+    """Entries that this member has yet to apply to reach the highest `index` of all members."""
+
+
+class Raft(msgspec.Struct, frozen=True):
+    """The store's members; `leader` is empty while no member that answers is the leader."""
+
+    leader: str
+    term: int
+    members: tuple[Member, ...]
+
+
+def parse_moment(text: str, now: float, zone: tzinfo | None = None) -> float:
+    """Parse `10m` (ago), `03:00` (the last such time) or a date with a time, into epoch seconds.
+
+    A time without an offset is in `zone`, by default the machine's.
+
+    Raises:
+        ValueError: the text is none of these.
+    """
+    text = text.strip()
+    try:
+        if ":" not in text and "-" not in text:
+            return now - parse_duration(text)
+        if "-" in text.partition(":")[0]:
+            moment = datetime.fromisoformat(text)
+            return (moment if moment.tzinfo else moment.replace(tzinfo=zone)).timestamp()
+        today = datetime.fromtimestamp(now, zone).date().isoformat()
+        hour, _, rest = text.partition(":")
+        at = parse_moment(f"{today}T{hour:0>2}:{rest}", now, zone)
+    except (ValueError, OverflowError, OSError):
+        raise ValueError(
+            f"cannot read the time {text!r}: expected 10m, 2h30m, 03:00 or 2026-11-20T03:00:00Z"
+        ) from None
+    return at if at <= now else at - 86400

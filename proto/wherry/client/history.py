@@ -1,0 +1,95 @@
+"""Reads the recorded past of a cluster, and the state of its store's members.
+
+    if recorded := await span(api):
+        async with RestApi(past(api.config, recorded.until - 600)) as then:
+            pods = await then.list(POD, "default")
+
+The past has the paths of the present below `/history/at/TIME`, so every client reads it: objects,
+lists, selectors, pages and Tables. Writes and watches get `MethodNotAllowedError` there, and a time
+that is not recorded `ExpiredError`. Reading a kind's past needs the right to `list` it now.
+"""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TypeVar
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from wherry.api.errors import ForbiddenError, NotFoundError, UnavailableError
+from wherry.api.history import HISTORY, RAFT, Changes, Raft, Span
+from wherry.api.kinds import Kind
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
+
+T = TypeVar("T")
+
+
+def past_path(path: str, at: float) -> str:
+    """Return the path that reads `path` as it was at a time."""
+    return f"{HISTORY}/at/{at:.6f}{path}"
+
+
+def past(config: ClientConfig, at: float) -> ClientConfig:
+    """Return the configuration of a client that sees the cluster as it was at a time."""
+    return replace(config, server=config.server.rstrip("/") + past_path("", at))
+
+
+async def span(api: RestApi) -> Span | None:
+    """Return the recorded times; None if the server keeps no history, or is not Wherry."""
+    try:
+        return await _read(api, HISTORY, {}, Span)
+    except (NotFoundError, ForbiddenError):
+        return None
+
+
+async def changes(
+    api: RestApi,
+    kind: Kind,
+    name: str,
+    namespace: str = "",
+    *,
+    since: float = 0.0,
+    until: float = 0.0,
+    limit: int = 0,
+    continue_token: str = "",
+) -> Changes:
+    """Return a page of the changes of all objects that had this name, each with the object."""
+    path = f"{HISTORY}/changes" + kind.path(quote(namespace, safe=""), quote(name, safe=""))
+    query = {"since": since, "until": until, "limit": limit, "continue": continue_token}
+    return await _read(api, path, query, Changes)
+
+
+async def timeline(
+    api: RestApi,
+    namespace: str = "",
+    *,
+    since: float = 0.0,
+    until: float = 0.0,
+    limit: int = 0,
+    continue_token: str = "",
+) -> Changes:
+    """Return a page of the changes of every kind that the user may list, without the objects."""
+    query = {"since": since, "until": until, "limit": limit, "continue": continue_token}
+    return await _read(api, f"{HISTORY}/changes", query | {"namespace": namespace}, Changes)
+
+
+async def raft(api: RestApi) -> Raft | None:
+    """Return the store's members; None if the store is not Wherry's.
+
+    Raises:
+        ForbiddenError: no role allows `get` of the nonResourceURL `/raft`.
+    """
+    try:
+        return await _read(api, RAFT, {}, Raft)
+    except NotFoundError:
+        return None
+
+
+async def _read(api: RestApi, path: str, query: Mapping[str, object], document: type[T]) -> T:
+    given = urlencode({name: value for name, value in query.items() if value})
+    body = await api.request("GET", f"{path}?{given}" if given else path)
+    try:
+        return msgspec.json.decode(body, type=document)
+    except msgspec.DecodeError as error:
+        raise UnavailableError(f"{api.config.server}: cannot read {path}: {error}") from error
