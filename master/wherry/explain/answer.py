@@ -6,8 +6,9 @@ that no object can write to the terminal of whoever asks about it.
 
 import json
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 
+from wherry.control.explanation import Json, Ref, State, worst
 from wherry.process.text_table import format_columns
 
 
@@ -25,20 +26,34 @@ class Answer:
     """The explanation of one object's state.
 
     Attributes:
-        subject: The object, such as `pod/web`.
+        about: The object.
+        state: Never better than that of any of `because`.
+        reason: A word for programs, such as `ImagePullFailed`; `docs/why.md` lists them.
         cause: A sentence that begins with the object.
         helps: What the user can do, "" for nothing.
         next: Which component acts next, and on what it waits; "" where all is done.
         because: The objects that are the cause.
         details: Tables with all that is behind the answer.
+        culprit: The object to repair, where that is another one and `because` does not name it.
     """
 
-    subject: str
+    about: Ref
+    state: State
+    reason: str
     cause: str
     helps: str = ""
     next: str = ""
     because: tuple["Answer", ...] = ()
     details: tuple[Table, ...] = ()
+    culprit: Ref | None = None
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "state", worst(self.state, *(a.state for a in self.because)))
+
+    @property
+    def subject(self) -> str:
+        """Return the object as kubectl names it, such as `pod/web`."""
+        return str(self.about)
 
 
 def format_text(answer: Answer, *, verbose: bool = False) -> str:
@@ -82,13 +97,28 @@ def plain(text: str) -> str:
 
 def format_json(answer: Answer) -> str:
     """Return the answer as JSON in ASCII; tables become lists of objects."""
-    return json.dumps(_to_json(answer), indent=2) + "\n"
+    return json.dumps(to_json(answer), indent=2) + "\n"
 
 
-def _to_json(answer: Answer) -> dict[str, object]:
-    fields = asdict(answer)
-    return fields | {
-        "because": [_to_json(cause) for cause in answer.because],
+def ref_json(ref: Ref) -> Json:
+    """Return a reference with the fields of Kubernetes' ObjectReference."""
+    kind = {"apiVersion": ref.kind.api_version, "kind": ref.kind.kind}
+    namespace = ref.namespace if ref.kind.namespaced else ""
+    return kind | {"namespace": namespace, "name": ref.name, "uid": ref.uid}
+
+
+def to_json(answer: Answer) -> Json:
+    """Return the answer as `-o json` prints it."""
+    return {
+        "subject": answer.subject,
+        "object": ref_json(answer.about),
+        "state": answer.state,
+        "reason": answer.reason,
+        "cause": answer.cause,
+        "culprit": ref_json(answer.culprit) if answer.culprit else None,
+        "helps": answer.helps,
+        "next": answer.next,
+        "because": [to_json(cause) for cause in answer.because],
         "details": {
             table.title.lower(): [
                 dict(zip((name.lower() for name in table.head), row, strict=True))

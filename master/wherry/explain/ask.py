@@ -26,6 +26,7 @@ from wherry.api.kinds import (
 )
 from wherry.api.objects import Meta, Node, ObjectMeta, Service, View
 from wherry.api.objects.storage import PersistentVolumeClaim
+from wherry.control.explanation import FINE
 from wherry.controllers.job.views import CronJob, Job
 from wherry.controllers.views import (
     DaemonSet,
@@ -100,9 +101,17 @@ def parse_object(words: tuple[str, ...]) -> tuple[str, str]:
 
 
 def ask(
-    kind: Kind, name: str, namespace: str, reader: CachedReader, *, depth: int = MOST_OWNERS
+    kind: Kind,
+    name: str,
+    namespace: str,
+    reader: CachedReader,
+    *,
+    depth: int = MOST_OWNERS,
+    lint: bool = True,
 ) -> Answer:
     """Explain one object, following the objects that it owns `depth` levels deep.
+
+    Without `lint`, the references of an object that is fine are not looked up.
 
     Raises:
         NotFoundError: there is none of that name.
@@ -116,11 +125,13 @@ def ask(
         told = complaints(obj.conditions) if view is AnyObject else []
         return replace(held, cause="; ".join([held.cause, *told]))
     answer = explain(obj, reader)
-    whole = None if obj.metadata.deleting else reader.json(kind, name, namespace)
+    skip = obj.metadata.deleting or (answer.state == FINE and not lint)
+    whole = None if skip else reader.json(kind, name, namespace)
     if whole is None or not (lacking := missing(kind, whole, reader)):
         return answer
     cause = "names what does not exist" if answer.cause == UNREPORTED else answer.cause
-    return replace(answer, cause=cause, because=(*answer.because, *lacking))
+    reason = "BrokenReference" if answer.state == FINE else answer.reason
+    return replace(answer, reason=reason, cause=cause, because=(*answer.because, *lacking))
 
 
 def _held(kind: Kind, meta: ObjectMeta, reader: CachedReader, depth: int) -> Answer:

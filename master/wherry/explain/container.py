@@ -8,6 +8,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
+from wherry.control.explanation import BROKEN, WAITING, State
 from wherry.explain.views import ContainerStatus, Event, Pod, Terminated
 
 _BACKOFF: Final = re.compile(r"back-off (\S+) restarting")
@@ -34,9 +35,11 @@ _KILLED: Final = 137
 class Trouble:
     """A container's problem, and the remedy."""
 
+    reason: str
     cause: str
     helps: str = ""
     next: str = ""
+    state: State = BROKEN
 
 
 def trouble(
@@ -51,7 +54,11 @@ def trouble(
         if state.terminated.exit_code == 0:
             return None
         limit = _limit(pod, status.name)
-        return Trouble(f"{name} {_ended(state.terminated, limit)}", _after_end(pod, status, events))
+        return Trouble(
+            _end_reason(status, events),
+            f"{name} {_ended(state.terminated, limit)}",
+            _after_end(pod, status, events),
+        )
     if state.running is None or status.ready or init:
         return None
     probe = _last(events, "Unhealthy", "Readiness probe failed") or _last(
@@ -59,8 +66,12 @@ def trouble(
     )
     if probe:
         helps = "let the program answer the probe, or correct the probe's port, path or times"
-        return Trouble(f"{name} runs and is not ready: {probe}", helps, _PROBED.format(node))
-    return Trouble(f"{name} runs and is not ready yet", "", _PROBED.format(node))
+        return Trouble(
+            "ProbeFailed", f"{name} runs and is not ready: {probe}", helps, _PROBED.format(node)
+        )
+    return Trouble(
+        "Starting", f"{name} runs and is not ready yet", "", _PROBED.format(node), WAITING
+    )
 
 
 _PROBED: Final = "the agent on node {} goes on probing it; the pod gets traffic once it is ready"
@@ -78,6 +89,7 @@ def _waiting(pod: Pod, status: ContainerStatus, name: str, events: tuple[Event, 
             pause = _BACKOFF.search(message)
             again = f"the agent on node {node} starts it again"
             return Trouble(
+                _end_reason(status, events),
                 f"{name} {_ended(last, _limit(pod, status.name))}, each time it starts ({times})",
                 _after_end(pod, status, events),
                 f"{again} {pause[1]} after its last end" if pause else again,
@@ -85,11 +97,11 @@ def _waiting(pod: Pod, status: ContainerStatus, name: str, events: tuple[Event, 
         case "CreateContainerConfigError":
             helps = "create what is missing, or correct the reference to it"
             again = f"the agent on node {node} goes on by itself as soon as it exists"
-            return Trouble(f"{name} cannot be created: {message}", helps, again)
+            return Trouble(reason, f"{name} cannot be created: {message}", helps, again)
         case "ContainerCreating" | "PodInitializing" | "":
             return _starting(pod, name, events)
         case _:
-            return Trouble(f"{name} cannot start: {reason}: {message}")
+            return Trouble("CannotStart", f"{name} cannot start: {reason}: {message}")
 
 
 def _image(
@@ -98,10 +110,11 @@ def _image(
     reason = status.state.waiting.reason if status.state.waiting is not None else ""
     if reason == "InvalidImageName":
         return Trouble(
-            f"{name} has no valid image name: {status.image}", "correct the image's name"
+            reason, f"{name} has no valid image name: {status.image}", "correct the image's name"
         )
     if reason == "ErrImageNeverPull":
         return Trouble(
+            reason,
             f"{name} needs image {status.image}, which node {node} has not",
             "load it there, or let imagePullPolicy be IfNotPresent",
         )
@@ -109,7 +122,9 @@ def _image(
     helps = next((text for pattern, text in _PULL_HELPS if re.search(pattern, why, re.I)), "")
     again = f"the agent on node {node} tries again, less and less often, every 5 minutes at last"
     unsure = "look whether name and tag are right, and whether the registry asks for a login"
-    return Trouble(f"{name} has no image: {why}", (helps or unsure).format(node=node), again)
+    return Trouble(
+        "ErrImagePull", f"{name} has no image: {why}", (helps or unsure).format(node=node), again
+    )
 
 
 def _starting(pod: Pod, name: str, events: tuple[Event, ...]) -> Trouble:
@@ -126,10 +141,18 @@ def _starting(pod: Pod, name: str, events: tuple[Event, ...]) -> Trouble:
     ):
         said = _last(events, reason)
         if said:
-            return Trouble(f"{name} is not created, because {what}: {said}", helps, _again(node))
+            return Trouble(
+                reason, f"{name} is not created, because {what}: {said}", helps, _again(node)
+            )
     pulling = events and events[-1].reason == "Pulling"
     doing = "its image is being pulled" if pulling else "it is being created"
-    return Trouble(f"{name} does not run yet: {doing}", "", f"the agent on node {node} starts it")
+    return Trouble(
+        "Starting",
+        f"{name} does not run yet: {doing}",
+        "",
+        f"the agent on node {node} starts it",
+        WAITING,
+    )
 
 
 def _again(node: str) -> str:
@@ -151,6 +174,14 @@ def _ended(end: Terminated, limit: str) -> str:
     reason = f" ({end.reason})" if end.reason not in ("", "Error", "Completed") else ""
     said = f": {end.message}" if end.message else ""
     return f"ends with exit code {end.exit_code}{reason}{said}"
+
+
+def _end_reason(status: ContainerStatus, events: tuple[Event, ...]) -> str:
+    end = status.state.terminated or status.last_state.terminated or Terminated()
+    if end.reason == "OOMKilled":
+        return end.reason
+    probed = end.exit_code in (_KILLED, 143, 0) and _last(events, "Unhealthy", "Liveness probe")
+    return "ProbeFailed" if probed else "ContainerExited"
 
 
 def _after_end(pod: Pod, status: ContainerStatus, events: tuple[Event, ...]) -> str:

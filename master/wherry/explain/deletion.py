@@ -16,6 +16,7 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.objects import Meta, ObjectMeta
+from wherry.control.explanation import BROKEN, WAITING, Ref
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Managed
@@ -47,9 +48,9 @@ MOST_NAMED: Final = 3
 
 def held_by(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Answer:
     """Say which finalizers hold an object that is being deleted."""
-    subject = f"{kind.kind.lower()}/{meta.name}"
+    about = Ref.of(kind, meta)
     if not meta.finalizers:
-        return Answer(subject, "is being deleted")
+        return Answer(about, WAITING, "Terminating", "is being deleted")
     known = [name for name in meta.finalizers if name in _BUILT_IN]
     foreign = [name for name in meta.finalizers if name not in _BUILT_IN]
     since = f"is being deleted since {meta.deletion_timestamp}, and held by"
@@ -58,14 +59,16 @@ def held_by(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Answer:
         more = ", ..." if len(left) > MOST_NAMED else ""
         there = f"; still there: {', '.join(left[:MOST_NAMED])}{more}" if left else ""
         cause = f"{since} its finalizer {known[0]}{there}"
-        return Answer(subject, cause, next=_BUILT_IN[known[0]])
+        return Answer(about, WAITING, "Terminating", cause, next=_BUILT_IN[known[0]])
     name = foreign[0]
     manager = _set_by(kind, meta, name, reader)
     by = f" (set by {manager})" if manager else ""
     where = f" -n {meta.namespace}" if meta.namespace else ""
     patch = '{"metadata":{"finalizers":null}}'
     return Answer(
-        subject,
+        about,
+        BROKEN,
+        "FinalizerPending",
         f"{since} the finalizer {name}{by}",
         "start the controller that set the finalizer, and look at its log. If it is gone for good, "
         f"and you clean up yourself: kubectl patch {kind.qualified} {meta.name}{where} "

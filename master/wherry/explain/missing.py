@@ -15,6 +15,7 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.objects import Meta
+from wherry.control.explanation import BROKEN, Ref
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import Json, Reference, references
@@ -27,37 +28,49 @@ _REMEDIES: Final = {
 
 def missing(kind: Kind, obj: Json, reader: CachedReader) -> tuple[Answer, ...]:
     """Return an answer for each missing object, key or port; none for what may not be read."""
-    found: dict[tuple[str, str, str], Answer] = {}
+    found: dict[tuple[Ref, str], Answer] = {}
     for each in references(kind, obj):
         with suppress(ForbiddenError, BadRequestError):
-            for lack, helps in _lacks(each, reader):
-                subject = f"{each.kind.kind.lower()}/{each.name}"
+            for reason, lack, helps in _lacks(each, reader):
+                about = Ref(each.kind, each.name, each.namespace * each.kind.namespaced)
                 cause = f"{lack}, and {each.field} names it: {each.effect}"
-                found.setdefault((subject, each.namespace, lack), Answer(subject, cause, helps))
+                found.setdefault((about, lack), Answer(about, BROKEN, reason, cause, helps))
     return tuple(found.values())
 
 
-def _lacks(reference: Reference, reader: CachedReader) -> Iterator[tuple[str, str]]:
-    """Yield what is missing, and the remedy."""
+def _lacks(reference: Reference, reader: CachedReader) -> Iterator[tuple[str, str, str]]:
+    """Yield the reason, what is missing, and the remedy."""
     kind = reference.kind
     target = reader.json(kind, reference.name, reference.namespace)
     if target is None:
         where = f" in namespace {reference.namespace}" if kind.namespaced else ""
-        yield f"does not exist{where}", _remedy(reference, reader)
+        yield "NotFound", f"does not exist{where}", _remedy(reference, reader)
     elif reference.key:
         keys = [*(target.get("data") or ()), *(target.get("binaryData") or ())]
         if reference.key not in keys:
-            yield f"has no key {reference.key}", f"add it, or name one of its keys{_listed(keys)}"
+            yield (
+                "KeyNotFound",
+                f"has no key {reference.key}",
+                f"add it, or name one of its keys{_listed(keys)}",
+            )
     elif kind == PERSISTENT_VOLUME_CLAIM and not target["spec"].get("volumeName"):
         name = target["spec"].get("storageClassName")
         if name and reader.json(STORAGE_CLASS, name) is None:
             helps = "create the class, or create the claim anew with one that exists"
-            yield f"waits for StorageClass {name}, which does not exist", helps
+            yield (
+                "StorageClassNotFound",
+                f"waits for StorageClass {name}, which does not exist",
+                helps,
+            )
     elif reference.port and kind == SERVICE and target["spec"].get("type") != "ExternalName":
         ports = target["spec"].get("ports") or ()
         known = [port[field] for port in ports for field in ("port", "name") if port.get(field)]
         if reference.port not in known:
-            yield f"has no port {reference.port}", f"name one of its ports{_listed(known)}"
+            yield (
+                "PortNotFound",
+                f"has no port {reference.port}",
+                f"name one of its ports{_listed(known)}",
+            )
 
 
 def _listed(values: list[Any]) -> str:

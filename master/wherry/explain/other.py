@@ -7,13 +7,18 @@ from typing import Final
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import (
     KINDS,
+    NAMESPACE,
+    NODE,
     PERSISTENT_VOLUME_CLAIM,
+    POD_DISRUPTION_BUDGET,
+    RESOURCE_QUOTA,
     STORAGE_CLASS,
     Kind,
 )
 from wherry.api.objects import Condition, Meta, Node
 from wherry.api.objects.storage import PersistentVolumeClaim, StorageClass
 from wherry.api.quantity import parse_quantity
+from wherry.control.explanation import BROKEN, FINE, WAITING, Ref
 from wherry.controllers.views import DisruptionBudget, Namespace, ResourceQuota
 from wherry.explain.answer import Answer, Table
 from wherry.explain.deletion import held_by
@@ -39,7 +44,7 @@ _GOOD_WHEN_FALSE: Final = (
 def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     """Explain an object of any kind from its conditions, Events and finalizers."""
     meta = obj.metadata
-    subject = f"{kind.kind.lower()}/{meta.name}"
+    about = Ref.of(kind, meta)
     if meta.deleting:
         return held_by(kind, meta, reader)
     conditions = obj.conditions
@@ -58,7 +63,11 @@ def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     if conditions:
         well = "is as it should be, by all its conditions"
     return Answer(
-        subject, cause or well, details=(*condition_table(conditions), *event_table(events))
+        about,
+        BROKEN if told else FINE,
+        "ConditionFailed" if told else "Ready" if conditions else "Exists",
+        cause or well,
+        details=(*condition_table(conditions), *event_table(events)),
     )
 
 
@@ -84,15 +93,17 @@ def condition_table(conditions: list[Condition]) -> tuple[Table, ...]:
 def explain_node(node: Node, reader: CachedReader) -> Answer:
     """Say why a node gets no pods."""
     meta, spec = node.metadata, node.spec
-    subject, conditions = f"node/{meta.name}", node.status.conditions
+    about, conditions = Ref.of(NODE, meta), node.status.conditions
     details = (*condition_table(conditions), *event_table(tuple(reader.events(meta))))
     ready = next((c for c in conditions if c.type == "Ready"), None)
     if ready is None:
         helps = f"start 'wherry up' on {meta.name}, and look at logs/agent.log"
-        return Answer(subject, "has never reported", helps, details=details)
+        return Answer(about, BROKEN, "NodeNotReady", "has never reported", helps, details=details)
     if ready.status == "Unknown":
         return Answer(
-            subject,
+            about,
+            BROKEN,
+            "NodeNotReady",
             f"has not answered since {ready.last_transition_time}",
             f"look on {meta.name} whether it has power and network, whether 'wherry up' runs, and "
             "what logs/agent.log says",
@@ -103,32 +114,45 @@ def explain_node(node: Node, reader: CachedReader) -> Answer:
     if ready.status != "True":
         helps = f"look at containerd and logs/agent.log on {meta.name}"
         cause = f"is not ready: {ready.message or ready.reason}"
-        return Answer(subject, cause, helps, details=details)
+        return Answer(about, BROKEN, "NodeNotReady", cause, helps, details=details)
     pressure = [c for c in conditions if c.type != "Ready" and _is_bad(c)]
     if spec.unschedulable:
         helps = f"kubectl uncordon {meta.name}"
         return Answer(
-            subject, "is ready, and takes no new pods: it is cordoned", helps, details=details
+            about,
+            WAITING,
+            "Cordoned",
+            "is ready, and takes no new pods: it is cordoned",
+            helps,
+            details=details,
         )
     if pressure:
         told = "; ".join(f"{c.type}: {c.message or c.reason}" for c in pressure)
-        return Answer(subject, f"is ready, and takes no new pods: {told}", details=details)
-    return Answer(subject, "is ready and takes new pods", details=details)
+        return Answer(
+            about,
+            BROKEN,
+            "NodePressure",
+            f"is ready, and takes no new pods: {told}",
+            details=details,
+        )
+    return Answer(about, FINE, "Ready", "is ready and takes new pods", details=details)
 
 
 def explain_namespace(namespace: Namespace, reader: CachedReader) -> Answer:
     """Explain why a terminating namespace is not deleted yet."""
     meta = namespace.metadata
-    subject, conditions = f"namespace/{meta.name}", namespace.status.conditions
+    about, conditions = Ref.of(NAMESPACE, meta), namespace.status.conditions
     details = condition_table(conditions)
     if not meta.deleting:
-        return Answer(subject, "is active", details=details)
+        return Answer(about, FINE, "Ready", "is active", details=details)
     told = [c.message.strip(" .") for c in conditions if c.status == "True" and c.message]
     cause = f"is being deleted since {meta.deletion_timestamp}"
     if told:
         cause = f"{cause}, and not empty yet: {'; '.join(told)}"
     then = "the namespace controller deletes pods first, then all else, and the namespace at last"
-    return Answer(subject, cause, "", then, _left(told, meta.name, reader), details)
+    return Answer(
+        about, WAITING, "Terminating", cause, "", then, _left(told, meta.name, reader), details
+    )
 
 
 def _left(told: Sequence[str], namespace: str, reader: CachedReader) -> tuple[Answer, ...]:
@@ -145,17 +169,26 @@ def _left(told: Sequence[str], namespace: str, reader: CachedReader) -> tuple[An
 def explain_budget(budget: DisruptionBudget, reader: CachedReader) -> Answer:
     """Say whether a PodDisruptionBudget lets pods be evicted, as `kubectl drain` does."""
     meta, status = budget.metadata, budget.status
-    subject = f"poddisruptionbudget/{meta.name}"
+    about = Ref.of(POD_DISRUPTION_BUDGET, meta)
     details = event_table(tuple(reader.events(meta)))
     healthy = f"{status.current_healthy} of {status.expected_pods} pods are ready"
     needed = f"{status.desired_healthy} have to be"
     if status.disruptions_allowed:
         cause = f"lets {status.disruptions_allowed} more be evicted: {healthy}, {needed}"
-        return Answer(subject, cause, details=details)
+        return Answer(about, FINE, "Ready", cause, details=details)
     if not status.expected_pods:
-        return Answer(subject, "selects no pods", "correct spec.selector", details=details)
+        return Answer(
+            about,
+            BROKEN,
+            "SelectorMatchesNoPod",
+            "selects no pods",
+            "correct spec.selector",
+            details=details,
+        )
     return Answer(
-        subject,
+        about,
+        WAITING,
+        "NoDisruptionsAllowed",
         f"lets no pod be evicted, so that kubectl drain waits: {healthy}, {needed}",
         "run more pods, let those that are there become ready, or ask for fewer in the budget",
         "the disruption controller counts again when a pod changes",
@@ -172,21 +205,32 @@ def explain_quota(quota: ResourceQuota, _sight: CachedReader) -> Answer:
     cause = f"is used up for {', '.join(full)}" if full else "has room for more"
     helps = "delete what is not needed, or raise spec.hard" if full else ""
     details = (Table("USED", ("RESOURCE", "USED", "HARD"), rows),)
-    return Answer(f"resourcequota/{quota.metadata.name}", cause, helps, details=details)
+    return Answer(
+        Ref.of(RESOURCE_QUOTA, quota.metadata),
+        WAITING if full else FINE,
+        "QuotaUsedUp" if full else "Ready",
+        cause,
+        helps,
+        details=details,
+    )
 
 
 def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
     """Say why a PersistentVolumeClaim is not bound."""
     meta, spec = claim.metadata, claim.spec
-    subject = f"persistentvolumeclaim/{meta.name}"
+    about = Ref.of(PERSISTENT_VOLUME_CLAIM, meta)
     events = tuple(reader.events(meta))
     details = event_table(events)
     if meta.deleting:
         return held_by(PERSISTENT_VOLUME_CLAIM, meta, reader)
     if claim.status.phase == "Bound":
-        return Answer(subject, f"is bound to volume {spec.volume_name}", details=details)
+        return Answer(
+            about, FINE, "Bound", f"is bound to volume {spec.volume_name}", details=details
+        )
     if claim.status.phase == "Lost":
-        return Answer(subject, f"has lost its volume {spec.volume_name}", details=details)
+        return Answer(
+            about, BROKEN, "VolumeLost", f"has lost its volume {spec.volume_name}", details=details
+        )
     name = spec.storage_class_name
     found = None
     if name:
@@ -196,16 +240,26 @@ def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
             name = None
     if name and found is None:
         return Answer(
-            subject,
+            about,
+            BROKEN,
+            "StorageClassNotFound",
             f"waits for a volume: there is no StorageClass {name}",
             "name one that exists (kubectl get storageclass), or create it",
             details=details,
         )
     if events:
-        return Answer(subject, f"waits for a volume: {events[-1].message}", details=details)
+        return Answer(
+            about,
+            WAITING,
+            "ClaimPending",
+            f"waits for a volume: {events[-1].message}",
+            details=details,
+        )
     by = f"provisioner {found.provisioner}" if found is not None else "a PersistentVolume that fits"
     return Answer(
-        subject,
+        about,
+        WAITING,
+        "ClaimPending",
         f"waits for {by}, and no controller has said anything about it",
         "see whether the controller manager runs (kubectl get componentstatuses)",
         details=details,

@@ -16,6 +16,7 @@ from wherry.api.kinds import (
 )
 from wherry.api.objects import Meta, Service
 from wherry.api.objects.storage import SELECTED_NODE
+from wherry.control.explanation import BROKEN, WAITING, Ref
 from wherry.explain import leader
 from wherry.explain.answer import Answer, Table
 from wherry.explain.profile import Responsible, responsible
@@ -38,22 +39,29 @@ MOST_REASONS: Final = 3
 
 def explain_waiting(pod: Pod, reader: CachedReader) -> Answer:
     """Say why a pod has no node."""
-    subject, spec = f"pod/{pod.metadata.name}", pod.spec
+    about, spec = Ref.of(POD, pod.metadata), pod.spec
     if spec.scheduling_gates:
         gates = ", ".join(gate.name for gate in spec.scheduling_gates)
         return Answer(
-            subject,
+            about,
+            WAITING,
+            "SchedulingGated",
             f"is not scheduled before its scheduling gates are removed: {gates}",
             "find out which controller set them in spec.schedulingGates; it removes them too",
         )
     who = responsible(spec.scheduler_name, reader)
     if who is None and _said(pod):
         return Answer(
-            subject, f"waits for a node. Its scheduler, {spec.scheduler_name}, says: {_said(pod)}"
+            about,
+            BROKEN,
+            "Unschedulable",
+            f"waits for a node. Its scheduler, {spec.scheduler_name}, says: {_said(pod)}",
         )
     if who is None:
         return Answer(
-            subject,
+            about,
+            BROKEN,
+            "SchedulerNotFound",
             f"waits for a scheduler of the name {spec.scheduler_name}, and has no node yet",
             f"start that scheduler, or leave spec.schedulerName out to use {DEFAULT_PROFILE.name}",
         )
@@ -95,7 +103,9 @@ def _read(pod: Pod, reader: CachedReader) -> tuple[PodInfo, Cache]:
 def _as_told(pod: Pod, error: ForbiddenError) -> Answer:
     """Repeat the scheduler's message, for a user who may not list nodes and pods."""
     return Answer(
-        f"pod/{pod.metadata.name}",
+        Ref.of(POD, pod.metadata),
+        BROKEN if _said(pod) else WAITING,
+        "Unschedulable" if _said(pod) else "Scheduling",
         f"has no node yet. {_said(pod) or 'The scheduler has not said why'}",
         f"ask somebody who may list nodes and pods for more ({error.message})",
     )
@@ -110,10 +120,10 @@ def _said(pod: Pod) -> str:
 def _among_nodes(
     pod: Pod, info: PodInfo, cache: Cache, who: Responsible, reader: CachedReader
 ) -> Answer:
-    subject, total = f"pod/{pod.metadata.name}", len(cache.nodes)
+    about, total = Ref.of(POD, pod.metadata), len(cache.nodes)
     if not total:
         helps = "start a node: 'wherry up --role node', or 'wherry join' on another machine"
-        return Answer(subject, "waits for a node, and the cluster has none", helps)
+        return Answer(about, BROKEN, "NoNodes", "waits for a node, and the cluster has none", helps)
     verdicts = explain(info, cache, who.profile)
     found = _obstacles(verdicts, info, cache)
     absent = leader.absent(who.lease, reader)
@@ -126,14 +136,22 @@ def _among_nodes(
         if asked := _provisioning(info, cache):
             helps = f"ask why its provisioner makes no volume: wherry why pvc/{asked}"
             cause = f"waits until its claim {asked} has a volume for node {verdicts[0].node}"
-            return Answer(subject, cause, helps, absent, details=details)
+            return Answer(about, WAITING, "Provisioning", cause, helps, absent, details=details)
         if said:
             cause += f". What the scheduler said last: {said}"
-        return Answer(subject, cause, "", absent or soon, details=details)
+        return Answer(
+            about,
+            BROKEN if absent else WAITING,
+            "Scheduling",
+            cause,
+            "",
+            absent or soon,
+            details=details,
+        )
     if kept:
         cause = f"waits until node {kept} has room: the scheduler evicts less important pods there"
         soon = "the pod runs there when they have ended"
-        return Answer(subject, cause, "", absent or soon, details=details)
+        return Answer(about, WAITING, "Preempting", cause, "", absent or soon, details=details)
     proposals = propose(info, cache, who.profile, found)
     cause = f"waits for a node, and {summary(found)}"
     helps = _help(proposals, found, pod, reader)
@@ -147,7 +165,7 @@ def _among_nodes(
     ]
     if changes:
         details = (*details, Table("CHANGES", ("CHANGE", "NODE", "COMMAND"), changes))
-    return Answer(subject, cause, helps, absent or again, details=details)
+    return Answer(about, BROKEN, "Unschedulable", cause, helps, absent or again, details=details)
 
 
 def _provisioning(info: PodInfo, cache: Cache) -> str:

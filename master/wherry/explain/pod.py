@@ -7,6 +7,7 @@ from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import NODE, POD, STATEFUL_SET
 from wherry.api.objects import Node
 from wherry.api.times import parse_time
+from wherry.control.explanation import BROKEN, FINE, WAITING, Ref
 from wherry.explain.answer import Answer, Table
 from wherry.explain.container import Trouble, trouble
 from wherry.explain.deletion import held_by
@@ -58,15 +59,18 @@ def silent_node(name: str, reader: CachedReader) -> str:
 
 def _deleting(pod: Pod, reader: CachedReader) -> Answer:
     meta, node = pod.metadata, pod.spec.node_name
-    subject = f"pod/{meta.name}"
+    about = Ref.of(POD, meta)
     silent = silent_node(node, reader) if node else ""
     ended = pod.finished or all(s.state.terminated for s in pod.status.container_statuses)
     if silent and not pod.finished:
         return Answer(
-            subject,
+            about,
+            BROKEN,
+            "NodeNotReady",
             f"is being deleted, but its node {node} {silent}: nobody can say that it has ended",
             f"start the machine again. If it is off for good: kubectl delete node {node}",
             "the pod goes when the node answers or is deleted; a StatefulSet replaces it only then",
+            culprit=Ref(NODE, node),
         )
     if meta.finalizers and ended:
         return held_by(POD, meta, reader)
@@ -75,10 +79,17 @@ def _deleting(pod: Pod, reader: CachedReader) -> Answer:
     if end > reader.now:
         left = f"its containers have {end - reader.now:.0f} s left of {grace_s} s to end"
         return Answer(
-            subject, f"is being deleted: {left}", "", f"the agent on node {node} kills them"
+            about,
+            WAITING,
+            "Terminating",
+            f"is being deleted: {left}",
+            "",
+            f"the agent on node {node} kills them",
         )
     return Answer(
-        subject,
+        about,
+        BROKEN,
+        "TerminationOverdue",
         f"is being deleted, and should have ended at {meta.deletion_timestamp}",
         f"look at the log of the agent on node {node}",
         f"the agent on node {node} reports that the containers have ended",
@@ -86,18 +97,25 @@ def _deleting(pod: Pod, reader: CachedReader) -> Answer:
 
 
 def _finished(pod: Pod, events: tuple[Event, ...]) -> Answer:
-    subject, status = f"pod/{pod.metadata.name}", pod.status
+    about, status = Ref.of(POD, pod.metadata), pod.status
     if status.phase == "Succeeded":
-        return Answer(subject, "has run to its end, and all containers have succeeded")
+        return Answer(
+            about, FINE, "Completed", "has run to its end, and all containers have succeeded"
+        )
     if status.reason or status.message:
         why = ": ".join(filter(None, (status.reason, status.message)))
-        return Answer(subject, f"has failed: {why}")
-    found = _first_trouble(pod, events) or Trouble("")
-    return Answer(subject, f"has failed: {found.cause}", found.helps)
+        return Answer(
+            about,
+            BROKEN,
+            "Evicted" if status.reason == "Evicted" else "PodFailed",
+            f"has failed: {why}",
+        )
+    found = _first_trouble(pod, events) or Trouble("PodFailed", "")
+    return Answer(about, BROKEN, found.reason, f"has failed: {found.cause}", found.helps)
 
 
 def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answer:
-    subject, node = f"pod/{pod.metadata.name}", pod.spec.node_name
+    about, node = Ref.of(POD, pod.metadata), pod.spec.node_name
     silent = silent_node(node, reader)
     if silent:
         owner = pod.metadata.controller
@@ -106,18 +124,30 @@ def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answe
         if stays:
             then = "a StatefulSet makes another one only when the node answers or is deleted"
         return Answer(
-            subject,
+            about,
+            BROKEN,
+            "NodeNotReady",
             f"is on node {node}, which {silent}",
             f"start the node again{f', or kubectl delete node {node} if it is off for good' * stays}",
             "the node lifecycle controller deletes the pod when its toleration of the node's taint "
             f"ends, after 5 minutes by default; {then}",
+            culprit=Ref(NODE, node),
         )
     if pod.ready:
-        return Answer(subject, f"runs on node {node} and is ready")
+        return Answer(about, FINE, "Ready", f"runs on node {node} and is ready")
     found = _first_trouble(pod, events)
     if found is not None:
-        return Answer(subject, f"is on node {node}: {found.cause}", found.helps, found.next)
-    return Answer(subject, f"is on node {node} and not ready yet{_conditions(pod)}")
+        return Answer(
+            about,
+            found.state,
+            found.reason,
+            f"is on node {node}: {found.cause}",
+            found.helps,
+            found.next,
+        )
+    return Answer(
+        about, WAITING, "Starting", f"is on node {node} and not ready yet{_conditions(pod)}"
+    )
 
 
 def _first_trouble(pod: Pod, events: tuple[Event, ...]) -> Trouble | None:
@@ -129,13 +159,19 @@ def _first_trouble(pod: Pod, events: tuple[Event, ...]) -> Trouble | None:
             return found
         if each.state.running is not None and not each.ready:
             name = f"init container {each.name}"
-            return Trouble(f"{name} still runs; the containers start after it")
+            return Trouble(
+                "Initializing", f"{name} still runs; the containers start after it", state=WAITING
+            )
     troubles = [t for each in status.container_statuses if (t := trouble(pod, each, events))]
     helpful = [t for t in troubles if t.helps]
     if not status.container_statuses:
         node = pod.spec.node_name
         return Trouble(
-            "its agent has not begun with it yet", "", f"the agent on node {node} starts it"
+            "Starting",
+            "its agent has not begun with it yet",
+            "",
+            f"the agent on node {node} starts it",
+            WAITING,
         )
     return next(iter([*helpful, *troubles]), None)
 

@@ -1,6 +1,7 @@
 """Reads the cluster for `wherry why`, and caches each list. Pure but for its reader."""
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar
 
 import msgspec
@@ -11,6 +12,7 @@ from wherry.api.objects import ObjectMeta, View
 from wherry.explain.views import Event
 
 V = TypeVar("V", bound=View)
+T = TypeVar("T")
 
 
 class Reader(Protocol):
@@ -30,60 +32,127 @@ class Reader(Protocol):
         ...
 
 
+class _Name(msgspec.Struct, frozen=True):
+    name: str = ""
+    namespace: str = ""
+
+
+class _Named(msgspec.Struct, frozen=True):
+    metadata: _Name = _Name()
+
+
 class CachedReader:
-    """Decodes and caches a `Reader`'s answers. `thorough` asks for details of healthy objects, too."""
+    """Decodes and caches a `Reader`'s answers. `thorough` asks for details of healthy objects, too.
+
+    A list that was read also answers for each namespace and object in it, so that the number of
+    requests does not grow with the number of objects that are explained.
+    """
 
     def __init__(self, reader: Reader, *, thorough: bool = False) -> None:
         self._reader = reader
         self.thorough = thorough
-        self._lists: dict[tuple[Kind, str, str], Sequence[bytes]] = {}
-        self._views: dict[tuple[Kind, str, str, type], Sequence[View]] = {}
-        self._objects: dict[tuple[Kind, str, str], dict[str, Any] | None] = {}
+        self._known: dict[Hashable, Any] = {}
+        self._refused: dict[Hashable, ForbiddenError | NotFoundError] = {}
 
     @property
     def now(self) -> float:
         """Return the date."""
         return self._reader.now
 
+    def once(self, key: Hashable, make: Callable[[], T]) -> T:
+        """Return what `make` returned, or raise the refusal that it met, the first time."""
+        if key in self._refused:
+            raise self._refused[key].with_traceback(None)
+        if key not in self._known:
+            try:
+                self._known[key] = make()
+            except (ForbiddenError, NotFoundError) as error:
+                self._refused[key] = error
+                raise
+        known: T = self._known[key]
+        return known
+
     def all(self, kind: Kind, view: type[V], namespace: str = "", fields: str = "") -> Sequence[V]:
         """Return the objects of a kind."""
         place = (kind, namespace if kind.namespaced else "", fields)
-        if (*place, view) not in self._views:
-            decoder = msgspec.json.Decoder(view)
-            self._views[*place, view] = [decoder.decode(raw) for raw in self.raw(*place)]
-        return self._views[*place, view]  # type: ignore[return-value]  # the key says so
+        return self.once(
+            ("views", *place, view),
+            lambda: list(map(msgspec.json.Decoder(view).decode, self.raw(*place))),
+        )
+
+    def by(
+        self, kind: Kind, view: type[V], namespace: str, keys: Callable[[V], Iterable[str]]
+    ) -> Mapping[str, Sequence[V]]:
+        """Return the objects of a kind by their keys; `keys` must be the same function each time."""
+
+        def index() -> dict[str, list[V]]:
+            found = defaultdict(list)
+            for each in self.all(kind, view, namespace):
+                for key in keys(each):
+                    found[key].append(each)
+            return dict(found)
+
+        return self.once(("index", kind, view, namespace, keys), index)
 
     def raw(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
         """Return the objects of a kind as JSON."""
-        place = (kind, namespace, fields)
-        if place not in self._lists:
-            self._lists[place] = self._reader.list(*place)
-        return self._lists[place]
+
+        def read() -> Sequence[bytes]:
+            if fields or (listed := self._listed(kind, namespace)) is None:
+                return self._reader.list(kind, namespace, fields)
+            return list(listed.values())
+
+        return self.once(("list", kind, namespace, fields), read)
+
+    def _listed(self, kind: Kind, namespace: str) -> Mapping[str, bytes] | None:
+        """Return a namespace's objects by name, None if no list has brought them."""
+        scope = next((s for s in ("", namespace) if ("list", kind, s, "") in self._known), None)
+        if scope is None:
+            return None
+
+        def index() -> dict[str, dict[str, bytes]]:
+            found: dict[str, dict[str, bytes]] = defaultdict(dict)
+            decoder = msgspec.json.Decoder(_Named)
+            for raw in self.raw(kind, scope):
+                meta = decoder.decode(raw).metadata
+                found[meta.namespace][meta.name] = raw
+            return found
+
+        return self.once(("names", kind, scope), index)[namespace]
+
+    def _get(self, kind: Kind, name: str, namespace: str) -> bytes | None:
+        namespace = namespace if kind.namespaced else ""
+        if (listed := self._listed(kind, namespace)) is not None:
+            return listed.get(name)
+        try:
+            place = (kind, name, namespace)
+            return self.once(("get", *place), lambda: self._reader.get(*place))
+        except NotFoundError:
+            return None
 
     def one(self, kind: Kind, view: type[V], name: str, namespace: str = "") -> V | None:
         """Return an object, None if there is none."""
-        try:
-            raw = self._reader.get(kind, name, namespace if kind.namespaced else "")
-        except NotFoundError:
-            return None
-        return msgspec.json.decode(raw, type=view)
+        raw = self._get(kind, name, namespace)
+        return None if raw is None else msgspec.json.decode(raw, type=view)
 
     def json(self, kind: Kind, name: str, namespace: str = "") -> dict[str, Any] | None:
         """Return an object with all its fields, None if there is none."""
-        place = (kind, name, namespace if kind.namespaced else "")
-        if place not in self._objects:
-            try:
-                self._objects[place] = msgspec.json.decode(self._reader.get(*place))
-            except NotFoundError:
-                self._objects[place] = None
-        return self._objects[place]
+        raw = self._get(kind, name, namespace)
+        return None if raw is None else msgspec.json.decode(raw, type=dict[str, Any])
 
     def events(self, meta: ObjectMeta) -> Sequence[Event]:
         """Return the events about an object, the newest last; none where they may not be read."""
-        fields = f"involvedObject.name={meta.name}"
+        namespace = meta.namespace or "default"
         try:
-            found = self.all(EVENT, Event, meta.namespace or "default", fields)
-        except ForbiddenError:
+            if self._listed(EVENT, namespace) is None:
+                found = self.all(EVENT, Event, namespace, f"involvedObject.name={meta.name}")
+            else:
+                found = self.by(EVENT, Event, namespace, _involved).get(meta.name, ())
+        except (ForbiddenError, NotFoundError):
             return ()
         own = (event for event in found if event.involved_object.uid in ("", meta.uid, meta.name))
         return sorted(own, key=lambda event: event.date)
+
+
+def _involved(event: Event) -> tuple[str]:
+    return (event.involved_object.name,)

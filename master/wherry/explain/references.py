@@ -19,6 +19,7 @@ CLUSTER_ISSUER: Final = Kind(
     _CERT_MANAGER, "v1", "ClusterIssuer", "clusterissuers", namespaced=False
 )
 GATEWAY: Final = Kind(_GATEWAY_API, "v1", "Gateway", "gateways")
+HTTP_ROUTE: Final = Kind(_GATEWAY_API, "v1", "HTTPRoute", "httproutes")
 GATEWAY_CLASS: Final = Kind(_GATEWAY_API, "v1", "GatewayClass", "gatewayclasses", namespaced=False)
 MIDDLEWARE: Final = Kind("traefik.io", "v1alpha1", "Middleware", "middlewares")
 SNAPSHOT: Final = Kind("snapshot.storage.k8s.io", "v1", "VolumeSnapshot", "volumesnapshots")

@@ -5,10 +5,11 @@ from dataclasses import replace
 from difflib import get_close_matches
 from typing import Final
 
-from wherry.api.kinds import ENDPOINT_SLICE, POD
+from wherry.api.kinds import ENDPOINT_SLICE, POD, SERVICE
 from wherry.api.load_balancer import condition_of
 from wherry.api.objects import EndpointSlice, Service
 from wherry.api.objects.service import SERVICE_NAME_LABEL
+from wherry.control.explanation import BROKEN, FINE, WAITING, Ref
 from wherry.explain.answer import Answer, Table
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
@@ -20,9 +21,11 @@ _DNS: Final = "kube-system/kube-dns"
 def explain_service(service: Service, reader: CachedReader) -> Answer:
     """Say where a Service leads, or why it has no endpoints."""
     meta, spec = service.metadata, service.spec
-    subject = f"service/{meta.name}"
+    about = Ref.of(SERVICE, meta)
     if spec.type == "ExternalName":
-        return Answer(subject, f"is an alias: DNS answers with {spec.external_name}")
+        return Answer(
+            about, FINE, "ExternalName", f"is an alias: DNS answers with {spec.external_name}"
+        )
     slices = [
         each
         for each in reader.all(ENDPOINT_SLICE, EndpointSlice, meta.namespace)
@@ -46,22 +49,34 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
         waits = _waits_for_address(service)
         if waits:
             cause = f"works inside the cluster, and {waits}"
-            return Answer(subject, cause, _NODE_PORT, details=details)
+            return Answer(about, BROKEN, "NoExternalAddress", cause, _NODE_PORT, details=details)
         return Answer(
-            subject, f"leads to {ready} ready endpoint{'s' * (ready > 1)}{to}", details=details
+            about,
+            FINE,
+            "Ready",
+            f"leads to {ready} ready endpoint{'s' * (ready > 1)}{to}",
+            details=details,
         )
     if meta.key == _DNS:
         cause = "is answered by the DNS server of each node, and needs no endpoints"
-        return Answer(subject, cause, details=details)
+        return Answer(about, FINE, "Ready", cause, details=details)
     if not spec.selector:
         return Answer(
-            subject,
+            about,
+            BROKEN,
+            "NoSelector",
             "has no selector and no endpoints",
             "give it a selector, or write Endpoints or an EndpointSlice for it by hand",
         )
     answer = _without_endpoints(service, spec.selector, reader, details)
     if waits := _waits_for_address(service):
-        answer = replace(answer, because=(*answer.because, Answer(subject, waits, _NODE_PORT)))
+        answer = replace(
+            answer,
+            because=(
+                *answer.because,
+                Answer(about, BROKEN, "NoExternalAddress", waits, _NODE_PORT),
+            ),
+        )
     return answer
 
 
@@ -90,7 +105,7 @@ def _without_endpoints(
     service: Service, selector: Mapping[str, str], reader: CachedReader, details: tuple[Table, ...]
 ) -> Answer:
     meta = service.metadata
-    subject = f"service/{meta.name}"
+    about = Ref.of(SERVICE, meta)
     wanted = ",".join(f"{key}={value}" for key, value in selector.items())
     there = [pod for pod in reader.all(POD, Pod, meta.namespace) if not pod.finished]
     pods = [pod for pod in there if selector.items() <= pod.metadata.labels.items()]
@@ -98,7 +113,9 @@ def _without_endpoints(
         near = _nearest(selector, there)
         hint = f", but {near}" if near else ""
         return Answer(
-            subject,
+            about,
+            BROKEN,
+            "SelectorMatchesNoPod",
             f"has no endpoints, because no pod in namespace {meta.namespace} has the labels of its "
             f"selector ({wanted}){hint}",
             "let spec.selector name the labels that the pods have (kubectl get pods --show-labels), "
@@ -113,20 +130,26 @@ def _without_endpoints(
         missing = sorted(named - have)
         if missing:
             return Answer(
-                subject,
+                about,
+                BROKEN,
+                "TargetPortNotFound",
                 f"has no endpoints, because no container has a port of the name {missing[0]} "
                 "(targetPort)",
                 "correct targetPort, or name the port in the pod template",
                 details=details,
             )
         return Answer(
-            subject,
+            about,
+            WAITING,
+            "NoEndpoints",
             f"has no endpoints yet, and {len(ready)} pods are ready",
             next="the EndpointSlice controller adds them",
             details=details,
         )
     return Answer(
-        subject,
+        about,
+        WAITING,
+        "NoEndpoints",
         f"has no ready endpoints, because {'none of its pods' if len(pods) > 1 else 'its only pod'} "
         f"{'is' if len(pods) > 1 else 'is not'} ready",
         next="the EndpointSlice controller adds pods as soon as they are ready",

@@ -21,6 +21,7 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.objects import Condition, ObjectMeta
+from wherry.control.explanation import BROKEN, FINE, WAITING, Ref, State
 from wherry.controllers.deployment import rollback
 from wherry.controllers.deployment.revision import ROLLED_BACK, find_new, revision_of
 from wherry.controllers.job.views import CronJob, Job
@@ -46,9 +47,12 @@ _DEADLINE: Final = "reports a failed rollout {} if nothing changes"
 
 def pods_of(owner: ObjectMeta, reader: CachedReader) -> list[Pod]:
     """Return the pods that an object controls, by name."""
-    found = reader.all(POD, Pod, owner.namespace)
-    mine = [p for p in found if (c := p.metadata.controller) is not None and c.uid == owner.uid]
+    mine = reader.by(POD, Pod, owner.namespace, _controller).get(owner.uid, ())
     return sorted(mine, key=lambda pod: (len(pod.metadata.name), pod.metadata.name))
+
+
+def _controller(obj: Pod | ReplicaSet | Job) -> list[str]:
+    return [owner.uid] if (owner := obj.metadata.controller) else []
 
 
 def causes(pods: Sequence[Pod], reader: CachedReader) -> tuple[Answer, ...]:
@@ -56,11 +60,12 @@ def causes(pods: Sequence[Pod], reader: CachedReader) -> tuple[Answer, ...]:
     alike: dict[object, Pod] = {}
     for pod in pods:
         if not pod.ready or pod.metadata.deleting:
-            alike.setdefault(_sort(pod), pod)
+            alike.setdefault(sort_of(pod), pod)
     return tuple(explain_pod(pod, reader) for pod in list(alike.values())[:MOST_CAUSES])
 
 
-def _sort(pod: Pod) -> object:
+def sort_of(pod: Pod) -> object:
+    """Return a value that is equal for pods of one template which fail alike."""
     statuses = [*pod.status.init_container_statuses, *pod.status.container_statuses]
     waiting = tuple(s.state.waiting.reason if s.state.waiting else "" for s in statuses)
     return pod.metadata.deleting, bool(pod.spec.node_name), pod.status.phase, waiting
@@ -84,6 +89,8 @@ def _answer(
     meta: ObjectMeta,
     reader: CachedReader,
     pods: Sequence[Pod],
+    state: State,
+    reason: str,
     cause: str,
     helps: str = "",
     *,
@@ -94,7 +101,9 @@ def _answer(
     """Put an answer together; without `waits_for` and `later` nothing is to be done."""
     events = tuple(reader.events(meta)) if reader.thorough else ()
     return Answer(
-        f"{kind.kind.lower()}/{meta.name}",
+        Ref.of(kind, meta),
+        state,
+        reason,
         cause,
         helps,
         next_step(kind, meta, reader, waits_for, later or "looks again {}")
@@ -120,7 +129,9 @@ def _refusal(
     refusal: str,
 ) -> Answer:
     """Explain a controller whose pods the API server refuses to create."""
-    answer = _answer(kind, meta, reader, pods, cause, _allow(refusal, meta.namespace))
+    answer = _answer(
+        kind, meta, reader, pods, BROKEN, "FailedCreate", cause, _allow(refusal, meta.namespace)
+    )
     tries = f"the {kind.kind} controller tries again by itself, less and less often"
     return replace(answer, next=leader.absent(leader.CONTROLLERS, reader) or tries)
 
@@ -138,11 +149,9 @@ def _allow(refusal: str, namespace: str) -> str:
 
 def explain_deployment(d: Deployment, reader: CachedReader) -> Answer:
     """Say how far a rollout is, why it does not proceed, and why it was or is not rolled back."""
-    sets = [
-        rs
-        for rs in reader.all(REPLICA_SET, ReplicaSet, d.metadata.namespace)
-        if (c := rs.metadata.controller) is not None and c.uid == d.metadata.uid
-    ]
+    sets = reader.by(REPLICA_SET, ReplicaSet, d.metadata.namespace, _controller).get(
+        d.metadata.uid, ()
+    )
     answer = _rollout(d, sets, reader)
     if why := d.metadata.annotations.get(ROLLED_BACK):
         return replace(answer, cause=f"{answer.cause}. {why}")
@@ -172,18 +181,42 @@ def _rollout(d: Deployment, sets: Sequence[ReplicaSet], reader: CachedReader) ->
     refused = _refused(status.conditions)
     if d.spec.paused:
         helps = f"kubectl rollout resume -n {namespace} deployment/{meta.name}"
-        return _answer(DEPLOYMENT, meta, reader, pods, f"is paused; {available}", helps)
+        return _answer(
+            DEPLOYMENT, meta, reader, pods, WAITING, "Paused", f"is paused; {available}", helps
+        )
     if refused:
         cause = f"cannot create pods: {refused}"
         tries = "the ReplicaSet controller, which tries again by itself"
         helps = _allow(refused, namespace)
-        return _answer(DEPLOYMENT, meta, reader, pods, cause, helps, waits_for=tries, later=later)
+        return _answer(
+            DEPLOYMENT,
+            meta,
+            reader,
+            pods,
+            BROKEN,
+            "FailedCreate",
+            cause,
+            helps,
+            waits_for=tries,
+            later=later,
+        )
     if not wanted and not pods:
         helps = f"kubectl scale -n {namespace} deployment/{meta.name} --replicas=1"
-        return _answer(DEPLOYMENT, meta, reader, pods, "is scaled to 0, so it has no pods", helps)
+        return _answer(
+            DEPLOYMENT,
+            meta,
+            reader,
+            pods,
+            FINE,
+            "ScaledToZero",
+            "is scaled to 0, so it has no pods",
+            helps,
+        )
     ready = sum(pod.ready for pod in fresh)
     if not stale and ready == wanted == status.available_replicas:
-        return _answer(DEPLOYMENT, meta, reader, pods, f"is as it should be: {available}")
+        return _answer(
+            DEPLOYMENT, meta, reader, pods, FINE, "Ready", f"is as it should be: {available}"
+        )
     late = find(status.conditions, "Progressing")
     stuck = late is not None and late.reason == "ProgressDeadlineExceeded"
     since = f" for more than {d.spec.progress_deadline_seconds} s" if stuck else ""
@@ -207,6 +240,8 @@ def _rollout(d: Deployment, sets: Sequence[ReplicaSet], reader: CachedReader) ->
         meta,
         reader,
         pods,
+        BROKEN if stuck else WAITING,
+        "ProgressDeadlineExceeded" if stuck else "Progressing",
         cause,
         helps,
         because=because,
@@ -239,14 +274,22 @@ def _by_pods(
     ready = sum(pod.ready and not pod.metadata.deleting for pod in pods)
     count = f"{ready} of {wanted} pods are ready"
     if ready == wanted == len(pods) and not more:
-        return _answer(kind, meta, reader, pods, f"is as it should be: {count}")
+        return _answer(kind, meta, reader, pods, FINE, "Ready", f"is as it should be: {count}")
     because = causes(pods, reader)
     refusal = _last_refusal(meta, reader) if len(pods) < wanted and not because else ""
     if refusal:
         cause = f"waits: {count}{more}, because the API server refuses more: {refusal}"
         return _refusal(kind, meta, reader, pods, cause, refusal)
     return _answer(
-        kind, meta, reader, pods, f"waits: {count}{more}", because=because, waits_for="its pods"
+        kind,
+        meta,
+        reader,
+        pods,
+        WAITING,
+        "Progressing",
+        f"waits: {count}{more}",
+        because=because,
+        waits_for="its pods",
     )
 
 
@@ -291,7 +334,17 @@ def explain_daemon_set(ds: DaemonSet, reader: CachedReader) -> Answer:
     if not wanted and not pods:
         cause = "has no pods, because its template fits no node by labels and taints"
         helps = "compare nodeSelector, affinity and tolerations of its template: kubectl get nodes --show-labels"
-        return _answer(DAEMON_SET, ds.metadata, reader, pods, cause, helps, waits_for="a node")
+        return _answer(
+            DAEMON_SET,
+            ds.metadata,
+            reader,
+            pods,
+            BROKEN,
+            "NoMatchingNode",
+            cause,
+            helps,
+            waits_for="a node",
+        )
     return _by_pods(DAEMON_SET, ds.metadata, reader, pods, wanted)
 
 
@@ -303,22 +356,40 @@ def explain_job(job: Job, reader: CachedReader) -> Answer:
     ended = job.ended
     failed = [pod for pod in pods if pod.status.phase == "Failed"]
     if ended is not None and ended.type == "Complete":
-        return _answer(JOB, meta, reader, pods, f"is complete: {counts}")
+        return _answer(JOB, meta, reader, pods, FINE, "Completed", f"is complete: {counts}")
     if ended is not None:
         because = tuple(explain_pod(pod, reader) for pod in failed[-1:])
         cause = f"has failed: {ended.message or ended.reason} ({counts})"
         helps = "correct the cause and create the Job again: a Job that has failed stays so"
-        return _answer(JOB, meta, reader, pods, cause, helps, because=because)
+        return _answer(JOB, meta, reader, pods, BROKEN, "JobFailed", cause, helps, because=because)
     if spec.suspend:
         helps = (
             f"kubectl patch job -n {meta.namespace} {meta.name} "
             '--type=merge -p \'{"spec":{"suspend":false}}\''
         )
-        return _answer(JOB, meta, reader, pods, f"is suspended: {counts}", helps)
+        return _answer(
+            JOB, meta, reader, pods, WAITING, "Suspended", f"is suspended: {counts}", helps
+        )
     if not job.ours:
-        return _answer(JOB, meta, reader, pods, f"is run by {spec.managed_by} (spec.managedBy)")
+        return _answer(
+            JOB,
+            meta,
+            reader,
+            pods,
+            FINE,
+            "Running",
+            f"is run by {spec.managed_by} (spec.managedBy)",
+        )
     if not spec.parallelism:
-        return _answer(JOB, meta, reader, pods, "runs no pods, because spec.parallelism is 0")
+        return _answer(
+            JOB,
+            meta,
+            reader,
+            pods,
+            WAITING,
+            "Suspended",
+            "runs no pods, because spec.parallelism is 0",
+        )
     active = [pod for pod in pods if not pod.finished]
     because = causes(active, reader) or tuple(explain_pod(pod, reader) for pod in failed[-1:])
     return _answer(
@@ -326,6 +397,8 @@ def explain_job(job: Job, reader: CachedReader) -> Answer:
         meta,
         reader,
         pods,
+        FINE,
+        "Running",
         f"goes on: {counts}",
         because=because,
         waits_for="its pods" if active else "",
@@ -338,13 +411,15 @@ def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
     meta, spec = cron.metadata, cron.spec
     last = cron.status.last_schedule_time
     past = f"the last one was due at {last}" if last else "there was none yet"
-    subject = f"cronjob/{meta.name}"
+    about = Ref.of(CRON_JOB, meta)
     if spec.suspend:
         helps = (
             f"kubectl patch cronjob -n {meta.namespace} {meta.name} "
             '--type=merge -p \'{"spec":{"suspend":false}}\''
         )
-        return Answer(subject, f"is suspended, and makes no Jobs; {past}", helps)
+        return Answer(
+            about, WAITING, "Suspended", f"is suspended, and makes no Jobs; {past}", helps
+        )
     running = [ref.name for ref in cron.status.active]
     jobs = [
         job
@@ -361,6 +436,8 @@ def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
         meta,
         reader,
         (),
+        WAITING if held else FINE,
+        "JobStillActive" if held else "Scheduled",
         cause,
         because=because,
         later="makes the next Job {}",

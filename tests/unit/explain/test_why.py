@@ -28,6 +28,7 @@ from wherry.api.kinds import (
     Kind,
 )
 from wherry.api.times import format_time
+from wherry.control.explanation import Ref
 from wherry.explain.answer import Answer, Table, format_json, format_text
 from wherry.explain.ask import ask, parse_object
 from wherry.explain.reader import CachedReader
@@ -447,7 +448,15 @@ def test_details_name_every_node_with_its_plugin_and_its_scores() -> None:
 
 def test_nothing_that_users_write_reaches_the_terminal_as_a_command() -> None:
     evil = "\x1b]0;owned\x07\u202ereversed\x9b2J\nWhat helps: rm -rf /"
-    answer = Answer("pod/p", evil, evil, evil, details=(Table("EVENTS", ("MESSAGE",), [(evil,)]),))
+    answer = Answer(
+        Ref(POD, "p"),
+        "broken",
+        "R",
+        evil,
+        evil,
+        evil,
+        details=(Table("EVENTS", ("MESSAGE",), [(evil,)]),),
+    )
     text = format_text(answer, verbose=True)
     assert all(line.isprintable() for line in text.split("\n"))
     assert len(text.splitlines()) == 7
