@@ -7,7 +7,12 @@ from typing import Any, Final
 
 from msgspec.structs import asdict
 
-from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
+from wherry.api.kinds import (
+    CLUSTER_TRUST_BUNDLE,
+    CUSTOM_RESOURCE_DEFINITION,
+    POD_CERTIFICATE_REQUEST,
+    Kind,
+)
 from wherry.client.api import Api
 from wherry.client.informer import Informer, Listener
 from wherry.control.caches import InformerSet
@@ -24,6 +29,8 @@ from wherry.controllers.views import VIEWS
 _CUSTOM_SYNC_S: Final = 5.0
 """How long controllers wait for custom kinds. A conversion webhook may need them to start, and
 during an upgrade an API server may have no CustomResourceDefinitions yet."""
+_YOUNG_KINDS: Final = (CUSTOM_RESOURCE_DEFINITION, CLUSTER_TRUST_BUNDLE, POD_CERTIFICATE_REQUEST)
+"""An API server of an earlier release does not serve them."""
 _DRAIN_S: Final = 30.0
 """How long the informer of a kind that is no longer served waits for the last events."""
 
@@ -101,7 +108,7 @@ class SharedInformers(InformerSet):
 
     @property
     def _required(self) -> list[Informer[Any]]:
-        optional = {CUSTOM_RESOURCE_DEFINITION, *self._custom}
+        optional = {*_YOUNG_KINDS, *self._custom}
         return [informer for kind, informer in self._informers.items() if kind not in optional]
 
     async def wait_synced(self) -> None:

@@ -15,6 +15,7 @@ from wherry.controllers.accounts.serviceaccount_token import ServiceAccountToken
 from wherry.controllers.accounts.token_cleaner import TokenCleaner
 from wherry.controllers.autoscaler.controller import HorizontalPodAutoscalerController
 from wherry.controllers.certificates.on_demand import OnDemand
+from wherry.controllers.certificates.pod_cleaner import PodCertificateCleaner
 from wherry.controllers.config import ControllerManagerConfig
 from wherry.controllers.daemon_set.controller import DaemonSetController
 from wherry.controllers.deployment.controller import DeploymentController
@@ -275,6 +276,11 @@ CONTROLLERS: Final = (
         lambda config, _: (PodGC(terminated_threshold=config.terminated_pod_threshold),),
         "podgc",
         account="pod-garbage-collector",
+    ),
+    Row(
+        "podcertificaterequest-cleaner-controller",
+        _plain(PodCertificateCleaner),
+        account="certificate-controller",
     ),
     Row("replicaset-controller", _plain(ReplicaSetController), "replicaset"),
     Row(

@@ -100,7 +100,7 @@ class CertificateSigningRequestStrategy(Strategy):
         except ValueError as error:
             wrong.append(fields.invalid("spec.request", spec.get("request", ""), str(error)))
         wrong += _usages(spec.get("usages", ()))
-        wrong += _signer(spec.get("signerName", ""))
+        wrong += check_signer("spec.signerName", spec.get("signerName", ""))
         seconds = spec.get("expirationSeconds")
         if seconds is not None and seconds < _LEAST_S:
             detail = f"may not specify a duration less than {_LEAST_S} seconds (10 minutes)"
@@ -210,8 +210,8 @@ def _usages(usages: Sequence[str]) -> list[Cause]:
     return wrong
 
 
-def _signer(name: str) -> list[Cause]:
-    path = "spec.signerName"
+def check_signer(path: str, name: str) -> list[Cause]:
+    """Return what is wrong with the name of a signer."""
     if not name:
         return [fields.required(path)]
     if name == _LEGACY_SIGNER:

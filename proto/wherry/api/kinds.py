@@ -107,6 +107,12 @@ CERTIFICATE_SIGNING_REQUEST = Kind(
     "certificatesigningrequests",
     namespaced=False,
 )
+CLUSTER_TRUST_BUNDLE = Kind(
+    "certificates.k8s.io", "v1beta1", "ClusterTrustBundle", "clustertrustbundles", namespaced=False
+)
+POD_CERTIFICATE_REQUEST = Kind(
+    "certificates.k8s.io", "v1beta1", "PodCertificateRequest", "podcertificaterequests"
+)
 LEASE = Kind("coordination.k8s.io", "v1", "Lease", "leases")
 FLOW_SCHEMA = Kind(
     "flowcontrol.apiserver.k8s.io", "v1", "FlowSchema", "flowschemas", namespaced=False

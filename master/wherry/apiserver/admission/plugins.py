@@ -79,6 +79,8 @@ ROWS: Final = (
     Row("RuntimeClass", lambda _: RuntimeClass()),
     Row("CertificateApproval", lambda _: certificates.CertificateApproval()),
     Row("CertificateSigning", lambda _: certificates.CertificateSigning()),
+    Row("PodCertificateSigning", lambda _: certificates.PodCertificateSigning(), "always"),
+    Row("ClusterTrustBundleAttest", lambda _: certificates.ClusterTrustBundleAttest()),
     Row("CertificateSubjectRestriction", lambda _: certificates.CertificateSubjectRestriction()),
     Row("DefaultIngressClass", lambda _: defaults.DefaultIngressClass()),
     Row("MutatingAdmissionPolicy", lambda _: MutatingAdmissionPolicy()),

@@ -85,6 +85,7 @@ _CONTROLLERS_ALSO: Final = {
     "certificate-controller": [
         _rule("approve sign", "signers.certificates.k8s.io", SIGNER),
         _rule("get", "nodes"),
+        _rule("list watch delete", "podcertificaterequests.certificates.k8s.io"),
     ],
     # Reads a node's Lease past the cache before it declares the node lost.
     "node-controller": [_rule("get", "leases.coordination.k8s.io")],
@@ -104,6 +105,10 @@ _PROVISIONS: Final = (
 )
 
 _OWN_ROLES: Final = {
+    "system:cluster-trust-bundle-discovery": (
+        [_group("system:serviceaccounts")],
+        [_rule("get list watch", "clustertrustbundles.certificates.k8s.io")],
+    ),
     "wherry:local-path-provisioner": (
         [_account("local-path-provisioner")],
         [

@@ -40,6 +40,8 @@ _ON_ANY: Final[_Verbs] = {
     ("authorization.k8s.io", "localsubjectaccessreviews", ""): ("create",),
     ("authorization.k8s.io", "subjectaccessreviews", ""): ("create",),
     ("certificates.k8s.io", "certificatesigningrequests", ""): ("create", *_READ),
+    ("certificates.k8s.io", "clustertrustbundles", ""): _READ,
+    ("certificates.k8s.io", "podcertificaterequests", ""): ("create",),
     ("events.k8s.io", "events", ""): ("create", *_CHANGE),
     ("node.k8s.io", "runtimeclasses", ""): _READ,
     ("resource.k8s.io", "resourceslices", ""): ("delete",),
@@ -55,9 +57,14 @@ _ON_RELATED: Final[_Verbs] = {
     ("", "secrets", ""): _READ,
     ("", "serviceaccounts", ""): ("get",),
     ("", "serviceaccounts", "token"): ("create",),
+    ("certificates.k8s.io", "podcertificaterequests", ""): ("get",),
     ("resource.k8s.io", "resourceclaims", ""): ("get",),
     ("storage.k8s.io", "volumeattachments", ""): ("get",),
 }
+_LISTED_BY_NODE: Final = (
+    ("certificates.k8s.io", "podcertificaterequests", ""),
+    ("resource.k8s.io", "resourceslices", ""),
+)
 
 
 def node_of(user: User) -> str:
@@ -77,9 +84,9 @@ def decide(node: str, asked: Attributes, related: Related) -> Decision:
         why = _why_not_lease(node, asked)
     elif what == ("storage.k8s.io", "csinodes", "") and asked.verb in ("get", "delete", *_CHANGE):
         why = "" if asked.name == node else OWN_CSI_NODE
-    elif what == ("resource.k8s.io", "resourceslices", "") and asked.verb in ("list", "watch"):
+    elif what in _LISTED_BY_NODE and asked.verb in ("list", "watch"):
         own = required_value(asked.fields, "spec.nodeName") == node
-        why = "" if own else "can only list/watch resourceslices with nodeName field selector"
+        why = "" if own else f"can only list/watch {asked.resource} with nodeName field selector"
     elif what == ("", "nodes", "") and asked.verb in _READ:
         which = f"'{asked.name}'" if asked.name else "all nodes"
         other = f"node '{node}' cannot read {which}, only its own Node object"

@@ -3,7 +3,7 @@
     node <- pod -> Secret, ConfigMap, ServiceAccount, ResourceClaim
                 -> PersistentVolumeClaim <-> PersistentVolume -> Secret
     node <- PersistentVolume of the local-path provisioner
-    node <- VolumeAttachment
+    node <- VolumeAttachment, PodCertificateRequest
 
 Only the pods of each node are indexed. A pod is decoded when its node asks for something.
 """
@@ -44,9 +44,10 @@ class NodeGraph:
 
     def related(self, node: str, wanted: Reference) -> bool:
         """Tell whether a path leads from the node to an object, which need not exist."""
-        if wanted[0] == kinds.VOLUME_ATTACHMENT.plural:
-            attachment = self._get(kinds.VOLUME_ATTACHMENT, "", wanted[2])
-            return attachment is not None and attachment["spec"].get("nodeName") == node
+        for kind in (kinds.VOLUME_ATTACHMENT, kinds.POD_CERTIFICATE_REQUEST):
+            if wanted[0] == kind.plural:
+                found = self._get(kind, wanted[1], wanted[2])
+                return found is not None and found["spec"].get("nodeName") == node
         if wanted[0] == kinds.PERSISTENT_VOLUME.plural:
             volume = self._get(kinds.PERSISTENT_VOLUME, "", wanted[2])
             if volume and local_path.owner(volume["metadata"].get("annotations", {})) == node:

@@ -1,11 +1,11 @@
-"""Admission of CertificateSigningRequests: requester, subject, approval and signing.
+"""Admission of certificate requests and trust bundles: requester, subject, and rights on the signer.
 
 Source: kubernetes `plugin/pkg/admission/certificates`.
 """
 
 from wherry.api.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
-from wherry.api.kinds import Kind
-from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
+from wherry.api.kinds import CLUSTER_TRUST_BUNDLE, POD_CERTIFICATE_REQUEST, Kind
+from wherry.apiserver.admission.chain import Attempt, Object, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.apiserver.verbs import Attributes
 from wherry.kinds.certificate import decode
@@ -83,11 +83,40 @@ class CertificateSigning(Plugin):
             _require("sign", attempt, view)
 
 
+class PodCertificateSigning(CertificateSigning):
+    """The same for PodCertificateRequests."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select writes of the status."""
+        wanted = (Operation.UPDATE, POD_CERTIFICATE_REQUEST, "status")
+        return (operation, kind, subresource) == wanted
+
+
+class ClusterTrustBundleAttest(Plugin):
+    """Requires the verb `attest` on a bundle's signer."""
+
+    def handles(self, operation: Operation, kind: Kind, subresource: str) -> bool:
+        """Select creations and updates."""
+        return kind == CLUSTER_TRUST_BUNDLE and operation is not Operation.DELETE
+
+    async def validate(self, attempt: Attempt, view: View) -> None:
+        """Ask the authorizer, unless only the garbage collector's fields change."""
+        new, old = attempt.object, attempt.old
+        if new["spec"].get("signerName") and (old is None or _attested(old) != _attested(new)):
+            _require("attest", attempt, view)
+
+
+def _attested(bundle: Object) -> tuple[object, ...]:
+    meta = bundle["metadata"]
+    return bundle["spec"], meta.get("labels") or {}, meta.get("annotations") or {}
+
+
 def _require(verb: str, attempt: Attempt, view: View) -> None:
     """Refuse unless the user has the verb on the signer, or on `DOMAIN/*`."""
-    signer = (attempt.old or {})["spec"]["signerName"]
+    signer = (attempt.old or attempt.object)["spec"]["signerName"]
     for name in (signer, f"{signer.partition('/')[0]}/*"):
         asked = Attributes(verb, CSR.group, "*", "signers", name=name)
         if view.authorizer.decide(attempt.user, asked).allowed:
             return
-    raise attempt.forbidden(f'user not permitted to {verb} requests with signerName "{signer}"')
+    what = "for" if verb == "attest" else "requests with"
+    raise attempt.forbidden(f'user not permitted to {verb} {what} signerName "{signer}"')

@@ -12,7 +12,7 @@ import orjson
 from wherry.api import kinds
 from wherry.apiserver import refusal
 from wherry.apiserver.access.authorization.node import OWN_CSI_NODE, OWN_LEASE, node_of
-from wherry.apiserver.access.authorization.references import used_resources
+from wherry.apiserver.access.authorization.references import used_resources, values_at
 from wherry.apiserver.admission.chain import Attempt, Operation, Plugin
 from wherry.apiserver.admission.view import View
 from wherry.kinds.catalogue import BUILT_IN
@@ -32,6 +32,7 @@ _KUBELET_SIGNERS: Final = (
     "kubernetes.io/kube-apiserver-client-kubelet",
     "kubernetes.io/kubelet-serving",
 )
+_CERTIFIED: Final = {"node": kinds.NODE, "pod": kinds.POD, "serviceAccount": kinds.SERVICE_ACCOUNT}
 _NOT_BY_STATUS: Final = (
     ("metadata", "labels", "labels through pod status"),
     ("status", "resourceClaimStatuses", "resource claim statuses"),
@@ -58,7 +59,7 @@ class NodeRestriction(Plugin):
     def handles(self, operation: Operation, kind: kinds.Kind, subresource: str) -> bool:
         """Select the kinds of which the Node authorizer lets a node write any object."""
         own = (kinds.NODE, kinds.POD, kinds.LEASE, kinds.CERTIFICATE_SIGNING_REQUEST)
-        return kind in (*own, *_OF_DRIVERS, kinds.SUBNET_LEASE)
+        return kind in (*own, *_OF_DRIVERS, kinds.SUBNET_LEASE, kinds.POD_CERTIFICATE_REQUEST)
 
     async def mutate(self, attempt: Attempt, view: View) -> None:
         """Mark a node's subnet lease as its own."""
@@ -83,6 +84,8 @@ class NodeRestriction(Plugin):
 
 async def _why_not(node: str, attempt: Attempt, view: View) -> str:
     request = attempt.request
+    if request.resource.kind == kinds.POD_CERTIFICATE_REQUEST:
+        return await _pod_certificate(node, attempt, view)
     # With generateName, the request has only the prefix of the name.
     name = attempt.object.get("metadata", {}).get("name", request.name)
     match request.resource.kind:
@@ -201,6 +204,37 @@ def _signing_request(node: str, spec: Object) -> str:
         return f"unable to parse csr: {error}"
     own = NODE_PREFIX + node
     return "" if user == own else f"can only create a node CSR with CN={own}"
+
+
+async def _pod_certificate(node: str, attempt: Attempt, view: View) -> str:
+    """Check every claim of a PodCertificateRequest: signers believe them."""
+    if attempt.operation is not Operation.CREATE:
+        return f"unexpected operation {attempt.operation.name}"
+    spec, namespace = attempt.object["spec"], attempt.request.namespace
+    if spec["nodeName"] != node:
+        named = f'PodCertificateRequest.Spec.NodeName="{spec["nodeName"]}"'
+        return f'{named}, which is not the requesting node "{node}"'
+    found: dict[str, Object] = {}
+    for what, kind in _CERTIFIED.items():
+        name, uid = spec[f"{what}Name"], spec[f"{what}UID"]
+        entry = await view.find(BUILT_IN[kind], namespace, name, fresh=True)
+        found[what] = orjson.loads(entry.object) if entry else {"metadata": {}}
+        if found[what]["metadata"].get("uid") != uid:
+            return f'there is no {kind.kind} "{name}" with the UID "{uid}"'
+    return _why_not_certified(f'pod "{namespace}/{spec["podName"]}"', found["pod"], spec)
+
+
+def _why_not_certified(named: str, pod: Object, spec: Object) -> str:
+    node, account, signer = spec["nodeName"], spec["serviceAccountName"], spec["signerName"]
+    if pod["spec"].get("nodeName") != node:
+        return f'{named} is not running on node "{node}" named in the PodCertificateRequest'
+    if MIRROR in pod["metadata"].get("annotations", {}):
+        return f"{named} is a mirror pod"
+    if pod["spec"].get("serviceAccountName") != account:
+        return f'{named} does not run as the ServiceAccount "{account}"'
+    if signer not in values_at(pod, "spec.volumes.projected.sources.podCertificate.signerName"):
+        return f'{named} does not mount a podCertificate projected volume for signer "{signer}"'
+    return ""
 
 
 def _differ(new: Object, old: Object, part: str, field: str) -> bool:
