@@ -12,11 +12,11 @@ import pytest
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from support.network.ingress_rig import CLOCK, Rig, change_under_load, ingress_rig, until
-from wherry.addons.ingress import views
 from wherry.addons.ingress.foreign import PREFIX
 from wherry.addons.ingress.haproxy.archive import pack
 from wherry.addons.ingress.table import STANDARD_PORTS, Action, Certificate, Match, Rule
 from wherry.api import kinds
+from wherry.api.gateway import GATEWAY, GROUP
 from wherry.client.fake import FakeApi
 from wherry.process.files import atomic_write
 
@@ -231,8 +231,8 @@ def test_grpc_passes_through():
 def test_a_deleted_gateway_leaves_nothing_and_what_others_wrote_stays():
     async def main():
         async with ingress_rig() as rig:
-            service, crd = "kube-system/wherry-ingress", f"gateways.{views.GROUP}"
-            upstreams = {"annotations": {f"{views.GROUP}/bundle-version": "v1.4.0"}}
+            service, crd = "kube-system/wherry-ingress", f"gateways.{GROUP}"
+            upstreams = {"annotations": {f"{GROUP}/bundle-version": "v1.4.0"}}
             await rig.put("CustomResourceDefinition", crd, metadata=upstreams, spec={})
             await rig.put("Service", service, spec={"ports": [{"port": 80}]})
             listeners = [{"name": "a", "port": 8080, "protocol": "HTTP"}]
@@ -243,7 +243,7 @@ def test_a_deleted_gateway_leaves_nothing_and_what_others_wrote_stays():
             await rig.put("HTTPRoute", "r", spec={"parentRefs": [{"name": "g"}]}, status=others)
             async with rig.running():
                 await until(lambda: len(rig.get("HTTPRoute", "r")["status"]["parents"]) == 2)
-                await rig.api.delete(views.GATEWAY, "g", "shop")
+                await rig.api.delete(GATEWAY, "g", "shop")
                 await until(lambda: rig.get("HTTPRoute", "r")["status"] == others)
                 await until(lambda: len(rig.get("Service", service)["spec"]["ports"]) == 1)
             assert len(rig.api.objects(kinds.CUSTOM_RESOURCE_DEFINITION)) == 4

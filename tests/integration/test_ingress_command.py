@@ -13,8 +13,8 @@ import pytest
 from support.clusters.hollow import hollow_cluster, until
 from support.ports import claim
 from wherry.addons.ingress.cluster import NAME, NAMESPACE
-from wherry.addons.ingress.views import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE
 from wherry.api import kinds
+from wherry.api.gateway import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE
 from wherry.machine.addons import write_manifests
 
 pytestmark = [pytest.mark.integration, pytest.mark.needs("haproxy")]

@@ -21,13 +21,14 @@ from wherry.addons.ingress.haproxy.archive import default_certificate
 from wherry.addons.ingress.haproxy.local import LocalHaproxy
 from wherry.addons.ingress.haproxy.render import Setup
 from wherry.api import kinds
+from wherry.api.gateway import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE, REFERENCE_GRANT
 from wherry.client.clock import SystemClock
 from wherry.client.fake import FakeApi
 from wherry.pki.certificates import identity
 
 CLOCK: Final = SystemClock()
 DEADLINE_S: Final = 120
-_CUSTOM: Final = (views.GATEWAY_CLASS, views.GATEWAY, views.HTTP_ROUTE, views.REFERENCE_GRANT)
+_CUSTOM: Final = (GATEWAY_CLASS, GATEWAY, HTTP_ROUTE, REFERENCE_GRANT)
 KINDS: Final = {kind.kind: kind for kind in (*kinds.KINDS, *_CUSTOM)}
 Seen = dict[str, str]
 """Of one request: `status`, the answer's headers, the `certificate`; and the backend it went `to`,

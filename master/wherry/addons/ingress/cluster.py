@@ -10,18 +10,8 @@ from msgspec.structs import replace
 
 from wherry.addons.ingress import outside
 from wherry.addons.ingress.table import Action, Endpoint
-from wherry.addons.ingress.views import (
-    Class,
-    Gateway,
-    HttpRoute,
-    Ingress,
-    Object,
-    Reference,
-    ReferenceGrant,
-    Secret,
-    SecretData,
-    Settings,
-)
+from wherry.addons.ingress.views import Class, Ingress, Secret, SecretData, Settings
+from wherry.api.gateway import Gateway, HttpRoute, Object, Reference, ReferenceGrant
 from wherry.api.kinds import Kind
 from wherry.api.objects import EndpointSlice, Service
 

@@ -19,6 +19,17 @@ from wherry.addons.ingress.status import Outcome
 from wherry.addons.ingress.table import Entry, Table
 from wherry.api import kinds
 from wherry.api.clock import Clock
+from wherry.api.gateway import (
+    GATEWAY,
+    GATEWAY_CLASS,
+    GROUP,
+    HTTP_ROUTE,
+    REFERENCE_GRANT,
+    Gateway,
+    HttpRoute,
+    Object,
+    ReferenceGrant,
+)
 from wherry.api.objects import EndpointSlice, Service, View
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.client.api import Api
@@ -38,11 +49,11 @@ settings, which a role from an earlier release does not let `wherry ingress` rea
 _VIEWS: Final[dict[kinds.Kind, type[View]]] = {
     kinds.INGRESS_CLASS: views.Class,
     kinds.INGRESS: views.Ingress,
-    views.GATEWAY_CLASS: views.Class,
-    views.GATEWAY: views.Gateway,
-    views.HTTP_ROUTE: views.HttpRoute,
-    views.REFERENCE_GRANT: views.ReferenceGrant,
-    kinds.NAMESPACE: views.Object,
+    GATEWAY_CLASS: views.Class,
+    GATEWAY: Gateway,
+    HTTP_ROUTE: HttpRoute,
+    REFERENCE_GRANT: ReferenceGrant,
+    kinds.NAMESPACE: Object,
     kinds.SECRET: views.Secret,
     kinds.SERVICE: Service,
     kinds.ENDPOINT_SLICE: EndpointSlice,
@@ -107,7 +118,7 @@ class Controller:
 
     async def _serve(self) -> None:
         for kind in _VIEWS:
-            if kind.group != views.GROUP:
+            if kind.group != GROUP:
                 await self._caches[kind].synced.wait()
         with suppress(TimeoutError):
             async with asyncio.timeout(_OPTIONAL_S):
@@ -138,10 +149,10 @@ class Controller:
             settings=self._settings.get(f"{NAMESPACE}/{NAME}") or views.Settings(),
             ingress_classes=caches[kinds.INGRESS_CLASS].items,
             ingresses=caches[kinds.INGRESS].items,
-            gateway_classes=caches[views.GATEWAY_CLASS].items,
-            gateways=caches[views.GATEWAY].items,
-            routes=caches[views.HTTP_ROUTE].items,
-            grants=caches[views.REFERENCE_GRANT].items,
+            gateway_classes=caches[GATEWAY_CLASS].items,
+            gateways=caches[GATEWAY].items,
+            routes=caches[HTTP_ROUTE].items,
+            grants=caches[REFERENCE_GRANT].items,
             namespaces=caches[kinds.NAMESPACE].items,
             secrets=caches[kinds.SECRET].items,
             services=caches[kinds.SERVICE].items,

@@ -16,7 +16,7 @@ from wherry.addons.ingress.table import (
     Rewrite,
     path_pattern,
 )
-from wherry.addons.ingress.views import Filter, HeaderModifier, PathModifier, UrlModifier
+from wherry.api.gateway import Filter, HeaderModifier, PathModifier, UrlModifier
 
 
 def apply_filters(action: Action, filters: Iterable[Filter], match: Match, port: Port) -> Action:

@@ -9,7 +9,8 @@ from dataclasses import dataclass, field
 from wherry.addons.ingress import secret, syntax
 from wherry.addons.ingress.cluster import Cluster, oldest_first
 from wherry.addons.ingress.table import STANDARD_PORTS, STATUS_PORT, Certificate, Port
-from wherry.addons.ingress.views import CONTROLLER, GATEWAY, HTTP_ROUTE, Gateway, Listener
+from wherry.addons.ingress.views import CONTROLLER
+from wherry.api.gateway import GATEWAY, HTTP_ROUTE, Gateway, Listener
 from wherry.api.kinds import SECRET
 
 

@@ -32,7 +32,8 @@ from wherry.addons.ingress.table import (
     checked_path,
     covers,
 )
-from wherry.addons.ingress.views import (
+from wherry.api.duration import parse_duration
+from wherry.api.gateway import (
     GATEWAY,
     HTTP_ROUTE,
     BackendRef,
@@ -42,7 +43,6 @@ from wherry.addons.ingress.views import (
     RouteRule,
     Value,
 )
-from wherry.api.duration import parse_duration
 from wherry.api.kinds import SERVICE
 from wherry.api.objects import ObjectMeta
 

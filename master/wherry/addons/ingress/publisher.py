@@ -6,7 +6,7 @@ from typing import Final
 
 from wherry.addons.ingress.cluster import NAME
 from wherry.addons.ingress.status import Outcome
-from wherry.addons.ingress.views import GROUP
+from wherry.api.gateway import GROUP
 from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION
 from wherry.api.yaml_text import decode
 from wherry.control.framework import Apply, Emit, Environment, Patch, Result
@@ -58,7 +58,7 @@ class Publisher:
 
 async def _definitions(env: Environment) -> list[Apply]:
     """Return Wherry's CustomResourceDefinitions, except where the cluster has upstream's."""
-    document, _ = decode((files(__package__) / "gateway-api.yaml").read_bytes())
+    document, _ = decode((files("wherry.api") / "gateway-api.yaml").read_bytes())
     found = []
     for definition in document["items"]:
         name = definition["metadata"]["name"]

@@ -6,8 +6,8 @@ from typing import Final
 
 from wherry.addons.ingress import syntax
 from wherry.addons.ingress.table import Match, Session
-from wherry.addons.ingress.views import BackendRef, RouteRule
 from wherry.api.duration import parse_duration
+from wherry.api.gateway import BackendRef, RouteRule
 from wherry.api.objects import ObjectMeta
 
 _PLAIN_PATH: Final = re.compile(r"(/[\w.~-]+)*(?=/|$)", re.ASCII)

@@ -72,7 +72,9 @@ class NodeRestriction(Plugin):
         if request.resource.kind == kinds.SUBNET_LEASE:
             why = await _why_not_lease(attempt, view)
         elif node := node_of(attempt.user):
-            why = _of_driver(node, attempt) or await _why_not(node, attempt, view)
+            certifies = request.resource.kind == kinds.POD_CERTIFICATE_REQUEST
+            check = _pod_certificate if certifies else _why_not
+            why = _of_driver(node, attempt) or await check(node, attempt, view)
         elif attempt.user.name == _OVERLAY and request.resource.kind == kinds.NODE:
             same = _without_cidr(attempt.object) == _without_cidr(attempt.old or {})
             why = "" if same else "the overlay may only set spec.podCIDR and spec.podCIDRs"
@@ -84,8 +86,6 @@ class NodeRestriction(Plugin):
 
 async def _why_not(node: str, attempt: Attempt, view: View) -> str:
     request = attempt.request
-    if request.resource.kind == kinds.POD_CERTIFICATE_REQUEST:
-        return await _pod_certificate(node, attempt, view)
     # With generateName, the request has only the prefix of the name.
     name = attempt.object.get("metadata", {}).get("name", request.name)
     match request.resource.kind:
