@@ -11,11 +11,10 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import click
-import yaml
 
 from wherry.api import kinds
 from wherry.api.errors import ConfigError
-from wherry.api.yaml_text import guess
+from wherry.api.yaml_text import encode_all
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import load
 from wherry.client.rest import RestApi
@@ -132,8 +131,8 @@ def convert_(**project: Any) -> None:
         say("the rewrites are not among the manifests; create the ConfigMap if need be, and run:")
         say(f"  kubectl -n kube-system patch configmap coredns-custom -p {shlex.quote(patch)}")
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": stack.name}}
-    unshared = json.loads(json.dumps([namespace, *stack.manifests()]))  # or YAML has anchors
-    click.echo(yaml.dump_all(unshared, Dumper=_Dumper, sort_keys=False), nl=False)
+    manifests = json.loads(json.dumps([namespace, *stack.manifests()]))
+    click.echo(encode_all(manifests), nl=False)
 
 
 @command.command()
@@ -164,17 +163,6 @@ def rm(name: str, volumes: bool, timeout: float, kubeconfig: Path | None, contex
     _with_api(
         kubeconfig, context, lambda api: Deployer(api, name, _say, timeout).remove(volumes=volumes)
     )
-
-
-class _Dumper(yaml.SafeDumper):
-    """Also quotes what only kubectl reads as a boolean or number, such as `y` and `1e3`."""
-
-    def represent_str(self, data: str) -> yaml.ScalarNode:
-        style = "|" if "\n" in data else None if isinstance(guess(data), str) else "'"
-        return self.represent_scalar("tag:yaml.org,2002:str", data, style)
-
-
-_Dumper.add_representer(str, _Dumper.represent_str)
 
 
 def _converted(request: parser.Request, say: Callable[[str], None]) -> Stack:

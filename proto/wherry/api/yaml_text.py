@@ -125,6 +125,29 @@ def decode_all(text: str, *, as_written: bool = False) -> list[Document]:
         raise UnreadableError(f"yaml: {_why_in_file(error, text)}") from error
 
 
+def encode_all(values: Iterable[Any], *, allow_unicode: bool = False) -> str:
+    """Return documents from which `decode_all` and kubectl read the same values again."""
+    return yaml.dump_all(
+        values, Dumper=_Dumper, sort_keys=False, allow_unicode=allow_unicode, width=1 << 30
+    )
+
+
+class _Dumper(yaml.SafeDumper):
+    """Also quotes what only kubectl reads as a boolean or number, such as `y` and `1e3`."""
+
+    def represent_str(self, data: str) -> yaml.ScalarNode:
+        style = "|" if "\n" in data else None if isinstance(guess(data), str) else "'"
+        if re.search("[\x85\u2028\u2029]", data):  # line breaks to YAML, unless they are escaped
+            style = '"'
+        return self.represent_scalar("tag:yaml.org,2002:str", data, style)
+
+    def ignore_aliases(self, _data: Any) -> bool:
+        return True
+
+
+_Dumper.add_representer(str, _Dumper.represent_str)
+
+
 def spell(value: str | float) -> str:
     """Return the text of a scalar that was read `as_written`."""
     return str(value).lower() if isinstance(value, bool) else str(value)

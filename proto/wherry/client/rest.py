@@ -4,8 +4,9 @@
         pods = await api.list(POD, api.config.namespace)
 
 Errors are those of the gRPC client: a `StatusError` for a refusal, and `UnavailableError` if the
-server cannot be reached, does not answer in time, or answers 503. The client knows one address and
-does not fail over: in a pod, the Service `kubernetes` chooses a master for each connection.
+server cannot be reached, does not answer in time, or answers 503. The client knows one address: in
+a pod, the Service `kubernetes` chooses a master for each connection, and elsewhere
+`interactive/failover.py` can.
 Credentials that cannot be had are a `ConfigError` at first, and `UnavailableError` once they have
 worked.
 
@@ -15,6 +16,7 @@ worked.
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
+from functools import partial
 from typing import Any, Final, Self
 from urllib.parse import quote, urlencode
 
@@ -86,9 +88,10 @@ class RestApi:
         self.date = ""
         """The Date header of the last response that had one."""
         self._user_agent = user_agent
-        self._transport = Transport(
-            config, timeout_s=timeout_s, connect_s=connect_s, least_tls=least_tls
+        self._transport_to = partial(
+            Transport, timeout_s=timeout_s, connect_s=connect_s, least_tls=least_tls
         )
+        self._transport = self._transport_to(config)
 
     async def __aenter__(self) -> Self:
         return self
@@ -99,6 +102,17 @@ class RestApi:
     async def close(self) -> None:
         """Close the connections; one that is in use is closed when its request ends."""
         await self._transport.close()
+
+    async def move(self, config: ClientConfig) -> None:
+        """Use another API server from now on.
+
+        Watches and other reads from the former one raise `UnavailableError`: a server that is cut
+        off from the store would keep them open and send nothing. Writes and upgrades go on.
+        """
+        former, self._transport = self._transport, self._transport_to(config)
+        self.config = config
+        former.abort_reads()
+        await former.close()
 
     @property
     def local_address(self) -> str:

@@ -99,6 +99,7 @@ class Transport:
         self._tls: ssl.SSLContext | None = None
         self._tls_of: tuple[bytes, bytes, bytes] | None = None  # authority, certificate, key
         self._idle: list[Connection] = []
+        self._reading: dict[int, Connection] = {}  # by id: of the GETs whose body is being read
         self._closed = False
         self.local_address = ""
 
@@ -107,6 +108,11 @@ class Transport:
         self._closed = True
         self._drop_idle()
         await asyncio.sleep(0)  # the event loop closes the sockets
+
+    def abort_reads(self) -> None:
+        """Break off the body of every GET that is under way."""
+        for connection in self._reading.values():
+            _drop(connection)
 
     @asynccontextmanager
     async def deadline(self) -> AsyncIterator[None]:
@@ -132,8 +138,11 @@ class Transport:
                 answer, tls = await self._send(method, path, headers, body, newer)
             if answer.status == 101:  # the peer of an upload may stop reading for a long time
                 _set_options(answer.connection, {"TCP_USER_TIMEOUT": 0})
+            elif method == "GET":
+                self._reading[id(answer)] = answer.connection
             yield Response(answer, self._config.server)
         finally:
+            self._reading.pop(id(answer), None)
             # After a 5xx, a new connection may lead to a master that still has its store.
             reusable = answer.keep_alive and 200 <= answer.status < 500 and tls is self._tls
             if reusable and not self._closed and len(self._idle) < _MOST_IDLE:

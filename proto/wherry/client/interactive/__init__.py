@@ -1,0 +1,1 @@
+"""What a tool that stays open needs of `RestApi`: logs, terminals, and another API server."""
