@@ -21,6 +21,7 @@ pytestmark = pytest.mark.integration
 WITH_CONFIG = sorted(
     set(SUBCOMMANDS)
     - {"image", "init", "join", "kubeconfig", "secrets-encrypt", "why", "token"}
+    - {"dashboard"}
     - {"backup", "restore", "status", "envtest", "install", "uninstall", "logs", "stack"}
 )
 CLIENTS = {

@@ -1,0 +1,77 @@
+"""`wherry dashboard`: reads the flags, listens, and prints the URL."""
+
+import asyncio
+import errno
+import importlib.util
+import signal
+import socket
+import threading
+import webbrowser
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import click
+
+from wherry.api.errors import ConfigError
+from wherry.client.kubeconfig import load
+
+DEFAULT_PORT: Final = 6480
+
+
+@click.command("dashboard")
+@click.option(
+    "--port",
+    type=click.IntRange(0, 65535),
+    default=None,
+    help=f"Port on 127.0.0.1; 0 takes a free one.  [default: {DEFAULT_PORT}, or a free one]",
+)
+@click.option("--no-browser", is_flag=True, help="Only print the URL.")
+@click.option(
+    "--kubeconfig",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    default=None,
+    help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
+)
+@click.option(
+    "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
+)
+def command(port: int | None, no_browser: bool, kubeconfig: Path | None, context: str) -> None:
+    """Show the cluster in a browser: what is wrong and why, now and in the past.
+
+    The page is served on this machine only, and has the rights of your kubeconfig.
+    """
+    if importlib.util.find_spec("nicegui") is None:
+        raise ConfigError(
+            "the dashboard needs the extra 'dashboard': install Wherry again with it, as in "
+            "pip install './wherry[dashboard]' or pip install 'wherry[dashboard] @ git+URL'"
+        )
+    load(kubeconfig, context)  # a mistake is reported before the slow import
+    from wherry.dashboard.server import serve
+
+    def ready(url: str, once: str) -> None:
+        click.echo(
+            f"The dashboard is at {url}\nWhoever has this URL has your rights. Ctrl-C ends it."
+        )
+        if not no_browser:  # a browser in the terminal would block
+            threading.Thread(target=webbrowser.open, args=(once,), daemon=True).start()
+
+    flags = ["--kubeconfig", str(kubeconfig)] if kubeconfig else []
+    flags += ["--context", context] if context else []
+    # uvicorn shuts down at a signal, and then raises it again.
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+    with _listen(port) as listener, suppress(KeyboardInterrupt):
+        asyncio.run(serve(partial(load, kubeconfig, context), flags, listener, ready))
+
+
+def _listen(port: int | None) -> socket.socket:
+    try:
+        return socket.create_server(("127.0.0.1", DEFAULT_PORT if port is None else port))
+    except OSError as error:
+        if port is None and error.errno == errno.EADDRINUSE:
+            return _listen(0)
+        reason = "it is in use" if error.errno == errno.EADDRINUSE else error.strerror
+        raise ConfigError(
+            f"cannot listen on port {port}: {reason}; choose another --port"
+        ) from error

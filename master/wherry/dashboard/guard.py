@@ -1,0 +1,133 @@
+"""Decides which requests reach the dashboard, and adds the headers that confine its page.
+
+The process has the user's rights, and every site that the user visits and every other user of the
+machine can send requests to loopback. So:
+
+* `Host` must be the address that was printed. That ends DNS rebinding.
+* `Origin`, if there is one, must be the page's own; browsers send it with every WebSocket.
+* Plain HTTP serves only the empty page and its scripts. Data of the cluster travels on the
+  WebSocket alone, and that needs the key.
+
+The key is no cookie, because all ports of a host share their cookies. The page reads it from the
+URL's fragment, which browsers do not send. A command line can be read by other users, so the URL
+that starts the browser has a code instead, which buys the key once.
+"""
+
+import hmac
+import secrets
+from collections.abc import Mapping
+from typing import Final
+from urllib.parse import parse_qsl
+
+from starlette.datastructures import Headers, MutableHeaders
+from starlette.responses import PlainTextResponse
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+SOCKET_PATH: Final = "/_nicegui_ws"
+KEY_PATH: Final = "/_wherry/key"
+_HEADERS: Final = {
+    "X-Frame-Options": "DENY",
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "no-referrer",
+    "Cross-Origin-Opener-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
+}
+
+
+def content_security_policy(host: str, nonce: str) -> str:
+    """Return the policy. Vue compiles templates with `eval`; editor and terminal write styles."""
+    return (
+        f"default-src 'none'; script-src 'self' 'nonce-{nonce}' 'unsafe-eval'; "
+        f"style-src 'self' 'unsafe-inline'; img-src 'self' data:; font-src 'self' data:; "
+        f"connect-src 'self' ws://{host}; base-uri 'none'; form-action 'none'; "
+        "frame-ancestors 'none'"
+    )
+
+
+def _same(given: str, secret: str) -> bool:
+    return bool(secret) and hmac.compare_digest(given.encode(), secret.encode())
+
+
+class Guard:
+    """ASGI middleware around the whole application; see the module.
+
+    Attributes:
+        key: What a WebSocket must show; it is valid as long as the process runs.
+        code: What buys the key once; "" after that.
+    """
+
+    def __init__(self, app: ASGIApp, host: str) -> None:
+        self.key = secrets.token_urlsafe(24)
+        self.code = secrets.token_urlsafe(24)
+        self._app = app
+        self._host = host
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Refuse a request, answer it, or pass it on."""
+        if scope["type"] == "lifespan":
+            await self._app(scope, receive, send)
+            return
+        query = dict(parse_qsl(scope["query_string"].decode("latin-1")))
+        refusal = self._refusal(scope, query)
+        # NiceGUI would write X-Forwarded-Prefix into the page's URLs.
+        scope["headers"] = [h for h in scope["headers"] if not h[0].startswith(b"x-forwarded-")]
+        if scope["type"] == "websocket":
+            await (
+                send({"type": "websocket.close"}) if refusal else self._app(scope, receive, send)
+            )
+        elif refusal:
+            await PlainTextResponse(f"{refusal}\n", 403)(scope, receive, self._confined(send))
+        elif scope["path"] == KEY_PATH:
+            await self._key_for(query)(scope, receive, self._confined(send))
+        else:
+            await self._app(scope, receive, self._confined(send))
+
+    def _refusal(self, scope: Scope, query: Mapping[str, str]) -> str:
+        headers = Headers(scope=scope)
+        if headers.getlist("host") != [self._host]:
+            return f"The dashboard answers only at http://{self._host}"
+        if headers.getlist("origin") not in ([], [f"http://{self._host}"]):
+            return "The dashboard answers only its own page"
+        foreign = headers.get("sec-fetch-site") in ("cross-site", "same-site")
+        if foreign and headers.get("sec-fetch-dest") != "document":  # a link may lead here
+            return "The dashboard answers only its own page"
+        carries_data = scope["type"] == "websocket" or scope["path"].startswith(SOCKET_PATH)
+        if carries_data and not _same(query.get("key", ""), self.key):
+            return "The key is missing: open the URL that 'wherry dashboard' printed"
+        return ""
+
+    def _key_for(self, query: Mapping[str, str]) -> PlainTextResponse:
+        """Answer with the key if the request has it or the code, and else with nothing.
+
+        A page whose key is that of an earlier process learns it here, and says so.
+        """
+        bought = _same(query.get("code", ""), self.code)
+        if bought:
+            self.code = ""
+        known = bought or _same(query.get("key", ""), self.key)
+        return PlainTextResponse(self.key if known else "", headers={"Cache-Control": "no-store"})
+
+    def _confined(self, send: Send) -> Send:
+        """Add the headers, and give the nonce to the scripts of the empty page."""
+        nonce = secrets.token_urlsafe(16)
+        page: bytearray | None = None
+
+        async def confined(message: Message) -> None:
+            nonlocal page
+            if message["type"] == "http.response.start":
+                headers = MutableHeaders(scope=message)
+                headers.update(_HEADERS)
+                headers["Content-Security-Policy"] = content_security_policy(self._host, nonce)
+                if headers.get("x-nicegui-content") == "page":
+                    page = bytearray()
+                    del headers["content-length"]
+            elif page is not None:
+                page += message.get("body", b"")
+                if message.get("more_body"):
+                    return
+                message["body"] = bytes(page).replace(
+                    b"<script", b'<script nonce="%s"' % nonce.encode()
+                )
+            await send(message)
+
+        return confined

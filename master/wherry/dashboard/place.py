@@ -1,0 +1,58 @@
+"""The dashboard's URLs. Pure.
+
+    /                                   Home
+    /pods?ns=shop&q=web                 a table; a kind is named as in `deployments.apps`
+    /pods/shop/web-0?tab=yaml           an object; `/nodes/node-1` has no namespace
+    ...?at=2026-03-01T03:00:00Z         any of them at a recorded moment
+
+`ns` is the chosen namespace, and `*` stands for all. Links keep `ns` and `at`.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+from urllib.parse import parse_qsl, quote, unquote, urlencode
+
+from wherry.api.kinds import Kind
+
+ALL_NAMESPACES: Final = "*"
+_KEPT: Final = ("ns", "at")
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """A URL of the dashboard: its path, quoted, and its query."""
+
+    path: str = "/"
+    query: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def parts(self) -> list[str]:
+        """The segments of the path, unquoted."""
+        return [unquote(part) for part in self.path.split("/") if part]
+
+    @property
+    def url(self) -> str:
+        """The path with the query."""
+        return f"{self.path}?{urlencode(self.query, safe='*:')}" if self.query else self.path
+
+    def changed(self, **query: str) -> "Place":
+        """Return this place with other parameters; "" removes one."""
+        return Place(self.path, {k: v for k, v in {**self.query, **query}.items() if v})
+
+    def to(self, path: str, **query: str) -> "Place":
+        """Return another path in the same namespace and at the same moment."""
+        return Place(path, {k: v for k, v in self.query.items() if k in _KEPT}).changed(**query)
+
+
+def parse_place(url: str) -> Place:
+    """Read a path with a query. The result begins with one slash, so it names no other host."""
+    path, _, query = url.partition("?")
+    parts = (quote(unquote(part), safe="") for part in path.split("/") if part)
+    return Place("/" + "/".join(parts), dict(parse_qsl(query)))
+
+
+def object_path(kind: Kind, name: str = "", namespace: str = "") -> str:
+    """Return the path of an object's view; without a name, that of the kind's table."""
+    parts = (kind.qualified, namespace if name and kind.namespaced else "", name)
+    return "/" + "/".join(quote(part, safe="") for part in parts if part)

@@ -1,0 +1,111 @@
+"""Serves the dashboard on loopback: uvicorn, the guard, and NiceGUI with one page."""
+
+import asyncio
+import logging
+import socket
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+import uvicorn
+from fastapi import FastAPI
+from nicegui import Client, app, ui
+
+from wherry.client.clock import SystemClock
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
+from wherry.dashboard.cluster import Cluster
+from wherry.dashboard.frame import Frame
+from wherry.dashboard.guard import Guard
+
+STATIC: Final = Path(__file__).with_name("static")
+RECONNECT_S: Final = 60.0
+"""How long a tab whose socket broke is kept. NiceGUI derives its ping timeout from this."""
+
+
+async def serve(
+    load: Callable[[], ClientConfig],
+    flags: Sequence[str],
+    listener: socket.socket,
+    ready: Callable[[str, str], None],
+) -> None:
+    """Serve until SIGINT or SIGTERM.
+
+    Args:
+        load: Reads the kubeconfig.
+        flags: See `Cluster.flags`.
+        listener: Listens on loopback.
+        ready: Is called with the URL to print, and with one that works once.
+
+    Raises:
+        WherryError: the cluster cannot be read at the start.
+    """
+    async with RestApi(load(), user_agent="wherry-dashboard") as api:
+        cluster = Cluster(api, SystemClock(), flags)
+        await cluster.connect()
+        host = "{}:{}".format(*listener.getsockname())
+        guard = Guard(_application(cluster), host)
+        config = uvicorn.Config(
+            guard,
+            log_config=None,
+            log_level=logging.WARNING,
+            access_log=False,  # the key stands in the socket's URL
+            proxy_headers=False,
+            server_header=False,
+            ws_per_message_deflate=False,
+            timeout_graceful_shutdown=2,
+        )
+        async with asyncio.TaskGroup() as cluster.tasks:
+            cluster.tasks.create_task(cluster.run())
+            ready(f"http://{host}/#key={guard.key}", f"http://{host}/#code={guard.code}")
+            await uvicorn.Server(config).serve([listener])
+
+
+def _application(cluster: Cluster) -> FastAPI:
+    app.add_static_files("/_wherry/static", STATIC, max_cache_age=0)
+    app.config.socket_io_js_transports = ["websocket"]
+    app.config.quasar_config["brand"] = {}
+    for sheet in sorted(STATIC.glob("*.css"), key=lambda path: (path.name != "style.css", path)):
+        ui.add_head_html(
+            f'<link rel="stylesheet" href="/_wherry/static/{sheet.name}">', shared=True
+        )
+    ui.add_body_html('<script defer src="/_wherry/static/boot.js"></script>', shared=True)
+
+    @ui.page("/{_path:path}")
+    async def page(client: Client, _path: str) -> None:
+        """Send the empty page. All else follows on its socket, which the guard has let in."""
+        urls: asyncio.Queue[str] = asyncio.Queue()
+        ui.on("place", lambda event: urls.put_nowait(str(event.args)))
+        await client.connected()
+        async with asyncio.TaskGroup() as tasks:
+            running = tasks.create_task(_run_frame(cluster, client, urls))
+            client.on_delete(lambda: running.cancel())
+            if client.is_deleted:
+                running.cancel()
+
+    outer = FastAPI(openapi_url=None)
+    ui.run_with(
+        outer,
+        title="Wherry",
+        favicon=(STATIC / "logo.svg").read_text(),
+        dark=None,
+        language="en-US",
+        tailwind=False,
+        reconnect_timeout=RECONNECT_S,
+        gzip_middleware_factory=None,
+        show_welcome_message=False,
+    )
+    return outer
+
+
+async def _run_frame(cluster: Cluster, client: Client, urls: asyncio.Queue[str]) -> None:
+    frame = Frame(cluster, client, await urls.get())
+
+    async def run() -> None:
+        with client:
+            await frame.run()
+
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(run())
+        while True:
+            frame.arrived(await urls.get())

@@ -1,0 +1,196 @@
+"""What a view gets: the cluster at the chosen moment, the URL, and a parent for its tasks."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
+from contextlib import aclosing
+from typing import Any, Protocol, TypeVar
+
+import orjson
+from nicegui import ui
+
+from wherry.api.errors import BadRequestError, WherryError
+from wherry.api.kinds import Kind
+from wherry.api.times import parse_time
+from wherry.dashboard.cluster import Cluster
+from wherry.dashboard.place import ALL_NAMESPACES, Place, object_path
+from wherry.dashboard.source import Json, Query, Source
+from wherry.dashboard.widgets import toast
+from wherry.explain.reader import CachedReader
+
+T = TypeVar("T")
+
+
+class Window(Protocol):
+    """The browser's tab, as far as a view may change it."""
+
+    place: Place
+
+    def go(self, url: str) -> None:
+        """Show another view, as a link does."""
+        ...
+
+    def remember(self, place: Place) -> None:
+        """Change the URL, and leave the view as it is."""
+        ...
+
+
+class Session:
+    """One view in one tab of the browser.
+
+    Attributes:
+        cluster: What all tabs share.
+        api: The client. It reads and writes the present, whatever `at` says.
+        at: The chosen moment in epoch seconds; None for the present.
+        namespace: The chosen namespace; "" for all.
+        source: Reads the chosen moment, as `get`, `list`, `follow` and `read` do.
+    """
+
+    def __init__(self, cluster: Cluster, window: Window, tasks: asyncio.TaskGroup) -> None:
+        self.cluster = cluster
+        self.api = cluster.api
+        self._window = window
+        self._tasks = tasks
+        self.at = moment_of(window.place)
+        self.namespace = window.place.query.get("ns", "").replace(ALL_NAMESPACES, "")
+        self.source = Source(cluster, self.at)
+
+    @property
+    def now(self) -> float:
+        """The date of what is shown."""
+        return self.cluster.now if self.at is None else self.at
+
+    # The URL
+
+    @property
+    def place(self) -> Place:
+        """The URL; `place.query` has its parameters."""
+        return self._window.place
+
+    def url(self, path: str, **query: str) -> str:
+        """Return the URL of a page, in this namespace and at this moment."""
+        return self.place.to(path, **query).url
+
+    def url_of(self, kind: Kind, name: str = "", namespace: str = "", **query: str) -> str:
+        """Return the URL of an object; without a name, that of the kind's table."""
+        return self.url(object_path(kind, name, namespace), **query)
+
+    def go(self, url: str) -> None:
+        """Show another view; this one is cancelled."""
+        self._window.go(url)
+
+    def remember(self, **query: str) -> None:
+        """Write parameters into the URL, so that a reload or a link finds them; "" removes one."""
+        self._window.remember(self.place.changed(**query))
+
+    # Tasks
+
+    def spawn(self, work: Coroutine[Any, Any, object]) -> asyncio.Task[None]:
+        """Run `work` in the current slot until the view ends; a `WherryError` becomes a toast."""
+        slot = ui.context.slot
+
+        async def run() -> None:
+            with slot:
+                try:
+                    await work
+                except WherryError as error:
+                    toast(str(error), "broken")
+
+        task = self._tasks.create_task(run())
+        task.add_done_callback(lambda _: work.close())  # it may be cancelled before its first step
+        return task
+
+    # Reading
+
+    async def get(self, kind: Kind, name: str, namespace: str = "") -> Json:
+        """Return an object."""
+        found: Json = orjson.loads(await self.source.get(kind, name, namespace))
+        return found
+
+    async def list(
+        self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = ""
+    ) -> Sequence[Json]:
+        """Return the objects of one namespace, or of all."""
+        items = await self.source.items(Query(kind, namespace, labels, fields))
+        return [orjson.loads(item) for item in items]
+
+    async def follow(
+        self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = ""
+    ) -> AsyncGenerator[Sequence[Json], None]:
+        """Yield all objects, and again after changes, at most five times a second; in the past once."""
+        known: dict[tuple[str, str], Json] = {}
+        head = {"apiVersion": kind.api_version, "kind": kind.kind}
+        async with aclosing(self.source.changes(Query(kind, namespace, labels, fields))) as changes:
+            async for change in changes:
+                if change.reset:
+                    known.clear()
+                for what, document in change.events:
+                    for obj in (document.get("items") or ()) if what == "LIST" else (document,):
+                        key = (obj["metadata"].get("namespace", ""), obj["metadata"]["name"])
+                        known[key] = head | obj
+                        if what == "DELETED":
+                            del known[key]
+                if not change.more:
+                    yield [known[key] for key in sorted(known)]
+                    await asyncio.sleep(0.2 if self.at is None else 0)
+
+    async def read(self, explain: Callable[[CachedReader], T], *, thorough: bool = False) -> T:
+        """Run a function of `wherry.explain`, whose reads block, in a thread."""
+        reader = _Blocking(self.source, self.now, asyncio.get_running_loop())
+        try:
+            return await asyncio.to_thread(explain, CachedReader(reader, thorough=thorough))
+        finally:
+            reader.wanted = False
+
+    async def may(
+        self, verb: str, kind: Kind, namespace: str = "", subresource: str = "", name: str = ""
+    ) -> bool:
+        """Ask the API server whether the user has a right, as `kubectl auth can-i` does."""
+        about = {"verb": verb, "group": kind.group, "resource": kind.plural, "name": name}
+        about |= {"namespace": namespace if kind.namespaced else "", "subresource": subresource}
+        review = {
+            "apiVersion": "authorization.k8s.io/v1",
+            "kind": "SelfSubjectAccessReview",
+            "spec": {"resourceAttributes": about},
+        }
+        return bool((await self.cluster.review("selfsubjectaccessreviews", review)).get("allowed"))
+
+
+def moment_of(place: Place) -> float | None:
+    """Return the moment that a URL names; None for the present.
+
+    Raises:
+        BadRequestError: `at` is no time.
+    """
+    if "at" not in place.query:
+        return None
+    try:
+        return parse_time(place.query["at"])
+    except ValueError as error:
+        raise BadRequestError(
+            f"cannot read at={place.query['at']}: expected a time such as 2026-03-01T03:00:00Z"
+        ) from error
+
+
+class _Blocking:
+    """`wherry.explain.reader.Reader` for another thread; its requests run on the server's loop."""
+
+    def __init__(self, source: Source, now: float, loop: asyncio.AbstractEventLoop) -> None:
+        self.now = now
+        self.wanted = True
+        self._source = source
+        self._loop = loop
+
+    def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
+        return self._wait(lambda: self._source.get(kind, name, namespace))
+
+    def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
+        return self._wait(lambda: self._source.items(Query(kind, namespace, fields=fields)))
+
+    def _wait(self, call: Callable[[], Awaitable[T]]) -> T:
+        if not self.wanted:  # a thread cannot be cancelled: it ends at its next read
+            raise asyncio.CancelledError
+
+        async def read() -> T:
+            return await call()
+
+        return asyncio.run_coroutine_threadsafe(read(), self._loop).result()

@@ -1,0 +1,94 @@
+// What the page does without the server: the key, links, the theme, and the keyboard.
+// This runs after NiceGUI's scripts are loaded, and before its application starts.
+(() => {
+  const $ = (selector) => document.querySelector(selector);
+  const here = () => location.pathname + location.search;
+
+  // The key. guard.py says why it comes in the fragment, and is no cookie.
+  const given = new URLSearchParams(location.hash.slice(1));
+  if (location.hash) history.replaceState(null, "", here());
+  addEventListener("hashchange", () => location.reload()); // the URL was pasted into an open tab
+
+  async function validKey() {
+    for (const query of [given, new URLSearchParams({ key: localStorage.key ?? "" })]) {
+      const key = query.size && (await (await fetch(`/_wherry/key?${query}`)).text());
+      if (key) return (localStorage.key = key);
+    }
+  }
+
+  function lock() {
+    const add = (parent, tag, className, textContent) =>
+      parent.appendChild(Object.assign(document.createElement(tag), { className, textContent }));
+    const state = add(document.body, "div", "w-state w-locked", "");
+    add(state, "i", "w-icon material-icons-outlined", "lock");
+    add(state, "div", "w-state-title", "This page needs its key");
+    add(state, "div", "w-muted", "Open the URL that “wherry dashboard” printed. It changes with each start.");
+  }
+
+  const connect = window.io;
+  window.io = (url, options) => {
+    const socket = connect(url, { ...options, autoConnect: false });
+    socket.once("connect", () => setTimeout(announce));
+    validKey().then((key) => {
+      if (!key) return lock();
+      options.query.key = key;
+      socket.connect();
+    });
+    // After a restart of the process the key is another one: the reloaded page says so.
+    socket.io.on("reconnect_error", () =>
+      validKey().then((key) => key === options.query.key || location.reload(), () => {}),
+    );
+    return socket;
+  };
+
+  // Links change the URL, and the server draws the view.
+  function announce() {
+    document.body.classList.remove("w-nav-open");
+    emitEvent("place", here());
+  }
+  function go(url) {
+    if (url !== here()) history.pushState(null, "", url);
+    announce();
+  }
+  addEventListener("popstate", announce);
+
+  const systemIsDark = () => matchMedia("(prefers-color-scheme: dark)").matches;
+  function toggleTheme() {
+    const dark = !document.body.classList.contains("body--dark");
+    localStorage.theme = dark === systemIsDark() ? "" : dark ? "dark" : "light";
+    applyTheme();
+  }
+  const applyTheme = () => setDark(localStorage.theme ? localStorage.theme === "dark" : null);
+  addEventListener("DOMContentLoaded", applyTheme);
+
+  function copy(button) {
+    navigator.clipboard.writeText(button.previousElementSibling.innerText);
+    button.firstElementChild.textContent = "check";
+    setTimeout(() => (button.firstElementChild.textContent = "content_copy"), 1500);
+  }
+
+  addEventListener("click", (event) => {
+    const within = (selector) => event.target.closest?.(selector);
+    const link = within('a[href^="/"]');
+    if (link && !(event.ctrlKey || event.metaKey || event.shiftKey || event.altKey)) {
+      event.preventDefault();
+      go(link.getAttribute("href"));
+    } else if (within(".w-copy")) copy(within(".w-copy"));
+    else if (within(".w-theme")) toggleTheme();
+    else if (within(".w-menu, .w-shade")) document.body.classList.toggle("w-nav-open");
+    else if (within(".w-skip")) $(".w-main").focus();
+  });
+
+  // An element with data-key="x" is focused, if it takes text, or else clicked, by the key x.
+  addEventListener("keydown", (event) => {
+    if (event.ctrlKey || event.metaKey || event.altKey || $(".q-dialog")) return;
+    if (event.target.closest?.("input:not([type=range]), textarea, select, [contenteditable]")) return;
+    const target = [...document.querySelectorAll("[data-key]")].findLast((each) => each.dataset.key === event.key);
+    if (!target) return;
+    event.preventDefault();
+    if (target.matches("input, select")) target.focus();
+    else target.click();
+  });
+
+  window.wherry = { go };
+})();

@@ -1,0 +1,174 @@
+"""The building blocks of all views; `static/style.css` has their look.
+
+Whatever comes from the cluster is set as an element's text or as the value of an attribute. It
+never goes into `ui.html`, `ui.markdown`, a template, a script or the string of `.props()`, in
+which `:name=...` is code.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final, Literal
+
+from nicegui import ui
+from nicegui.elements.mixins.text_element import TextElement
+
+from wherry.api.errors import ForbiddenError, NotFoundError, UnauthorizedError, WherryError
+from wherry.dashboard.source import PASSING
+
+Tone = Literal["fine", "waiting", "broken", "plain"]
+Cell = str | Callable[[], object]
+"""Text, or a function that draws."""
+_ICONS: Final = {"fine": "check_circle", "waiting": "schedule", "broken": "error", "plain": "info"}
+
+
+def box(classes: str = "", tag: str = "div", **attributes: Any) -> ui.element:
+    """Add an element for others to stand in; `aria_label` becomes `aria-label`."""
+    element = ui.element(tag).classes(classes)
+    element.props.update({name.replace("_", "-"): value for name, value in attributes.items()})
+    return element
+
+
+def text(content: object, classes: str = "", tag: str = "span", **attributes: Any) -> TextElement:
+    """Add text, whatever it contains."""
+    element = TextElement(tag=tag, text=str(content)).classes(classes)
+    element.props.update({name.replace("_", "-"): value for name, value in attributes.items()})
+    return element
+
+
+def link(content: str, url: str, classes: str = "") -> TextElement:
+    """Add a link to a URL of `Session.url` or `Session.url_of`."""
+    return text(content, f"w-link {classes}", "a", href=url)
+
+
+def icon(name: str, classes: str = "") -> TextElement:
+    """Add an outlined Material icon, which screen readers skip."""
+    return text(name, f"w-icon material-icons-outlined {classes}", "i", aria_hidden="true")
+
+
+def button(
+    title: str,
+    on_click: Callable[[], object],
+    *,
+    symbol: str = "",
+    look: Literal["", "primary", "danger", "quiet"] = "",
+) -> ui.element:
+    """Add a button; `on_click` may be a coroutine function."""
+    with box(f"w-button {look and 'w-' + look}", "button", type="button") as element:
+        if symbol:
+            icon(symbol)
+        text(title)
+    return element.on("click", on_click, [])
+
+
+def badge(content: str, tone: Tone = "plain") -> TextElement:
+    """Add a short state, such as `Running`."""
+    return text(content, f"w-badge w-{tone}")
+
+
+def tone_icon(tone: Tone) -> TextElement:
+    """Add the symbol of a state."""
+    return icon(_ICONS[tone], f"w-{tone}")
+
+
+@contextmanager
+def heading(title: str, note: str = "") -> Iterator[None]:
+    """Add a page's title; what is drawn inside stands at its right."""
+    with box("w-heading", "header"):
+        text(title, tag="h1")
+        if note:
+            text(note, "w-muted")
+        with box("w-tools"):
+            yield
+
+
+@contextmanager
+def card(title: str = "", note: str = "", *, flush: bool = False) -> Iterator[ui.element]:
+    """Add a card, and yield its body; that of a `flush` one has no padding."""
+    with box("w-card", "section"):
+        if title:
+            with box("w-card-head"):
+                text(title, tag="h2")
+                text(note, "w-muted")
+        with box("w-card-body w-flush" if flush else "w-card-body") as body:
+            yield body
+
+
+def facts(pairs: Iterable[tuple[str, Cell]]) -> None:
+    """Add names with their values; an empty value is left out."""
+    with box("w-facts", "dl"):
+        for name, value in pairs:
+            if value:
+                text(name, tag="dt")
+                _cell(value, "dd")
+
+
+def table(head: Sequence[str], rows: Iterable[Sequence[Cell]]) -> None:
+    """Add a small table that does not change."""
+    with box("w-scroll"), box("w-table", "table"):
+        with box(tag="thead"), box(tag="tr"):
+            for name in head:
+                text(name, tag="th")
+        with box(tag="tbody"):
+            for row in rows:
+                with box(tag="tr"):
+                    for value in row:
+                        _cell(value, "td")
+
+
+def _cell(value: Cell, tag: str) -> None:
+    if isinstance(value, str):
+        text(value, tag=tag)
+    else:
+        with box(tag=tag):
+            value()
+
+
+def command(line: str) -> TextElement:
+    """Add a command with a button that copies it; return the element that has the text."""
+    with box("w-command"):
+        code = text(line, tag="code")
+        with box("w-button w-quiet w-copy", "button", type="button", aria_label="Copy"):
+            icon("content_copy")
+    return code
+
+
+def diff(lines: Iterable[str]) -> None:
+    """Add the lines of a unified diff."""
+    with box("w-code w-diff", "pre"):
+        for line in lines:
+            look = {"+": "w-added", "-": "w-removed", "@": "w-muted"}.get(line[:1], "")
+            text(line.rstrip("\n") or " ", look, "div")
+
+
+def state(symbol: str, title: str, detail: str = "") -> ui.element:
+    """Add what stands in the place of content: nothing there, forbidden, not reachable."""
+    with box("w-state", role="status") as element:
+        icon(symbol)
+        text(title, "w-state-title", "div")
+        if detail:
+            text(detail, "w-muted", "div")
+    return element
+
+
+def failure(error: WherryError) -> ui.element:
+    """Add the state for an error."""
+    if isinstance(error, ForbiddenError):
+        return state("lock", "Forbidden", str(error))
+    if isinstance(error, UnauthorizedError):
+        return state("key_off", "The API server does not accept your credentials", str(error))
+    if isinstance(error, NotFoundError):
+        return state("search_off", "Not found", str(error))
+    if isinstance(error, PASSING):
+        return state("cloud_off", "The API server does not answer", f"{error}. Trying again.")
+    return state("error_outline", "This cannot be shown", str(error))
+
+
+def toast(message: str, tone: Tone = "fine") -> None:
+    """Show a message for a few seconds."""
+    ui.notify(
+        message,
+        position="bottom-right",
+        icon=f"o_{_ICONS[tone]}",
+        classes=f"w-toast w-toast-{tone}",
+        timeout=10_000 if tone == "broken" else 4000,
+    )
