@@ -1,0 +1,1 @@
+"""Generated from discovery.proto: the messages of incremental xDS."""

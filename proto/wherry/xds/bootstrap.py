@@ -1,0 +1,61 @@
+"""The file with which a sidecar starts: where its relay is, its probe, its metrics. Pure."""
+
+from typing import Final
+
+from wherry.api import mesh
+from wherry.xds.resource import ADS, Json, address, connection_manager, protocol_options
+
+REGEX_SIZE: Final = 32768
+"""The largest program of RE2 that Envoy accepts. Its default of 100 refuses common expressions."""
+
+
+def bootstrap(uid: str, service: str, directory: str = mesh.CONFIG_DIR) -> Json:
+    """Return the bootstrap of a pod's sidecar, which sees the relay's socket in `directory`."""
+    admin = address("127.0.0.1", mesh.ADMIN_PORT)
+    relay = _cluster("relay", {"pipe": {"path": f"{directory}/{mesh.SOCKET_FILE}"}})
+    relay |= protocol_options(explicit_http_config={"http2_protocol_options": {}})
+    retry = {"retry_back_off": {"base_interval": "0.1s", "max_interval": "1s"}}
+    runtime = {"re2.max_program_size.error_level": REGEX_SIZE}
+    return {
+        "node": {"id": uid, "cluster": service},
+        "admin": {"address": admin},
+        "stats_flush_on_admin": True,
+        "deferred_stat_options": {"enable_deferred_creation_stats": True},
+        "layered_runtime": {"layers": [{"name": "static", "static_layer": runtime}]},
+        "static_resources": {
+            "clusters": [relay, _cluster("admin", admin)],
+            "listeners": [
+                _page("health", mesh.HEALTH_PORT, mesh.HEALTH_PATH, "/ready"),
+                _page(
+                    "metrics", mesh.METRICS_PORT, mesh.METRICS_PATH, "/stats/prometheus?usedonly"
+                ),
+            ],
+        },
+        "dynamic_resources": {
+            "cds_config": ADS,
+            "lds_config": ADS,
+            "ads_config": {
+                "api_type": "DELTA_GRPC",
+                "transport_api_version": "V3",
+                "set_node_on_first_message_only": True,
+                "grpc_services": [{"envoy_grpc": {"cluster_name": "relay", "retry_policy": retry}}],
+            },
+        },
+    }
+
+
+def _cluster(name: str, at: Json) -> Json:
+    endpoints = [{"lb_endpoints": [{"endpoint": {"address": at}}]}]
+    return {"name": name, "load_assignment": {"cluster_name": name, "endpoints": endpoints}}
+
+
+def _page(name: str, port: int, path: str, of_admin: str) -> Json:
+    """Return a listener that shows one page of the admin interface, and none of its others."""
+    route = {"match": {"path": path}, "route": {"cluster": "admin", "prefix_rewrite": of_admin}}
+    hosts = [{"name": name, "domains": ["*"], "routes": [route]}]
+    http = connection_manager(stat_prefix=name, route_config={"virtual_hosts": hosts})
+    return {
+        "name": name,
+        "address": address("0.0.0.0", port),
+        "filter_chains": [{"filters": [http]}],
+    }  # noqa: S104

@@ -1,0 +1,146 @@
+"""What one Envoy is sent, and when: the state of its stream of incremental xDS. Pure.
+
+Envoy answers 503 for a route whose cluster it lacks, so a change goes out in three steps:
+
+    1. secrets, new and changed clusters, endpoints
+    2. listeners and routes, once Envoy has acknowledged the clusters, which it does when they are warm
+    3. the removal of clusters, once it has acknowledged listeners and routes
+
+A cluster that changes stays warming until its endpoints come again, so they follow it unchanged.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from wherry.wire.xds.discovery_pb2 import (
+    DeltaDiscoveryRequest,
+    DeltaDiscoveryResponse,
+    Named,
+    Packed,
+    Resource,
+)
+from wherry.xds.resource import CLUSTER, ENDPOINTS, LISTENER, ROUTES, SECRET, Key
+
+Store = Mapping[Key, Resource]
+"""Each resource has the name by which Envoy knows it."""
+_WILDCARD: Final = (CLUSTER, LISTENER)
+"""Envoy wants all of these; it asks for the others by name."""
+_MOST_NAMES: Final = 100_000
+
+
+@dataclass(slots=True)
+class _Subscription:
+    versions: dict[str, str] = field(default_factory=dict)
+    """What Envoy has or wants, by name; "" if it must be sent."""
+    changed: set[str] = field(default_factory=set)
+    unanswered: str = ""
+    """The nonce of the last response, until Envoy accepts or refuses it."""
+
+
+class Session:
+    """The stream of the sidecar of the pod with that uid. It never sees another pod's resources."""
+
+    def __init__(self, pod: str) -> None:
+        self._pod = pod
+        self._types: dict[str, _Subscription] = {}
+        self._unused: set[str] = set()
+        """Clusters that wait for step 3."""
+        self._nonce = 0
+
+    def receive(self, request: DeltaDiscoveryRequest, store: Store) -> None:
+        """Take note of a subscription or an acknowledgement.
+
+        Raises:
+            ValueError: the client asks for an unknown type, or for too many names.
+        """
+        kind = request.type_url
+        if kind not in (*_WILDCARD, SECRET, ENDPOINTS, ROUTES):
+            raise ValueError(f"resources of the type {kind[:200]!r} are not served")
+        had = {} if kind in self._types else dict(request.initial_resource_versions)
+        if kind in _WILDCARD and kind not in self._types:
+            self._types[kind] = _Subscription(had, set(had))
+            self.notice(key for key in store if key.type == kind)
+        one = self._types.setdefault(kind, _Subscription())
+        if kind not in _WILDCARD:
+            for name in request.resource_names_unsubscribe:
+                one.versions.pop(name, None)
+                one.changed.discard(name)
+            for name in request.resource_names_subscribe:
+                # A cluster may be warming since an earlier stream.
+                one.versions[name] = "" if kind == ENDPOINTS else had.get(name, "")
+                one.changed.add(name)
+        if len(one.versions) > _MOST_NAMES:
+            raise ValueError(f"more than {_MOST_NAMES} resources of one type")
+        if request.response_nonce == one.unanswered:
+            one.unanswered = ""
+
+    def notice(self, keys: Iterable[Key]) -> None:
+        """Take note of resources that were added, changed or removed."""
+        for pod, kind, name in keys:
+            one = self._types.get(kind)
+            if one and pod in ("", self._pod) and (kind in _WILDCARD or name in one.versions):
+                one.changed.add(name)
+
+    def responses(self, store: Store) -> Iterator[DeltaDiscoveryResponse]:
+        """Yield what can be sent now. While Pilot does not know the pod, its sidecar stays as it is."""
+        if Key(self._pod, LISTENER, "inbound") not in store:
+            return
+        for kind in (SECRET, CLUSTER, ENDPOINTS):
+            yield from self._changes(kind, store)
+        if self._waits(CLUSTER):
+            return
+        for kind in (LISTENER, ROUTES):
+            yield from self._changes(kind, store)
+        if self._unused and not self._waits(LISTENER) and not self._waits(ROUTES):
+            names, self._unused = sorted(self._unused), set()
+            yield self._response(CLUSTER, [], names)
+
+    def _waits(self, kind: str) -> bool:
+        return kind in self._types and bool(self._types[kind].unanswered)
+
+    def _changes(self, kind: str, store: Store) -> Iterator[DeltaDiscoveryResponse]:
+        if (one := self._types.get(kind)) is None:
+            return
+        names, one.changed = sorted(one.changed), set()
+        found, gone = [], []
+        for name in names:
+            resource = self._find(kind, name, store)
+            if resource is None:
+                gone += [name] if kind in _WILDCARD and one.versions.pop(name, "") else []
+            elif resource.version != one.versions.get(name):
+                one.versions[name] = resource.version
+                found.append(resource)
+        if kind == CLUSTER:
+            self._unused = self._unused.union(gone).difference(each.name for each in found)
+            self._repeat_endpoints(each.name for each in found)
+            gone = []
+        if kind == ROUTES:  # one by one: Envoy drops the rest of a response after a bad route
+            yield from (self._response(kind, [each], []) for each in found)
+        elif found or gone:
+            yield self._response(kind, found, gone)
+
+    def _find(self, kind: str, name: str, store: Store) -> Resource | None:
+        found = store.get(Key(self._pod, kind, name)) or store.get(Key("", kind, name))
+        if found is None and kind in (ENDPOINTS, ROUTES):
+            # Deleted since Envoy heard of it. Something that stayed warming would hold up all else.
+            if self._types[kind].versions[name]:
+                return None
+            empty = Packed(type_url=kind, value=Named(name=name).SerializeToString())
+            return Resource(name=name, version="empty", resource=empty)
+        return found
+
+    def _repeat_endpoints(self, clusters: Iterable[str]) -> None:
+        endpoints = self._types.get(ENDPOINTS, _Subscription())
+        for name in endpoints.versions.keys() & clusters:
+            endpoints.versions[name] = ""
+            endpoints.changed.add(name)
+
+    def _response(
+        self, kind: str, resources: list[Resource], removed: list[str]
+    ) -> DeltaDiscoveryResponse:
+        self._nonce += 1
+        nonce = self._types[kind].unanswered = str(self._nonce)
+        return DeltaDiscoveryResponse(
+            type_url=kind, resources=resources, removed_resources=removed, nonce=nonce
+        )

@@ -1,0 +1,49 @@
+"""The gRPC method of incremental xDS, for both ends."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any, Final
+
+import grpc
+import grpc.aio
+
+from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest, DeltaDiscoveryResponse
+
+Context = Any
+"""The `grpc.aio.ServicerContext` of a stream."""
+Handler = Callable[[AsyncIterator[DeltaDiscoveryRequest], Context], Awaitable[None]]
+_SERVICE: Final = "envoy.service.discovery.v3.AggregatedDiscoveryService"
+_METHOD: Final = "DeltaAggregatedResources"
+KEEPALIVE: Final = (
+    ("grpc.keepalive_time_ms", 3000),
+    ("grpc.keepalive_timeout_ms", 10_000),
+    ("grpc.http2.ping_timeout_ms", 10_000),
+    ("grpc.http2.max_pings_without_data", 0),
+    ("grpc.http2.min_ping_interval_without_data_ms", 1000),
+)
+"""A stream is silent while nothing changes, so only pings show that a machine has lost power."""
+
+
+def server(
+    handler: Handler, *options: tuple[str, int], streams: int | None = None
+) -> grpc.aio.Server:
+    """Return a server without a port, for so many streams at most."""
+    method: Any = grpc.stream_stream_rpc_method_handler(
+        handler, DeltaDiscoveryRequest.FromString, DeltaDiscoveryResponse.SerializeToString
+    )
+    return grpc.aio.server(
+        handlers=[grpc.method_handlers_generic_handler(_SERVICE, {_METHOD: method})],
+        options=[("grpc.so_reuseport", 0), *options],
+        maximum_concurrent_rpcs=streams,
+    )
+
+
+def call(
+    channel: grpc.aio.Channel,
+) -> "grpc.aio.StreamStreamCall[DeltaDiscoveryRequest, DeltaDiscoveryResponse]":
+    """Open a stream."""
+    method: Any = channel.stream_stream(
+        f"/{_SERVICE}/{_METHOD}",
+        DeltaDiscoveryRequest.SerializeToString,
+        DeltaDiscoveryResponse.FromString,
+    )
+    return method()  # type: ignore[no-any-return]
