@@ -1,0 +1,1 @@
+"""What changes the cluster: deploy, edit, scale, restart, roll back, drain, delete."""

@@ -1,0 +1,124 @@
+"""Reads what the user wants to deploy: the form, or YAML. Pure."""
+
+import re
+import shlex
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+from wherry.api.errors import BadRequestError
+from wherry.api.yaml_text import decode_all
+
+Json = dict[str, Any]
+MOST_OBJECTS: Final = 200
+_FIRST: Final = ("Namespace", "CustomResourceDefinition")
+
+
+@dataclass(slots=True)
+class Form:
+    """The fields as the user typed them; `service` is the type of a Service, or "" for none."""
+
+    name: str = ""
+    image: str = ""
+    namespace: str = ""
+    replicas: str = "1"
+    port: str = ""
+    service: str = "ClusterIP"
+    command: str = ""
+    environment: str = ""
+    cpu: str = ""
+    memory: str = ""
+
+
+def from_form(form: Form) -> list[Json]:
+    """Return a Deployment, and with a port its Service. The API server checks names and amounts.
+
+    Raises:
+        BadRequestError: a field cannot be read.
+    """
+    name, namespace = form.name.strip(), form.namespace.strip()
+    if not (name and form.image.strip() and namespace):
+        raise BadRequestError("Enter a name, an image and a namespace.")
+    port = _number("The port", form.port) if form.port.strip() else None
+    labels = {"app": name}
+    meta = {"name": name, "namespace": namespace, "labels": labels}
+    spec = {
+        "replicas": _number("Replicas", form.replicas),
+        "selector": {"matchLabels": labels},
+        "template": {
+            "metadata": {"labels": labels},
+            "spec": {"containers": [_container(form, port)]},
+        },
+    }
+    objects = [{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": meta, "spec": spec}]
+    if port is not None and form.service:
+        spec = {"type": form.service, "selector": labels, "ports": [{"port": port}]}
+        objects.append({"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": spec})
+    return objects
+
+
+def _container(form: Form, port: int | None) -> Json:
+    try:
+        command = shlex.split(form.command)
+    except ValueError as error:
+        raise BadRequestError(f"The command cannot be read: {str(error).lower()}.") from error
+    requests = {"cpu": form.cpu.strip(), "memory": form.memory.strip()}
+    requests = {resource: amount for resource, amount in requests.items() if amount}
+    container = {
+        "name": form.name.strip().replace(".", "-"),
+        "image": form.image.strip(),
+        "command": command,
+        "env": list(_variables(form.environment)),
+        "ports": [] if port is None else [{"containerPort": port}],
+        "resources": requests and {"requests": requests},
+    }
+    return {field: value for field, value in container.items() if value}
+
+
+def _variables(lines: str) -> Iterator[Json]:
+    for line in filter(str.strip, re.split(r"\r?\n", lines)):
+        name, equals, value = line.partition("=")
+        if not (equals and name.strip()):
+            raise BadRequestError(f"A variable is written NAME=value, not {line!r}.")
+        yield {"name": name.strip(), "value": value}
+
+
+def _number(what: str, text: str) -> int:
+    if not re.fullmatch("[0-9]{1,9}", text.strip()):
+        raise BadRequestError(f"{what} must be a whole number, not {text!r}.")
+    return int(text)
+
+
+def from_yaml(text: str) -> list[Json]:
+    """Return the objects of YAML or JSON, Namespaces and definitions first; Lists are opened.
+
+    Raises:
+        BadRequestError: the text is no YAML, or a document is no object with a kind and a name.
+    """
+    objects: list[Json] = []
+    for document in decode_all(text.removeprefix("\ufeff")):
+        if document.repeats:
+            raise BadRequestError(f"yaml: {document.repeats[0]}")
+        value = document.value
+        is_list = isinstance(value, dict) and str(value.get("kind")).endswith("List")
+        items = value["items"] if is_list and isinstance(value.get("items"), list) else [value]
+        objects += [_checked(item, document.line) for item in items if item is not None]
+    if not 0 < len(objects) <= MOST_OBJECTS:
+        raise BadRequestError(f"Expected 1 to {MOST_OBJECTS} objects, and found {len(objects)}.")
+    return sorted(objects, key=lambda obj: obj["kind"] not in _FIRST)
+
+
+def _checked(value: Any, line: int) -> Json:
+    obj = value if isinstance(value, dict) else {}
+    meta = obj["metadata"] if isinstance(obj.get("metadata"), dict) else {}
+    name, namespace = meta.get("name"), meta.get("namespace") or "-"
+    fields = {"apiVersion": obj.get("apiVersion"), "kind": obj.get("kind")}
+    fields |= {"metadata.name": name, "metadata.namespace": namespace}
+    for field, given in fields.items():
+        if not (isinstance(given, str) and given):
+            raise BadRequestError(f"The object at line {line} needs a text as {field}.")
+    if not re.fullmatch(r"([a-z0-9][-a-z0-9.]*/)?[a-z0-9]+", obj["apiVersion"]):
+        raise BadRequestError(f"The object at line {line} has an invalid apiVersion.")
+    if {name, namespace} & {".", ".."} or "/" in f"{name}{namespace}":
+        raise BadRequestError(f"The object at line {line} has an invalid name or namespace.")
+    return obj

@@ -1,0 +1,114 @@
+"""Puts a user's edit on an object that has changed since the editor read it. Pure.
+
+Controllers write all the time, so the resourceVersion that the editor read is soon stale, and
+sending the text without one would undo what others did. The edit is therefore merged three ways,
+and written at the resourceVersion of the object that it was merged with:
+
+    read      replicas: 2   image: web:1
+    edited    replicas: 2   image: web:2
+    current   replicas: 5   image: web:1      an autoscaler was here
+    written   replicas: 5   image: web:2
+
+A field that both sides changed, to different values, is a conflict. Lists of named items, such as
+containers, are merged by name while neither side adds, removes or moves one; any other list is one
+value.
+"""
+
+import difflib
+from typing import Any, Final
+
+from wherry.api.errors import BadRequestError
+from wherry.api.yaml_text import encode_all
+from wherry.dashboard.actions.manifests import from_yaml
+
+Json = dict[str, Any]
+_OF_THE_SERVER: Final = ("managedFields", "resourceVersion", "generation", "creationTimestamp", "uid")
+_ABSENT: Final = object()
+
+
+def editable(obj: Json) -> Json:
+    """Return an object without the fields that the server keeps."""
+    meta = {key: value for key, value in obj["metadata"].items() if key not in _OF_THE_SERVER}
+    head = {"apiVersion": obj["apiVersion"], "kind": obj["kind"], "metadata": meta}
+    return head | {key: value for key, value in obj.items() if key not in (*head, "status")}
+
+
+def as_text(obj: Json) -> str:
+    """Return YAML."""
+    return encode_all([obj], allow_unicode=True)
+
+
+def difference(before: Json | None, after: Json) -> list[str]:
+    """Return a unified diff of the YAML, without the names of files."""
+    old, new = (as_text(_sorted(each)).splitlines() if each else [] for each in (before, after))
+    return list(difflib.unified_diff(old, new, lineterm=""))[2:]
+
+
+def _sorted(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _sorted(value[key]) for key in sorted(value)}
+    return [*map(_sorted, value)] if isinstance(value, list) else value
+
+
+def merge_edit(read: Json, text: str, current: Json) -> tuple[Json, list[str]]:
+    """Return the object to write, and the paths of the conflicts, in which the edit has won.
+
+    Raises:
+        BadRequestError: the text is not this object, or the object was replaced by another.
+    """
+    edited, *more = from_yaml(text)
+    if more or _identity(edited) != _identity(read):
+        raise BadRequestError(
+            "The editor changes one object, and not its apiVersion, kind, name or namespace."
+        )
+    if current["metadata"].get("uid") != read["metadata"].get("uid"):
+        raise BadRequestError("The object was deleted, and another one has its name now.")
+    if edited.get("status", read.get("status")) != read.get("status"):
+        raise BadRequestError("The editor does not change the status.")
+    conflicts: list[str] = []
+    merged = _merge(editable(read), editable(edited), editable(current), "", conflicts)
+    kept = {key: value for key, value in current["metadata"].items() if key in _OF_THE_SERVER}
+    status = {"status": current["status"]} if "status" in current else {}
+    return merged | status | {"metadata": merged["metadata"] | kept}, conflicts
+
+
+def _identity(obj: Json) -> tuple[Any, ...]:
+    meta = obj["metadata"]
+    return obj["apiVersion"], obj["kind"], meta["name"], meta.get("namespace")
+
+
+def _merge(read: Any, edited: Any, current: Any, path: str, conflicts: list[str]) -> Any:
+    if _same(edited, read) or _same(edited, current):
+        return current
+    if _same(current, read):
+        return edited
+    read = {} if read is _ABSENT else read
+    sides = (read, edited, current)
+    if all(isinstance(side, dict) for side in sides):
+        merged = {
+            key: _merge(r, e, c, f"{path}.{key}", conflicts)
+            for key in current | edited
+            for r, e, c in [[side.get(key, _ABSENT) for side in sides]]
+        }
+        return {key: value for key, value in merged.items() if value is not _ABSENT}
+    if _names(read) and _names(read) == _names(edited) == _names(current):
+        return [
+            _merge(r, e, c, f"{path}[{r['name']}]", conflicts)
+            for r, e, c in zip(*sides, strict=True)
+        ]
+    conflicts.append(path.removeprefix("."))
+    return edited
+
+
+def _same(one: Any, other: Any) -> bool:
+    """Compare as JSON does, for which `true` is not 1."""
+    if isinstance(one, dict) and isinstance(other, dict):
+        return one.keys() == other.keys() and all(_same(one[key], other[key]) for key in one)
+    if isinstance(one, list) and isinstance(other, list):
+        return len(one) == len(other) and all(map(_same, one, other))
+    return bool(one == other) and isinstance(one, bool) == isinstance(other, bool)
+
+
+def _names(value: Any) -> list[Any]:
+    named = isinstance(value, list) and all(isinstance(e, dict) and "name" in e for e in value)
+    return [each["name"] for each in value] if named else []

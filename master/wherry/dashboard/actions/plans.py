@@ -1,0 +1,202 @@
+"""The request behind each button, with the arguments of the `kubectl` command that does the same. Pure.
+
+Every request names the uid of the object that the user saw, so it cannot hit a later object of the
+same name.
+"""
+
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+from urllib.parse import quote
+
+from wherry.api.errors import BadRequestError
+from wherry.api.exchange import PatchType
+from wherry.api.kinds import DEPLOYMENT, POD, Kind
+from wherry.api.times import format_time
+
+Json = dict[str, Any]
+REVISION: Final = "deployment.kubernetes.io/revision"
+_NOT_ROLLED_BACK: Final = frozenset(
+    {
+        "kubectl.kubernetes.io/last-applied-configuration",
+        "deprecated.deployment.rollback.to",
+        REVISION,
+        "deployment.kubernetes.io/revision-history",
+        "deployment.kubernetes.io/desired-replicas",
+        "deployment.kubernetes.io/max-replicas",
+    }
+)
+"""The annotations that `kubectl rollout undo` leaves as the Deployment has them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """One request, and kubectl's arguments for it."""
+
+    arguments: tuple[str, ...]
+    method: str
+    path: str
+    body: Any
+    media: str = "application/json"
+
+
+@dataclass(frozen=True, slots=True)
+class Revision:
+    """A pod template that a workload has had; `holder` is its ReplicaSet or ControllerRevision."""
+
+    number: int
+    images: str
+    cause: str
+    holder: Json
+
+
+def command_line(flags: Sequence[str], arguments: Sequence[str], stdin: str = "") -> str:
+    """Return a `kubectl` command for a POSIX shell; `stdin` becomes a here-document."""
+    line = shlex.join(["kubectl", *flags, *arguments])
+    if not stdin:
+        return line
+    end, lines = "EOF", stdin.removesuffix("\n").split("\n")
+    while end in lines:
+        end += "_"
+    return "\n".join([f"{line} <<'{end}'", *lines, end])
+
+
+def target(kind: Kind, obj: Json) -> tuple[str, ...]:
+    """Return the arguments that name an object."""
+    meta = obj["metadata"]
+    word = kind.kind.lower() if kind.group in ("", "apps", "batch") else kind.qualified
+    return f"{word}/{meta['name']}", *(("-n", meta["namespace"]) if kind.namespaced else ())
+
+
+def path_of(kind: Kind, obj: Json, subresource: str = "") -> str:
+    """Return the path of an object; without a name, that of its collection."""
+    meta = obj["metadata"]
+    namespace, name = (quote(meta.get(key) or "", safe="") for key in ("namespace", "name"))
+    return kind.path(namespace, name, subresource)
+
+
+def scale(kind: Kind, obj: Json, replicas: str) -> Plan:
+    """Set the number of replicas, as the user typed it."""
+    count = replicas.strip()
+    if not (count.isascii() and count.isdecimal() and len(count) < 10):
+        raise BadRequestError("Replicas must be a whole number, 0 or more.")
+    body = _with_uid(obj, {"spec": {"replicas": int(count)}})
+    arguments = ("scale", *target(kind, obj), f"--replicas={int(count)}")
+    return Plan(arguments, "PATCH", path_of(kind, obj, "scale"), body, PatchType.MERGE)
+
+
+def restart(kind: Kind, obj: Json, now: float) -> Plan:
+    """Replace all pods by the workload's own strategy."""
+    _refuse_paused(obj)
+    annotations = {"kubectl.kubernetes.io/restartedAt": format_time(now)}
+    body = _with_uid(obj, {"spec": {"template": {"metadata": {"annotations": annotations}}}})
+    arguments = ("rollout", "restart", *target(kind, obj))
+    return Plan(arguments, "PATCH", path_of(kind, obj), body, PatchType.MERGE)
+
+
+def revisions(obj: Json, holders: Sequence[Json]) -> list[Revision]:
+    """Return the revisions of a workload, the current one first."""
+    found = []
+    for holder in holders:
+        meta = holder["metadata"]
+        annotations = meta.get("annotations") or {}
+        number = str(holder.get("revision", annotations.get(REVISION, "")))
+        owners = [owner["uid"] for owner in meta.get("ownerReferences") or ()]
+        if obj["metadata"]["uid"] in owners and number.isdecimal():
+            pod = holder.get("data", holder).get("spec", {}).get("template", {}).get("spec", {})
+            images = ", ".join(each.get("image", "") for each in pod.get("containers", ()))
+            cause = annotations.get("kubernetes.io/change-cause", "")
+            found.append(Revision(int(number), images, cause, holder))
+    return sorted(found, key=lambda revision: -revision.number)
+
+
+def roll_back(kind: Kind, obj: Json, to: Revision) -> Plan:
+    """Give a workload the pod template of a revision."""
+    _refuse_paused(obj)
+    arguments = ("rollout", "undo", *target(kind, obj), f"--to-revision={to.number}")
+    if kind != DEPLOYMENT:  # a ControllerRevision holds the patch
+        body = _with_uid(obj, to.holder["data"])
+        return Plan(arguments, "PATCH", path_of(kind, obj), body, PatchType.STRATEGIC)
+    own, theirs = (each["metadata"].get("annotations") or {} for each in (obj, to.holder))
+    annotations = {k: v for k, v in theirs.items() if k not in _NOT_ROLLED_BACK}
+    annotations |= {k: v for k, v in own.items() if k in _NOT_ROLLED_BACK}
+    patch = [
+        {"op": "test", "path": "/metadata/uid", "value": obj["metadata"]["uid"]},
+        {"op": "replace", "path": "/spec/template", "value": template_of(to)},
+        {"op": "add", "path": "/metadata/annotations", "value": annotations},
+    ]
+    return Plan(arguments, "PATCH", path_of(kind, obj), patch, PatchType.JSON)
+
+
+def template_of(revision: Revision) -> Json:
+    """Return the pod template as the workload had it."""
+    template = revision.holder.get("data", revision.holder)["spec"]["template"]
+    meta = template.get("metadata") or {}
+    labels = {k: v for k, v in (meta.get("labels") or {}).items() if k != "pod-template-hash"}
+    return {"metadata": meta | {"labels": labels}, "spec": template["spec"]}
+
+
+def cordon(kind: Kind, node: Json, *, closed: bool) -> Plan:
+    """Keep new pods off a node, or let them on it again."""
+    body = _with_uid(node, {"spec": {"unschedulable": closed or None}})
+    arguments = ("cordon" if closed else "uncordon", node["metadata"]["name"])
+    return Plan(arguments, "PATCH", path_of(kind, node), body, PatchType.MERGE)
+
+
+def delete(kind: Kind, obj: Json, *, orphan: bool = False) -> Plan:
+    """Delete an object, and unless `orphan` what it owns."""
+    body = {
+        "preconditions": {"uid": obj["metadata"].get("uid")},
+        "propagationPolicy": "Orphan" if orphan else "Background",
+    }
+    arguments = ("delete", *target(kind, obj), *(("--cascade=orphan",) if orphan else ()))
+    return Plan(arguments, "DELETE", path_of(kind, obj), body)
+
+
+def evict(pod: Json) -> Plan:
+    """Delete a pod if its PodDisruptionBudget allows that; kubectl has no command for one pod."""
+    meta = pod["metadata"]
+    body = {
+        "apiVersion": "policy/v1",
+        "kind": "Eviction",
+        "metadata": {"name": meta["name"], "namespace": meta["namespace"]},
+        "deleteOptions": {"preconditions": {"uid": meta["uid"]}},
+    }
+    return Plan((), "POST", path_of(POD, pod, "eviction"), body)
+
+
+@dataclass(frozen=True, slots=True)
+class Drained:
+    """What a drain does with a pod: it `stays` for a reason, or it `needs` flags of kubectl."""
+
+    pod: Json
+    stays: str = ""
+    needs: tuple[str, ...] = ()
+
+
+FORCE: Final = "--force"
+EMPTY_DIR: Final = "--delete-emptydir-data"
+
+
+def drained(pod: Json) -> Drained:
+    """Judge a pod as `kubectl drain --ignore-daemonsets` does."""
+    meta = pod["metadata"]
+    owners = [each["kind"] for each in meta.get("ownerReferences") or () if each.get("controller")]
+    if "kubernetes.io/config.mirror" in (meta.get("annotations") or {}):
+        return Drained(pod, "a static pod")
+    if pod.get("status", {}).get("phase") in ("Succeeded", "Failed"):
+        return Drained(pod)
+    if "DaemonSet" in owners:
+        return Drained(pod, "belongs to a DaemonSet")
+    has_data = any("emptyDir" in volume for volume in pod["spec"].get("volumes") or ())
+    return Drained(pod, needs=(FORCE,) * (not owners) + (EMPTY_DIR,) * has_data)
+
+
+def _with_uid(obj: Json, patch: Mapping[str, Any]) -> Json:
+    return {**patch, "metadata": {"uid": obj["metadata"]["uid"]}}
+
+
+def _refuse_paused(obj: Json) -> None:
+    if obj["spec"].get("paused"):
+        raise BadRequestError("The Deployment is paused: run 'kubectl rollout resume' first.")

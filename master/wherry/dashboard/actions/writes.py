@@ -1,0 +1,235 @@
+"""Sends what `plans.py`, `manifests.py` and `merge.py` have decided."""
+
+import asyncio
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Final
+from urllib.parse import urlencode
+
+import orjson
+
+from wherry.api.errors import (
+    BadRequestError,
+    ConflictError,
+    NotFoundError,
+    StatusError,
+    TooManyRequestsError,
+    UnavailableError,
+)
+from wherry.api.exchange import PatchType
+from wherry.api.kinds import POD, Kind
+from wherry.client.rest import RestApi
+from wherry.dashboard.actions import plans
+from wherry.dashboard.actions.merge import difference, editable, merge_edit
+from wherry.dashboard.actions.plans import Json, Plan, path_of
+
+MANAGER: Final = "wherry-dashboard"
+_TRIES: Final = 5
+_ANSWER_S: Final = 60.0
+
+
+@dataclass(slots=True)
+class Outcome:
+    """What a write did to one object, or in a dry run would do.
+
+    Attributes:
+        title: Such as `Deployment web`.
+        result: `created`, `configured`, `unchanged`, `refused`, `conflict`, or `unchecked` for a
+            dry run that needs an object which only the real run creates.
+        diff: From the object before to the object after.
+        notes: The reason of a refusal, the fields of a conflict, or the server's warnings.
+        kind: With `obj`, where the object is.
+        obj: As the user gave it, with its namespace.
+    """
+
+    title: str
+    result: str
+    diff: Sequence[str] = ()
+    notes: Sequence[str] = ()
+    kind: Kind | None = None
+    obj: Json = field(default_factory=dict)
+
+    @property
+    def failed(self) -> bool:
+        """Whether nothing was written, or would be."""
+        return self.result in ("refused", "conflict")
+
+
+async def send(api: RestApi, plan: Plan, **query: str) -> tuple[Json, list[str]]:
+    """Return the server's answer and its warnings.
+
+    Raises:
+        StatusError: the server refuses.
+        UnavailableError: it did not answer; the write may have happened.
+    """
+    if plan.method != "DELETE":
+        query["fieldManager"] = MANAGER
+    path = f"{plan.path}?{urlencode({k: v for k, v in query.items() if v})}".removesuffix("?")
+    body, headers = orjson.dumps(plan.body), {"Content-Type": plan.media}
+    try:
+        async with (
+            asyncio.timeout(_ANSWER_S),
+            api.stream(plan.method, path, body, headers=headers) as response,
+        ):
+            warnings = [value for name, value in response.headers if name.lower() == "warning"]
+            return orjson.loads(await response.read()), [*map(_warning, warnings)]
+    except (TimeoutError, orjson.JSONDecodeError) as error:
+        raise UnavailableError(f"{api.config.server}: no whole answer") from error
+
+
+def _warning(header: str) -> str:
+    return "Warning: " + re.sub(r"\\(.)", r"\1", header.partition('"')[2].removesuffix('"'))
+
+
+def _strict(*, dry_run: bool) -> dict[str, str]:
+    return {"fieldValidation": "Strict", "dryRun": "All" if dry_run else ""}
+
+
+async def _get(api: RestApi, kind: Kind, obj: Json) -> Json:
+    found: Json = orjson.loads(await api.request("GET", path_of(kind, obj)))
+    return found
+
+
+def _outcome(kind: Kind, before: Json | None, after: Json, notes: Sequence[str]) -> Outcome:
+    diff = difference(before and editable(before), editable(after))
+    result = "created" if before is None else "configured" if diff else "unchanged"
+    return Outcome(_title(after), result, diff, notes, kind, after)
+
+
+def _title(obj: Json) -> str:
+    return f"{obj['kind']} {obj['metadata']['name']}"
+
+
+async def edit(
+    api: RestApi, kind: Kind, read: Json, text: str, *, dry_run: bool, overwrite: Sequence[str] = ()
+) -> Outcome:
+    """Write an edit of the object `read`; a conflict stops it unless its path is in `overwrite`."""
+    for tries_left in reversed(range(_TRIES)):
+        current = await _get(api, kind, read)
+        merged, conflicts = merge_edit(read, text, current)
+        if not set(conflicts) <= set(overwrite):
+            diff = difference(editable(current), editable(merged))
+            return Outcome(_title(read), "conflict", diff, conflicts)
+        try:
+            plan = Plan((), "PUT", path_of(kind, read), merged)
+            return _outcome(kind, current, *await send(api, plan, **_strict(dry_run=dry_run)))
+        except ConflictError:
+            if not tries_left:
+                raise
+    raise AssertionError
+
+
+async def deploy(
+    api: RestApi,
+    objects: Sequence[Json],
+    namespace: str,
+    *,
+    dry_run: bool,
+    create: bool = False,
+    force: bool = False,
+) -> list[Outcome]:
+    """Apply objects server-side, or `create` them; one that is refused does not stop the others.
+
+    `namespace` is for those that name none. With `force`, fields of other managers are taken over.
+    """
+    outcomes = []
+    for index, given in enumerate(objects):
+        waits = any(_needs(given, namespace, earlier) for earlier in objects[:index])
+        try:
+            kind = await _find_kind(api, given, patient=waits and not dry_run)
+            meta = {key: value for key, value in given["metadata"].items() if key != "namespace"}
+            if kind.namespaced:
+                meta["namespace"] = given["metadata"].get("namespace") or namespace
+            obj = given | {"metadata": meta}
+            query = _strict(dry_run=dry_run) | ({"force": "true"} if force else {})
+            outcomes.append(await (_create if create else _apply)(api, kind, obj, query))
+        except StatusError as error:
+            if dry_run and waits and isinstance(error, NotFoundError):
+                note = "The dry run cannot check this before its Namespace or definition exists."
+                outcomes.append(Outcome(_title(given), "unchecked", difference(None, given), [note]))
+            else:
+                result = "conflict" if isinstance(error, ConflictError) else "refused"
+                outcomes.append(Outcome(_title(given), result, notes=[error.message]))
+    return outcomes
+
+
+async def _create(api: RestApi, kind: Kind, obj: Json, query: dict[str, str]) -> Outcome:
+    path = path_of(kind, {"metadata": obj["metadata"] | {"name": ""}})
+    return _outcome(kind, None, *await send(api, Plan((), "POST", path, obj), **query))
+
+
+async def _apply(api: RestApi, kind: Kind, obj: Json, query: dict[str, str]) -> Outcome:
+    before = None
+    with suppress(NotFoundError):
+        before = await _get(api, kind, obj)
+    plan = Plan((), "PATCH", path_of(kind, obj), obj, PatchType.APPLY)
+    return _outcome(kind, before, *await send(api, plan, **query))
+
+
+def _needs(obj: Json, namespace: str, earlier: Json) -> bool:
+    """Tell whether `earlier` is the Namespace of an object, or may be the definition of its kind."""
+    name: str = earlier["metadata"]["name"]
+    if earlier["kind"] == "CustomResourceDefinition":
+        return bool(name.partition(".")[2] == obj["apiVersion"].rpartition("/")[0])
+    return earlier["kind"] == "Namespace" and name == (obj["metadata"].get("namespace") or namespace)
+
+
+async def _find_kind(api: RestApi, obj: Json, *, patient: bool) -> Kind:
+    """Look a kind up in the version that the object names; a new definition takes a moment."""
+    group, _, version = obj["apiVersion"].rpartition("/")
+    path = f"/{'apis' if group else 'api'}/{obj['apiVersion']}"
+    for tried in range(50 if patient else 1):
+        await asyncio.sleep(0.2 if tried else 0)
+        resources: list[dict[str, Any]] = []
+        with suppress(NotFoundError):
+            resources = orjson.loads(await api.request("GET", path)).get("resources") or []
+        for each in resources:
+            if each["kind"] == obj["kind"] and "/" not in each["name"]:
+                return Kind(group, version, each["kind"], each["name"], each["namespaced"])
+    raise NotFoundError(f'no matches for kind "{obj["kind"]}" in version "{obj["apiVersion"]}"')
+
+
+async def pods_on(api: RestApi, node: str) -> list[plans.Drained]:
+    """Return the pods of a node, each with what a drain does with it."""
+    found = await api.list(POD, fields=f"spec.nodeName={node}")
+    return [plans.drained(orjson.loads(item)) for item in found.items]
+
+
+async def drain(
+    api: RestApi,
+    kind: Kind,
+    node: Json,
+    flags: Sequence[str],
+    tell: Callable[[Json, str], None],
+    *,
+    retry_s: float = 2.0,
+) -> None:
+    """Cordon a node, evict its pods, and wait until they are gone; `tell` hears of each pod.
+
+    Raises:
+        BadRequestError: a pod needs one of kubectl's flags that is not in `flags`; none is evicted.
+    """
+    await send(api, plans.cordon(kind, node, closed=True))
+    name = node["metadata"]["name"]
+    leaving = [each for each in await pods_on(api, name) if not each.stays]
+    for each in leaving:
+        if missing := [flag for flag in each.needs if flag not in flags]:
+            pod = each.pod["metadata"]["name"]
+            raise BadRequestError(f"The node is cordoned, but pod {pod} needs {missing[0]}.")
+    left = {each.pod["metadata"]["uid"]: each.pod for each in leaving}
+    evicted: set[str] = set()
+    while left:
+        for uid in [uid for uid in left if uid not in evicted]:
+            try:
+                with suppress(NotFoundError, ConflictError):  # gone, or replaced under its name
+                    await send(api, plans.evict(left[uid]))
+                evicted.add(uid)
+                tell(left[uid], "terminating")
+            except TooManyRequestsError as error:
+                tell(left[uid], error.message)
+        present = {each.pod["metadata"]["uid"] for each in await pods_on(api, name)}
+        for uid in [uid for uid in left if uid not in present]:
+            tell(left.pop(uid), "evicted")
+        await asyncio.sleep(retry_s if left else 0)

@@ -1,0 +1,1 @@
+"""What runs in the pods: logs, a shell, CPU and memory."""

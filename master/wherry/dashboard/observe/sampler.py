@@ -1,0 +1,117 @@
+"""Samples CPU and memory from metrics.k8s.io, which knows only the present.
+
+What a user has looked at is sampled from then on. Memory is bounded: `MOST_TARGETS` targets, each
+with `MOST_SAMPLES` samples of its total and of `MOST_LINES` pods.
+"""
+
+import asyncio
+from collections import deque
+from dataclasses import dataclass, field
+from typing import Final
+
+import orjson
+
+from wherry.api.clock import Clock
+from wherry.api.errors import NotFoundError, WherryError
+from wherry.api.kinds import Kind
+from wherry.api.quantity import parse_quantity
+from wherry.client.rest import RestApi
+
+POD_METRICS: Final = Kind("metrics.k8s.io", "v1beta1", "PodMetrics", "pods")
+NODE_METRICS: Final = Kind("metrics.k8s.io", "v1beta1", "NodeMetrics", "nodes", namespaced=False)
+PERIOD_S: Final = 10.0
+MOST_SAMPLES: Final = 360
+MOST_TARGETS: Final = 16
+MOST_LINES: Final = 8
+Usage = tuple[float, float]
+"""Cores and bytes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """One node or pod by its name, or pods by their labels."""
+
+    kind: Kind
+    namespace: str = ""
+    name: str = ""
+    labels: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """The usage at one time; `total` is None if nothing was measured."""
+
+    time: float
+    total: Usage | None
+    parts: dict[str, Usage]
+
+
+@dataclass(slots=True)
+class Series:
+    """The samples of a target, the oldest first; `problem` is why the last one is empty."""
+
+    wanted_at: float
+    samples: deque[Sample] = field(default_factory=lambda: deque(maxlen=MOST_SAMPLES))
+    problem: WherryError | None = None
+
+
+class Sampler:
+    """Keeps the series of all tabs of the browser."""
+
+    def __init__(self, api: RestApi, clock: Clock) -> None:
+        self.series: dict[Target, Series] = {}
+        self._api = api
+        self._clock = clock
+
+    async def want(self, target: Target) -> Series:
+        """Return the series of a target; it goes on for an hour after the last call."""
+        series = self.series.pop(target, None) or Series(0)
+        series.wanted_at = self._clock.now()
+        self.series[target] = series
+        if len(self.series) > MOST_TARGETS:
+            del self.series[next(iter(self.series))]
+        if not series.samples:
+            await self._sample(target, series)
+        return series
+
+    async def run(self) -> None:
+        """Sample until cancelled."""
+        while True:
+            await asyncio.sleep(PERIOD_S)
+            for target, series in list(self.series.items()):
+                if self._clock.now() - series.wanted_at > PERIOD_S * MOST_SAMPLES:
+                    self.series.pop(target, None)
+                else:
+                    await self._sample(target, series)
+
+    async def _sample(self, target: Target, series: Series) -> None:
+        used: dict[str, Usage] = {}
+        try:
+            used, series.problem = await self._read(target), None
+        except NotFoundError:  # a pod that has just started, or no such API
+            series.problem = None
+        except WherryError as error:
+            series.problem = error
+        total = (sum(u[0] for u in used.values()), sum(u[1] for u in used.values()))
+        before = series.samples[-1].parts if series.samples else {}
+        lines = sorted(used, key=lambda name: (name not in before, -used[name][0]))[:MOST_LINES]
+        parts = {name: used[name] for name in lines}
+        series.samples.append(Sample(self._clock.now(), total if used else None, parts))
+
+    async def _read(self, target: Target) -> dict[str, Usage]:
+        """Return the usage of a node, of the containers of one pod, or of several pods."""
+        if target.name:
+            one = orjson.loads(await self._api.get(target.kind, target.name, target.namespace))
+            parts = one.get("containers") or ([one | {"name": target.name}] * ("usage" in one))
+            return {part["name"]: _sum([part]) for part in parts}
+        found = await self._api.list(target.kind, target.namespace, labels=target.labels)
+        pods = map(orjson.loads, found.items)
+        return {pod["metadata"]["name"]: _sum(pod.get("containers") or []) for pod in pods}
+
+
+def _sum(parts: list[dict[str, dict[str, str]]]) -> Usage:
+    cpu, memory = (
+        float(sum(parse_quantity(part["usage"].get(resource, "0")) for part in parts))
+        for resource in ("cpu", "memory")
+    )
+    return cpu, memory
