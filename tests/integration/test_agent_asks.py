@@ -10,6 +10,7 @@ import uvloop
 
 from support.objects.agent import pod, running
 from wherry.agent.images.credential_providers import load_providers
+from wherry.agent.probe.dial import Dialer
 from wherry.agent.probe.hooks import run_hook
 from wherry.agent.probe.runner import LinuxProbeRunner
 from wherry.agent.spec.lifecycle_views import LifecycleHandler, Probe
@@ -52,7 +53,7 @@ def ask(path: str, *headers: tuple[str, str]):
                 pod(), Container(), running(), probe, "127.0.0.1"
             )
             hook = LifecycleHandler(http_get=probe.http_get)
-            return result, await run_hook(None, hook, Container(), "", "127.0.0.1"), heads
+            return result, await run_hook(None, hook, Container(), "", Dialer("127.0.0.1")), heads
 
     return uvloop.run(main())
 
@@ -152,7 +153,7 @@ def test_an_https_hook_reaches_an_http_server_without_its_credentials() -> None:
             port = server.sockets[0].getsockname()[1]
             action = {"scheme": "HTTPS", "port": port, "httpHeaders": headers}
             hook = msgspec.convert({"httpGet": action}, LifecycleHandler)
-            return await run_hook(None, hook, Container(), "", "127.0.0.1")
+            return await run_hook(None, hook, Container(), "", Dialer("127.0.0.1"))
 
     assert uvloop.run(main()) == ""
     assert b"\r\nA: b\r\n" in received[1]

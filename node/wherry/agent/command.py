@@ -17,6 +17,7 @@ from wherry.agent.images.node_registries import RegistryFlags
 from wherry.agent.node.objects import NodeIdentity
 from wherry.agent.node.resource_flags import ResourceFlags
 from wherry.agent.node.shutdown.graceful import ShutdownFlags
+from wherry.agent.plugins.sidecar import Masters
 from wherry.agent.pod.isolation.sysctls import parse_allowed
 from wherry.agent.real_node import ANY_ADDRESS, NodeAgent, NodeConfig
 from wherry.agent.runtime.config import CgroupDriver
@@ -170,6 +171,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             proxy_state_dir=flags.proxy_state_dir,
             storage=flags.storage,
             registries=flags.registries,
+            masters=Masters(client.apiserver, (client.ca_file, client.key_file, client.cert_file)),
             shutdown=flags.shutdown,
             allowed_unsafe_sysctls=sysctls,
             pod_manifest_path=flags.pod_manifest_path,

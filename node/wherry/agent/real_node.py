@@ -21,6 +21,7 @@ from wherry.agent.node.shutdown.logind import Logind
 from wherry.agent.node.static.mirror import MirrorPods, WithoutMirrors
 from wherry.agent.node.static.pods import StaticPods
 from wherry.agent.plugins.policy_gate import PolicyGate
+from wherry.agent.plugins.sidecar import Masters, Sidecars
 from wherry.agent.pod.checkpoint import DiskCheckpoint
 from wherry.agent.pod.configure import PodSettings
 from wherry.agent.pod.host import LinuxPodHost
@@ -42,6 +43,7 @@ from wherry.agent.spec.environment import NodeFacts
 from wherry.agent.spec.resources import STORAGE
 from wherry.agent.spec.views import Pod, decode_pod
 from wherry.agent.stats.kernel import KernelCounters
+from wherry.agent.storage.certificates import PodCertificates
 from wherry.agent.storage.disk_check import DiskCheck
 from wherry.agent.storage.mounts import LinuxMounter, Mounter
 from wherry.agent.storage.node_storage import NodeStorage, StorageFlags
@@ -87,6 +89,7 @@ class NodeConfig:
     pod_manifest_path: Path | None = None
     allowed_unsafe_sysctls: tuple[str, ...] = ()
     registries: RegistryFlags = field(default_factory=RegistryFlags)
+    masters: Masters = field(default_factory=Masters)
     shutdown: ShutdownFlags = field(default_factory=ShutdownFlags)
     resources: ResourceSettings = field(default_factory=ResourceSettings)
     storage: StorageFlags = field(default=StorageFlags(kubelet_dir=None))
@@ -157,6 +160,9 @@ class NodeAgent:
         volumes = self.storage.volumes
         identity = replace(identity, local_path_dir=str(self.storage.local_path_dir))
         self._references = ReferenceCache(api, checkpoint, rng, self._references_changed)
+        self._certificates = PodCertificates(
+            api, identity.name, clock, rng, self._recorder, self._references_changed
+        )
         self._known_services = KnownServices(self._services, checkpoint)
         self._clock = clock
         self._began = clock.monotonic()
@@ -206,6 +212,7 @@ class NodeAgent:
             facts,
             self._alone,
             archive,
+            self._certificates,
         )
         self._registries = NodeRegistries(
             config.registries, config.root, api, runtime, clock, rng, self._warn
@@ -238,6 +245,8 @@ class NodeAgent:
         if config.proxy_state_dir is not None:
             gate = PolicyGate(config.proxy_state_dir, identity.name, self.agent.pods)
             self.agent.plugins.append(gate)
+        self._sidecars = Sidecars(config.root / "mesh", runtime, config.masters, rng)
+        self.agent.plugins.append(self._sidecars)
         self._heartbeats = Heartbeats([self.agent.heartbeat], rng)
         self.resources: NodeResources = NodeResources(
             config.resources,
@@ -303,6 +312,7 @@ class NodeAgent:
                 self._disks,
                 self._checkpoint,
                 self._references,
+                self._certificates,
                 self._pods,
                 self._nodes,
                 self._services,
@@ -315,7 +325,8 @@ class NodeAgent:
                 self.agent,
             ):
                 tasks.create_task(component.run(), name=type(component).__name__)
-            for part in (self._registries, self._static, self._shutdown, self._orphans, self._dra):
+            parts = (self._registries, self._static, self._shutdown, self._orphans, self._dra)
+            for part in (*parts, self._sidecars):
                 tasks.create_task(keep_running(part.run), name=type(part).__name__)
             tasks.create_task(self._give_back_memory(), name="memory")
             if self.server is not None:

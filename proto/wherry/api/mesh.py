@@ -3,7 +3,7 @@
 Ports, the user and the container's name are Istio's, so that its users' tools and habits fit.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from wherry.api.objects import ObjectMeta
@@ -33,6 +33,12 @@ METRICS_PATH: Final = "/stats/prometheus"
 ALPN: Final = "wherry-mesh"
 """Tells a sidecar's TLS from an application's own."""
 TRUST_DOMAIN: Final = "cluster.local"
+SIGNER: Final = "wherry.io/mesh"
+INJECTION: Final = "wherry-mesh"
+"""The MutatingAdmissionPolicy, and its binding, which exists while pods get sidecars."""
+NAMESPACE_LABEL: Final = "istio-injection"
+INJECT_LABEL: Final = "sidecar.istio.io/inject"
+INBOUND_PORTS: Final = "traffic.sidecar.istio.io/includeInboundPorts"
 
 
 def spiffe_id(namespace: str, account: str) -> str:
@@ -43,6 +49,11 @@ def spiffe_id(namespace: str, account: str) -> str:
 def has_sidecar(init_containers: Iterable[str], volumes: Iterable[str]) -> bool:
     """Tell by the names in its spec whether a pod is in the mesh; unlike labels, they never change."""
     return SIDECAR in init_containers and IDENTITY_VOLUME in volumes
+
+
+def takes_inbound(annotations: Mapping[str, str]) -> bool:
+    """Tell whether a pod's sidecar gets the connections to the pod; that of an ingress does not."""
+    return annotations.get(INBOUND_PORTS) != ""
 
 
 def service_name(pod: ObjectMeta) -> str:

@@ -19,9 +19,10 @@ from wherry.agent.pod.isolation.plugin import Isolation, isolated
 from wherry.agent.pod.lifecycle.plan import KillContainer, StartContainer
 from wherry.agent.pod.lifecycle.termination import LEAST_GRACE_S
 from wherry.agent.pod.status.writer import StatusWriter
+from wherry.agent.probe.dial import Dialer
 from wherry.agent.probe.hooks import run_hook
-from wherry.agent.probe.runner import ProbeRunner
-from wherry.agent.runtime.config import ContainerConfig, DnsSettings, SandboxConfig
+from wherry.agent.probe.runner import ProbeRunner, dialer_of
+from wherry.agent.runtime.config import ContainerConfig, DnsSettings, SandboxConfig, pod_ref
 from wherry.agent.runtime.interface import Image, Runtime, RuntimeRefusedError, Sandbox
 from wherry.agent.spec.environment import ContainerConfigError
 from wherry.agent.spec.lifecycle_views import LifecycleHandler
@@ -30,6 +31,7 @@ from wherry.agent.spec.views import Container, Pod
 from wherry.agent.storage.projection import MountError
 from wherry.agent.storage.runtime_mounts import for_runtime
 from wherry.api.clock import Clock
+from wherry.api.errors import UnavailableError
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,16 +160,23 @@ class ContainerActions:
         return container_id
 
     async def _run_hook(
-        self, hook: LifecycleHandler, container: Container, container_id: str, pod_ip: str
+        self, pod: Pod, hook: LifecycleHandler, container: Container, container_id: str, pod_ip: str
     ) -> str:
         if hook.http_get is not None and not self._node.probes.dials:
             return ""
-        return await run_hook(self._node.runtime, hook, container, container_id, pod_ip)
+        runtime, dialer = self._node.runtime, Dialer(pod_ip)
+        if hook.http_get is not None and pod.in_mesh:
+            try:
+                if sandbox := (await runtime.pod_status(pod_ref(pod))).sandbox:
+                    dialer = await dialer_of(runtime, pod, sandbox.id, pod_ip)
+            except (RuntimeRefusedError, UnavailableError) as error:
+                return str(error)
+        return await run_hook(runtime, hook, container, container_id, dialer)
 
     async def _post_start(
         self, pod: Pod, container: Container, hook: LifecycleHandler, container_id: str, pod_ip: str
     ) -> None:
-        failure = await self._run_hook(hook, container, container_id, pod_ip)
+        failure = await self._run_hook(pod, hook, container, container_id, pod_ip)
         if failure:
             self._events.container(
                 pod, container, "Warning", "FailedPostStartHook", "PostStartHook failed"
@@ -211,7 +220,7 @@ class ContainerActions:
     async def _pre_stop(
         self, pod: Pod, container: Container, hook: LifecycleHandler, container_id: str, pod_ip: str
     ) -> None:
-        if await self._run_hook(hook, container, container_id, pod_ip):
+        if await self._run_hook(pod, hook, container, container_id, pod_ip):
             self._pre_stop_failed(pod, container)
 
     def _pre_stop_failed(self, pod: Pod, container: Container) -> None:

@@ -34,6 +34,7 @@ from wherry.agent.spec.environment import (
 )
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.spec.volume_views import TokenProjection, Volume
+from wherry.agent.storage.certificates import PendingError, PodCertificates
 from wherry.agent.storage.projection import (
     MountError,
     Sources,
@@ -195,6 +196,7 @@ class LinuxPodHost:
         node: The node's facts for the downward API.
         alone: Tells whether the agent has waited too long for its first answer from a master.
         archive: Keeps the logs of removed containers.
+        certificates: The pods' certificates and trust bundles.
     """
 
     def __init__(
@@ -208,6 +210,7 @@ class LinuxPodHost:
         node: NodeFacts,
         alone: Callable[[], bool],
         archive: LogArchive | None = None,
+        certificates: PodCertificates | None = None,
     ) -> None:
         self._volumes = volumes
         self._cgroups = cgroups
@@ -218,6 +221,7 @@ class LinuxPodHost:
         self._references = references
         self._services = services
         self._tokens = tokens
+        self._certificates = certificates
         self._settings = settings
         self._node = node
         self._alone = alone
@@ -233,7 +237,7 @@ class LinuxPodHost:
             # While no master answers, the volume keeps its earlier files.
             keep = gathered.missing != "" and self._volumes.written(pod, volume)
             try:
-                files = None if keep else _render(volume, pod, gathered)
+                files = None if keep else await self._files(volume, pod, gathered)
                 if files is None or files != fresh.get(volume.name):
                     await self._volumes.set_up(pod, volume, files)
                 written[volume.name] = files
@@ -244,6 +248,19 @@ class LinuxPodHost:
         if not pod_ips:
             self._before_sandbox[pod.metadata.uid] = written
         await asyncio.to_thread(self._prepare_files, pod, pod_ips)
+
+    async def _files(
+        self, volume: Volume, pod: Pod, gathered: _Gathered
+    ) -> list[VolumeFile] | None:
+        """Return a volume's files; None while it keeps the certificates of an earlier agent."""
+        try:
+            found = await self._certificates.contents(pod, volume) if self._certificates else {}
+        except PendingError:
+            if self._volumes.written(pod, volume):
+                return None
+            raise
+        sources = replace(gathered.sources, certificates=found)
+        return _render(volume, pod, replace(gathered, sources=sources))
 
     def _prepare_files(self, pod: Pod, pod_ips: tuple[str, ...]) -> None:
         logs = self._logs.directory(pod_ref(pod))
@@ -352,6 +369,8 @@ class LinuxPodHost:
         """Remove volumes, cgroup and logs."""
         await self._references.release(ref.uid)
         self._tokens.forget(ref.uid)
+        if self._certificates is not None:
+            self._certificates.forget(ref.uid)
         self._before_sandbox.pop(ref.uid, None)
         await self._cgroups.remove(ref.uid)
         async with self._archiving:

@@ -5,6 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from wherry.agent.probe.dial import Dialer
 from wherry.agent.probe.results import port_number
 from wherry.agent.probe.runner import http_get
 from wherry.agent.runtime.interface import Runtime, RuntimeRefusedError
@@ -18,7 +19,11 @@ _NO_TLS: Final = ("tls: WRONG_VERSION_NUMBER", "tls: RECORD_LAYER_FAILURE")
 
 
 async def run_hook(
-    runtime: Runtime, hook: LifecycleHandler, container: Container, container_id: str, pod_ip: str
+    runtime: Runtime,
+    hook: LifecycleHandler,
+    container: Container,
+    container_id: str,
+    dialer: Dialer,
 ) -> str:
     """Run a hook; return why it failed, "" if it did not."""
     try:
@@ -26,10 +31,13 @@ async def run_hook(
             result = await runtime.exec_sync(container_id, hook.exec.command, TIMEOUT_S)
             return "" if result.exit_code == 0 else f"exited with {result.exit_code}"
         if hook.http_get is not None:
-            host, port = hook.http_get.host or pod_ip, port_number(hook.http_get.port, container)
+            host, port = (
+                hook.http_get.host or dialer.pod_ip,
+                port_number(hook.http_get.port, container),
+            )
             if port is None or not host:
                 return f"couldn't find address and port: {hook.http_get.port}"
-            await _tell(hook.http_get, host, port)
+            await _tell(hook.http_get, host, port, dialer)
             return ""
     except (RuntimeRefusedError, UnavailableError) as error:
         return str(error)
@@ -39,12 +47,12 @@ async def run_hook(
     return ""
 
 
-async def _tell(action: HttpGetAction, host: str, port: int) -> None:
+async def _tell(action: HttpGetAction, host: str, port: int, dialer: Dialer) -> None:
     """Send a hook's request; any status is a success. As the kubelet, fall back from HTTPS to HTTP."""
     try:
-        await http_get(action, host, port, TIMEOUT_S, "lifecycle")
+        await http_get(action, host, port, TIMEOUT_S, "lifecycle", dialer)
     except UnavailableError as error:
         if action.scheme != "HTTPS" or not str(error).endswith(_NO_TLS):
             raise
         headers = [each for each in action.http_headers if each.name.lower() != "authorization"]
-        await _tell(replace(action, scheme="HTTP", http_headers=headers), host, port)
+        await _tell(replace(action, scheme="HTTP", http_headers=headers), host, port, dialer)

@@ -16,6 +16,7 @@ import grpc.aio
 import msgspec
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from wherry.agent.probe.dial import Dialer
 from wherry.agent.probe.results import ProbeResult, port_number
 from wherry.agent.runtime.hollow.life import READY_AFTER, seconds
 from wherry.agent.runtime.hollow.rules import Rule, settings_of
@@ -117,19 +118,25 @@ class LinuxProbeRunner:
             return await self._exec(record, command, timeout_s)
         if not pod_ip:  # an empty host would be the node itself
             return ProbeResult(None, "the pod has no address")
+        try:
+            dialer = await dialer_of(self._runtime, pod, record.sandbox_id, pod_ip)
+        except (RuntimeRefusedError, UnavailableError) as error:
+            return ProbeResult(None, str(error))
+        return await self._dial(dialer, container, probe)
+
+    async def _dial(self, dialer: Dialer, container: Container, probe: Probe) -> ProbeResult:
+        timeout_s = float(probe.timeout_seconds)
         if probe.grpc is not None:
-            return await _grpc_check(
-                host_port(pod_ip, probe.grpc.port), probe.grpc.service, timeout_s
-            )
+            return await _grpc_probe(dialer, probe.grpc.port, probe.grpc.service, timeout_s)
         action = probe.http_get or probe.tcp_socket
         named = action.port if action is not None else ""
         port = port_number(named, container)
         if action is None or port is None:
             return ProbeResult(None, f"couldn't find port: {named}")
-        host = action.host or pod_ip
+        host = action.host or dialer.pod_ip
         if isinstance(action, HttpGetAction):
-            return await _http_check(action, host, port, timeout_s)
-        return await _tcp_check(host, port, timeout_s)
+            return await _http_check(action, host, port, timeout_s, dialer)
+        return await _tcp_check(host, port, timeout_s, dialer)
 
     def adapt(self, pod: Pod) -> Pod:
         """Return the pod as it is."""
@@ -155,10 +162,15 @@ class LinuxProbeRunner:
         return ProbeResult(False, output.decode(errors="replace"))
 
 
-async def _tcp_check(host: str, port: int, timeout_s: float) -> ProbeResult:
+async def dialer_of(runtime: Runtime, pod: Pod, sandbox_id: str, pod_ip: str) -> Dialer:
+    """Return how probes and hooks connect to a pod."""
+    return Dialer(pod_ip, await runtime.network_namespace(sandbox_id) if pod.in_mesh else "")
+
+
+async def _tcp_check(host: str, port: int, timeout_s: float, dialer: Dialer) -> ProbeResult:
     try:
         async with asyncio.timeout(timeout_s):
-            _, writer = await asyncio.open_connection(host, port)
+            _, writer = await dialer.connect(host, port)
     except OSError as error:
         return ProbeResult(False, f"dial tcp {host_port(host, port)}: {dial_failure(error)}")
     except ValueError:  # a name that DNS cannot carry
@@ -167,9 +179,11 @@ async def _tcp_check(host: str, port: int, timeout_s: float) -> ProbeResult:
     return ProbeResult(success=True)
 
 
-async def _http_check(action: HttpGetAction, host: str, port: int, timeout_s: float) -> ProbeResult:
+async def _http_check(
+    action: HttpGetAction, host: str, port: int, timeout_s: float, dialer: Dialer
+) -> ProbeResult:
     try:
-        status = await http_get(action, host, port, timeout_s, "probe")
+        status = await http_get(action, host, port, timeout_s, "probe", dialer)
     except UnavailableError as error:
         return ProbeResult(False, str(error))
     if 200 <= status < 400:
@@ -177,11 +191,22 @@ async def _http_check(action: HttpGetAction, host: str, port: int, timeout_s: fl
     return ProbeResult(False, f"HTTP probe failed with statuscode: {status}")
 
 
-async def _grpc_check(address: str, service: str, timeout_s: float) -> ProbeResult:
+async def _grpc_probe(dialer: Dialer, port: int, service: str, timeout_s: float) -> ProbeResult:
+    address = host_port(dialer.pod_ip, port)
+    if not dialer.netns:
+        return await _grpc_check(address, address, service, timeout_s)
+    try:
+        async with asyncio.timeout(2 * timeout_s), dialer.tunnel(port) as target:
+            return await _grpc_check(target, address, service, timeout_s)
+    except OSError as error:
+        return ProbeResult(False, f'failed to connect service "{address}": {dial_failure(error)}')
+
+
+async def _grpc_check(target: str, address: str, service: str, timeout_s: float) -> ProbeResult:
     # The node's HTTP proxy, which is there for image pulls, does not reach pods.
     options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
     try:
-        async with grpc.aio.insecure_channel(address, options) as channel:
+        async with grpc.aio.insecure_channel(target, options) as channel:
             stub = health_pb2_grpc.HealthStub(channel)
             reply = await stub.Check(
                 health_pb2.HealthCheckRequest(service=service), timeout=timeout_s
@@ -204,7 +229,7 @@ def host_port(host: str, port: int) -> str:
 
 
 async def http_get(
-    action: HttpGetAction, host: str, port: int, timeout_s: float, purpose: str
+    action: HttpGetAction, host: str, port: int, timeout_s: float, purpose: str, dialer: Dialer
 ) -> int:
     """Return the last answer's status; a redirect is followed only if it stays on `host`.
 
@@ -216,7 +241,7 @@ async def http_get(
     try:
         async with asyncio.timeout(timeout_s):
             for _ in range(MOST_REQUESTS):
-                status, location = await _ask(urlsplit(url), headers, purpose)
+                status, location = await _ask(urlsplit(url), headers, purpose, dialer)
                 if status not in _REDIRECTS or not location:
                     return status
                 if urlsplit(location).hostname not in (None, host.lower()):
@@ -236,14 +261,16 @@ async def http_get(
     raise UnavailableError(f'Get "{url}": {why}')
 
 
-async def _ask(url: SplitResult, headers: list[tuple[str, str]], purpose: str) -> tuple[int, str]:
+async def _ask(
+    url: SplitResult, headers: list[tuple[str, str]], purpose: str, dialer: Dialer
+) -> tuple[int, str]:
     request, context = _request(url, headers, purpose), None
     if url.scheme == "https":  # a probe checks that the server is up, not its identity
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     port = url.port or (443 if context else 80)
-    reader, writer = await asyncio.open_connection(url.hostname, port, ssl=context)
+    reader, writer = await dialer.connect(url.hostname, port, context)
     try:
         writer.write(request)
         status, location = await _head(reader)

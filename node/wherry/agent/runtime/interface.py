@@ -347,6 +347,10 @@ class Runtime(Protocol):
         """Return the address under which the node reaches the pod, "" for the node's own."""
         ...
 
+    async def network_namespace(self, sandbox_id: str) -> str:
+        """Return the file of a sandbox's network namespace; refused on the host's network."""
+        ...
+
     async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:
         """Fetch an image; return its id."""
         ...

@@ -8,6 +8,7 @@ import msgspec
 from wherry.agent.spec.lifecycle_views import Lifecycle, Probe, RestartRule
 from wherry.agent.spec.security_views import PodSecurityContext, SecurityContext
 from wherry.agent.spec.volume_views import FieldRef, ResourceFieldRef, Volume, VolumeDevice
+from wherry.api import mesh
 from wherry.api.objects import (
     Affinity,
     Condition,
@@ -271,6 +272,14 @@ class Pod(View, frozen=True, kw_only=True):
     def critical(self) -> bool:
         """Tell whether the pod is static, or has one of the two system priority classes."""
         return self.static or self.spec.priority >= CRITICAL_PRIORITY
+
+    @property
+    def in_mesh(self) -> bool:
+        """Tell whether the pod's traffic goes through a sidecar of the mesh."""
+        spec = self.spec
+        return not spec.host_network and mesh.has_sidecar(
+            (each.name for each in spec.init_containers), (each.name for each in spec.volumes)
+        )
 
     @property
     def mutable_metadata(self) -> tuple[dict[str, str], dict[str, str]]:

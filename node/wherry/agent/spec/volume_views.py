@@ -3,6 +3,7 @@
 import msgspec
 
 from wherry.api.objects import View
+from wherry.api.objects.meta import LabelSelector
 from wherry.api.objects.storage import HostPathSource, NFSSource, SecretReference
 
 Quantity = str | int | float
@@ -118,6 +119,28 @@ class TokenProjection(View, frozen=True, kw_only=True):
     expiration_seconds: int = 3600
 
 
+class BundleProjection(View, frozen=True, kw_only=True):
+    """ClusterTrustBundles: one by name, or those of a signer that the selector matches."""
+
+    name: str = ""
+    signer_name: str = ""
+    label_selector: LabelSelector | None = None
+    optional: bool = False
+    path: str = ""
+
+
+class CertificateProjection(View, frozen=True, kw_only=True):
+    """A key that the agent makes, and its certificate from a signer."""
+
+    signer_name: str = ""
+    key_type: str = ""
+    max_expiration_seconds: int = 86_400
+    user_annotations: dict[str, str] = {}
+    credential_bundle_path: str = ""
+    key_path: str = ""
+    certificate_chain_path: str = ""
+
+
 class Projection(View, frozen=True, kw_only=True):
     """Entry of a projected volume's `.sources`; one is set."""
 
@@ -125,8 +148,8 @@ class Projection(View, frozen=True, kw_only=True):
     secret: SecretProjection | None = None
     downward_api: DownwardSource | None = msgspec.field(name="downwardAPI", default=None)
     service_account_token: TokenProjection | None = None
-    cluster_trust_bundle: View | None = None
-    pod_certificate: View | None = None
+    cluster_trust_bundle: BundleProjection | None = None
+    pod_certificate: CertificateProjection | None = None
 
 
 class ProjectedSource(View, frozen=True, kw_only=True):

@@ -1,4 +1,4 @@
-"""The files of a ConfigMap, Secret, downward API or token volume.
+"""The files of a ConfigMap, Secret, downward API, token or certificate volume.
 
 Pure: the objects are given. The adapter that writes them is `drivers/projected.py`.
 """
@@ -11,6 +11,7 @@ from pathlib import PurePosixPath
 from wherry.agent.spec.environment import NodeFacts, References, field_value, resource_value
 from wherry.agent.spec.views import Container, Pod
 from wherry.agent.spec.volume_views import (
+    CertificateProjection,
     DownwardSource,
     KeyToPath,
     Projection,
@@ -42,14 +43,27 @@ class Wanted:
     secrets: frozenset[str] = frozenset()
 
 
+@dataclass(frozen=True, slots=True, repr=False)
+class Credential:
+    """A private key and its certificate chain, PEM."""
+
+    key: bytes
+    chain: bytes
+
+
 @dataclass(frozen=True, slots=True)
 class Sources:
-    """The input from which volumes are rendered; `tokens` are by their projection."""
+    """The input from which volumes are rendered.
+
+    `tokens` are by their projection. `certificates` has the credentials and trust bundles of one
+    volume, by the index of their source.
+    """
 
     references: References
     node: NodeFacts
     pod_ips: tuple[str, ...] = ()
     tokens: Mapping[TokenProjection, str] = field(default_factory=dict)
+    certificates: Mapping[int, Credential | bytes] = field(default_factory=dict)
 
 
 def wanted_objects(pod: Pod) -> Wanted:
@@ -122,7 +136,10 @@ def render_volume(volume: Volume, pod: Pod, sources: Sources) -> list[VolumeFile
         return _downward(down, down.default_mode, pod, sources)
     if volume.projected is not None:
         mode = volume.projected.default_mode
-        files = (_projected(s, mode, pod, sources) for s in volume.projected.sources)
+        files = [_projected(s, mode, pod, sources) for s in volume.projected.sources]
+        for index, content in sources.certificates.items():
+            named = _certificate_files(volume.projected.sources[index], content)
+            files.append([_private(path, data, mode, pod) for path, data in named if path])
         return [file for group in files for file in group]
     return None
 
@@ -142,14 +159,27 @@ def _projected(source: Projection, mode: int, pod: Pod, sources: Sources) -> lis
         token = source.service_account_token
         if token not in sources.tokens:
             return []  # a later refresh adds the token: see `pod/host.py`
-        # The token is private to the pod's user and group, if either is known.
-        owner = _only_user(pod)
-        if owner is not None or pod.spec.security_context.fs_group is not None:
-            mode = 0o600
-        return [VolumeFile(_safe(token.path), sources.tokens[token].encode(), mode, owner)]
-    if source.cluster_trust_bundle is not None or source.pod_certificate is not None:
-        raise MountError("clusterTrustBundle and podCertificate projections are not supported")
+        return [_private(token.path, sources.tokens[token].encode(), mode, pod)]
     return []
+
+
+def _certificate_files(source: Projection, content: Credential | bytes) -> list[tuple[str, bytes]]:
+    if isinstance(content, bytes):
+        return [(source.cluster_trust_bundle.path, content)] if source.cluster_trust_bundle else []
+    wanted = source.pod_certificate or CertificateProjection()
+    return [
+        (wanted.credential_bundle_path, content.key + content.chain),
+        (wanted.key_path, content.key),
+        (wanted.certificate_chain_path, content.chain),
+    ]
+
+
+def _private(path: str, data: bytes, mode: int, pod: Pod) -> VolumeFile:
+    """Return a file that is private to the pod's user and group, if either is known."""
+    owner = _only_user(pod)
+    if owner is not None or pod.spec.security_context.fs_group is not None:
+        mode = 0o600
+    return VolumeFile(_safe(path), data, mode, owner)
 
 
 def _only_user(pod: Pod) -> int | None:

@@ -281,6 +281,10 @@ class CriRuntime:
         """Return the sandbox's address, to which the node has a route."""
         return sandbox.ip
 
+    async def network_namespace(self, sandbox_id: str) -> str:
+        """Return the path that the sandbox's verbose status names."""
+        return await self._pods.network_namespace(sandbox_id)
+
     async def pull_image(self, image: str, auth: ImageAuth | None = None) -> str:
         """Fetch an image, without a deadline: a large one may take hours on a slow link."""
         login = auth_message(auth) if auth else None

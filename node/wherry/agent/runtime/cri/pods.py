@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+import orjson
+
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.cri import values as values
 from wherry.agent.runtime.cri.calls import QUICK_TIMEOUT_S, pass_not_found, reply_of
@@ -24,6 +26,7 @@ class PodReader:
         # A cached status stays valid until a list shows another state.
         self._networks: dict[str, pb.PodSandboxNetworkStatus] = {}
         self._running: dict[str, ContainerRecord] = {}
+        self._namespaces: dict[str, str] = {}
 
     async def read(self, labels: dict[str, str]) -> list[RuntimePod]:
         """Return the pods with these labels."""
@@ -42,6 +45,7 @@ class PodReader:
         if not labels:
             ids = {s.id for s in sandboxes.items} | {c.id for c in containers.containers}
             self._networks = {i: known for i, known in self._networks.items() if i in ids}
+            self._namespaces = {i: known for i, known in self._namespaces.items() if i in ids}
             self._running = {i: known for i, known in self._running.items() if i in ids}
         homes: dict[str, PodRef] = {}
         found: dict[str, tuple[PodRef, list[Sandbox], list[ContainerRecord]]] = {}
@@ -76,6 +80,18 @@ class PodReader:
             for item in (await reply_of(call)).items
             for text in (await self._sandbox_status(item.id, verbose=True)).info.values()
         ]
+
+    async def network_namespace(self, sandbox_id: str) -> str:
+        """See `Runtime.network_namespace`; CRI has no field for it, but containerd shows its OCI spec."""
+        if sandbox_id not in self._namespaces:
+            info = (await self._sandbox_status(sandbox_id, verbose=True)).info.get("info", "{}")
+            spec = orjson.loads(info).get("runtimeSpec") or {}
+            found = spec.get("linux", {}).get("namespaces", ())
+            path = next((each.get("path") for each in found if each["type"] == "network"), "")
+            if not path:
+                raise RuntimeRefusedError("NotFound", "the sandbox has no network namespace")
+            self._namespaces[sandbox_id] = path
+        return self._namespaces[sandbox_id]
 
     async def _sandbox(self, item: pb.PodSandbox) -> Sandbox:
         if item.state != pb.SANDBOX_READY:

@@ -361,6 +361,10 @@ class HollowRuntime(HollowImages):
         """Refuse: a hollow pod's address leads nowhere."""
         raise _no_processes()
 
+    async def network_namespace(self, sandbox_id: str) -> str:
+        """Refuse: a hollow pod has none."""
+        raise _no_processes()
+
     async def image_directory(self) -> str:
         """Return none."""
         return ""

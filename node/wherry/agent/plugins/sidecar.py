@@ -1,0 +1,119 @@
+"""The node's part in the service mesh: a pod's redirect rules, and its sidecar's configuration.
+
+The relay (`wherry.xds.relay`) gets the configuration from Pilot, keeps it on disk, and serves it
+on a socket for each pod. It is imported when the node has its first pod with a sidecar.
+"""
+
+import asyncio
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+from typing import TYPE_CHECKING, Final
+
+import grpc
+
+from wherry.agent.plugins import redirect
+from wherry.agent.plugins.interface import ContainerEdits, PodPlugin, StartError
+from wherry.agent.runtime.config import Mount, PodRef
+from wherry.agent.runtime.interface import Runtime, Sandbox
+from wherry.agent.spec.environment import ContainerConfigError
+from wherry.agent.spec.views import Container, Pod
+from wherry.api import mesh
+from wherry.api.errors import WherryError
+from wherry.client.credentials import read_pem
+from wherry.client.endpoints import expand
+from wherry.host.program import output_of
+
+if TYPE_CHECKING:
+    from wherry.xds.relay import Relay
+
+_TIMEOUT_S: Final = 60.0
+_HAS_IPV6: Final = Path("/proc/net/if_inet6")
+
+
+@dataclass(frozen=True, slots=True)
+class Masters:
+    """How the agent reaches the masters, where Pilot runs; `endpoints` as for `--apiserver`."""
+
+    endpoints: tuple[str, ...] = ()
+    files: tuple[Path, ...] = ()
+    """The cluster's authority, the agent's key and its certificate."""
+
+    def hosts(self) -> list[str]:
+        """Return the host of each API server."""
+        return [address.rpartition(":")[0].strip("[]") for address in expand(self.endpoints)]
+
+    def credentials(self) -> grpc.ChannelCredentials:
+        """Read the files; the certificate is renewed while the agent runs."""
+        return grpc.ssl_channel_credentials(*(read_pem(path) for path in self.files))
+
+
+class Sidecars(PodPlugin):
+    """Acts on the pods that have a sidecar; `directory` is the relay's."""
+
+    def __init__(self, directory: Path, runtime: Runtime, masters: Masters, rng: Random) -> None:
+        self._directory = directory
+        self._runtime = runtime
+        self._masters = masters
+        self._rng = rng
+        self._relay: Relay | None = None
+        self._needed = asyncio.Event()
+        if directory.exists():  # running sidecars wait for their sockets
+            self._started()
+
+    async def run(self) -> None:
+        """Run the relay from the first sidecar on."""
+        await self._needed.wait()
+        await self._started().run()
+
+    def _started(self) -> "Relay":
+        if self._relay is None:
+            from wherry.xds.relay import Pilots, Relay
+
+            masters = self._masters
+            pilots = Pilots(hosts=masters.hosts, credentials=masters.credentials, rng=self._rng)
+            self._relay = Relay(self._directory, pilots)
+            self._needed.set()
+        return self._relay
+
+    async def sandbox_ready(self, pod: Pod, sandbox: Sandbox) -> None:
+        """Write the redirect rules; no container starts without them.
+
+        A pod without an IPv6 address gets rules for IPv6 too: its neighbours could reach its
+        link-local address.
+        """
+        if not pod.in_mesh:
+            return
+        try:
+            enter = ("nsenter", f"--net={await self._runtime.network_namespace(sandbox.id)}", "--")
+            if any(":" in ip for ip in sandbox.ips):
+                source = ("ip", "address", "replace", redirect.SOURCES[6], "dev", "lo")
+                await output_of((*enter, *source), _TIMEOUT_S)
+            programs = {4: "iptables-restore"}
+            if await asyncio.to_thread(_HAS_IPV6.exists):
+                programs[6] = "ip6tables-restore"
+            for version, program in programs.items():
+                rules = redirect.render(pod.metadata.annotations, version).encode()
+                await output_of((*enter, program, "-w", "10"), _TIMEOUT_S, rules)
+        except (WherryError, ValueError) as error:
+            message = f"cannot redirect the pod's traffic to its sidecar: {error}"
+            raise StartError("ContainerCreating", message, 0.0) from error
+
+    async def edits(self, pod: Pod, container: Container) -> ContainerEdits | None:
+        """Give the sidecar, and no other container, the pod's socket."""
+        if container.name != mesh.SIDECAR or not pod.in_mesh:
+            return None
+        service = mesh.service_name(pod.metadata)
+        try:
+            path = await self._started().open(pod.metadata.uid, service)
+        except (WherryError, OSError) as error:
+            raise ContainerConfigError(f"cannot open the sidecar's socket: {error}") from error
+        return ContainerEdits(
+            env={"OTEL_RESOURCE_ATTRIBUTES": f"service.name={service}"},
+            mounts=(Mount(mesh.CONFIG_DIR, str(path), readonly=True, selinux_relabel=True),),
+        )
+
+    async def release(self, pod: PodRef) -> None:
+        """Close the pod's socket, if it has one."""
+        if self._relay is not None:
+            await self._relay.close(pod.uid)
