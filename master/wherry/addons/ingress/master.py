@@ -5,6 +5,7 @@ these files. An object holds 1 MiB at most, so the archive is cut into parts. Th
 so the garbage collector deletes the keys with the add-on.
 """
 
+import asyncio
 import base64
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -17,6 +18,7 @@ from wherry.addons.ingress.cluster import NAME, NAMESPACE
 from wherry.addons.ingress.controller import Controller, Delivery
 from wherry.addons.ingress.haproxy.archive import SCRIPT, default_certificate, pack
 from wherry.addons.ingress.haproxy.render import Setup
+from wherry.addons.ingress.sidecar import SidecarController
 from wherry.addons.ingress.table import Certificate, Entry, Rule, Table
 from wherry.addons.ingress.views import Secret, SecretData
 from wherry.api.clock import Clock
@@ -24,6 +26,7 @@ from wherry.api.kinds import DAEMON_SET, SECRET
 from wherry.api.objects import Decoder, Meta, ObjectMeta
 from wherry.client.api import Api
 from wherry.control.framework import Apply
+from wherry.control.manager import run_controllers
 
 PARTS: Final = 8
 """As many as `manifests/haproxy.yaml` mounts."""
@@ -33,7 +36,9 @@ PART_BYTES: Final = 768 << 10
 async def lead(api: Api, clock: Clock, rng: Random) -> None:
     """Run the controller until cancelled."""
     pods = Pods(api, Setup(default_pem=default_certificate(clock.now())))
-    await Controller(api, pods.deliver, clock=clock, rng=rng).run()
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(Controller(api, pods.deliver, clock=clock, rng=rng).run())
+        tasks.create_task(run_controllers(api, [SidecarController()], clock=clock, rng=rng))
 
 
 class Pods:

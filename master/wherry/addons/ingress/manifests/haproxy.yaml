@@ -8,12 +8,28 @@ rules:
     resourceNames: [wherry-ingress-0, wherry-ingress-1, wherry-ingress-2, wherry-ingress-3,
                     wherry-ingress-4, wherry-ingress-5, wherry-ingress-6, wherry-ingress-7]
     verbs: [create, patch]
-  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [wherry-ingress], verbs: [get]}
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [wherry-ingress], verbs: [get, patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata: {name: "wherry:ingress:files", namespace: kube-system}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "wherry:ingress:files"}
+subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: "system:addon:ingress"}]
+---
+# It gives the pods a sidecar while the mesh is on (sidecar.py).
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: "wherry:ingress:sidecar"}
+rules:
+  - {apiGroups: [apps], resources: [daemonsets], verbs: [list, watch]}
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [mutatingadmissionpolicybindings]
+    verbs: [list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: "wherry:ingress:sidecar"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "wherry:ingress:sidecar"}
 subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: "system:addon:ingress"}]
 ---
 # Has no rights: a node can get the tokens of its pods' accounts.

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import orjson
 
-from wherry.api import kinds
+from wherry.api import kinds, mesh
 from wherry.api.kinds import Kind
 from wherry.api.load_balancer import (
     METALLB_ADDRESSES,
@@ -65,6 +65,7 @@ _POD_SPECS: Final[Mapping[Kind, str]] = {
     ),
 }
 _OTHERS: Final = (
+    kinds.NAMESPACE,
     kinds.SERVICE,
     kinds.CONFIG_MAP,
     kinds.INGRESS,
@@ -109,6 +110,8 @@ def _warnings(kind: Kind, namespace: str, obj: Object, view: View) -> Iterator[s
         yield from _of_service(spec, obj["metadata"].get("annotations") or {})
     elif kind == kinds.INGRESS and not view.known(BUILT_IN[kinds.INGRESS_CLASS]):
         yield "the cluster has no IngressClass; Wherry serves Ingresses only with --enable ingress"
+    elif kind == kinds.NAMESPACE:
+        yield from _of_namespace(obj["metadata"].get("labels") or {}, view)
     elif kind == kinds.PERSISTENT_VOLUME:
         for source in ("hostPath", "local"):
             yield from _of_path(f"spec.{source}", spec.get(source))
@@ -143,6 +146,18 @@ def _is_installed(product: Product, view: View) -> bool:
         for entry in view.known(BUILT_IN[kind])
         if any(image.encode() in entry.object for image in product.images)
     )
+
+
+def _of_namespace(labels: Mapping[str, str], view: View) -> Iterator[str]:
+    if labels.get(mesh.NAMESPACE_LABEL) != "enabled":
+        return
+    ours = view.cached(BUILT_IN[kinds.MUTATING_ADMISSION_POLICY_BINDING], "", mesh.INJECTION)
+    webhooks = view.known(BUILT_IN[kinds.MUTATING_WEBHOOK_CONFIGURATION])
+    if not ours and not any(mesh.NAMESPACE_LABEL.encode() in each.object for each in webhooks):
+        yield (
+            f"metadata.labels[{mesh.NAMESPACE_LABEL}]: nothing injects sidecars yet; "
+            "start the masters with --enable mesh"
+        )
 
 
 def _of_service(spec: Object, annotations: Mapping[str, str]) -> Iterator[str]:

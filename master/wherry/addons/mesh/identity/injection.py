@@ -1,0 +1,126 @@
+"""Binds the policy that injects sidecars, and reports the pods that should have one and have none.
+
+The API server injects, so no process has to be alive for it. The bindings are not in the manifests
+because they must be absent beside a real Istio. The policy owns them, so they go with the add-on.
+"""
+
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Final
+
+import msgspec
+
+from wherry.api import kinds, mesh
+from wherry.api.objects import Meta, ObjectMeta
+from wherry.control.framework import (
+    NOTHING,
+    Action,
+    Apply,
+    Caches,
+    Environment,
+    Json,
+    Result,
+    Source,
+    own_key,
+)
+from wherry.control.guarded import delete, warning
+
+_POLICY: Final = kinds.MUTATING_ADMISSION_POLICY
+_BINDING: Final = kinds.MUTATING_ADMISSION_POLICY_BINDING
+_MATCHES: Final[dict[str, Json]] = {
+    f"{mesh.INJECTION}-pods": {
+        "objectSelector": {"matchLabels": {mesh.INJECT_LABEL: "true"}},
+        "namespaceSelector": {
+            "matchExpressions": [
+                {
+                    "key": mesh.NAMESPACE_LABEL,
+                    "operator": "NotIn",
+                    "values": ["disabled", "enabled"],
+                }
+            ]
+        },
+    },
+    mesh.INJECTION: {"namespaceSelector": {"matchLabels": {mesh.NAMESPACE_LABEL: "enabled"}}},
+}
+"""By the name of a binding. `mesh.INJECTION` is written last: others take it for the sign of both."""
+_LOOK_S: Final = 30.0
+_REPEAT_S: Final = 1800.0
+"""Events expire after an hour."""
+_MOST_EVENTS: Final = 50
+
+
+class BindingController:
+    """Keeps the bindings while `stands_back` says no."""
+
+    name = "mesh-injection"
+    indices = ()
+    sources = tuple(Source(kind, lambda *_: (mesh.INJECTION,)) for kind in (_POLICY, _BINDING))
+
+    def __init__(self, stands_back: Callable[[], Awaitable[bool]]) -> None:
+        self._stands_back = stands_back
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Write or delete the bindings."""
+        policy: Meta | None = env.caches[_POLICY].get(key)
+        if policy is None:
+            return NOTHING
+        found = {name: env.caches[_BINDING].get(name) for name in _MATCHES}
+        actions: list[Action]
+        if await self._stands_back():
+            actions = [delete(_BINDING, each.metadata) for each in found.values() if each]
+        else:
+            actions = [_binding(name, policy.metadata) for name in found]
+        return Result(actions, again_s=_LOOK_S)
+
+
+def _binding(name: str, policy: ObjectMeta) -> Apply:
+    owner = {"apiVersion": _POLICY.api_version, "kind": _POLICY.kind}
+    owner |= {"name": policy.name, "uid": policy.uid}
+    template = {"name": "wherry-mesh-sidecar", "namespace": "kube-system"}
+    body = {
+        "apiVersion": _BINDING.api_version,
+        "kind": _BINDING.kind,
+        "metadata": {"name": name, "ownerReferences": [owner]},
+        "spec": {
+            "policyName": policy.name,
+            "paramRef": {**template, "parameterNotFoundAction": "Deny"},
+            "matchResources": _MATCHES[name],
+        },
+    }
+    return Apply(_BINDING, "", name, body)
+
+
+def _all_namespaces(caches: Caches, _old: Meta | None, _new: Meta | None) -> list[str]:
+    return [each.metadata.name for each in caches[kinds.NAMESPACE].values()]
+
+
+class MissingSidecarController:
+    """Gives a Warning to each pod of a labelled namespace that is outside the mesh."""
+
+    name = "mesh-injection"
+    indices = ()
+    sources = (Source(kinds.NAMESPACE, own_key), Source(_BINDING, _all_namespaces, delay_s=1.0))
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Look at the pods of one namespace."""
+        namespace: Meta | None = env.caches[kinds.NAMESPACE].get(key)
+        if namespace is None or namespace.metadata.labels.get(mesh.NAMESPACE_LABEL) != "enabled":
+            return NOTHING
+        if env.caches[_BINDING].get(mesh.INJECTION) is None:
+            return NOTHING
+        pods = await env.fetch_objects(kinds.POD, key, labels="!wherry.io/sidecar")
+        events = [event for pod in pods for event in _missing(pod)]
+        return Result(events[:_MOST_EVENTS], again_s=_REPEAT_S)
+
+
+def _missing(pod: Json) -> Iterator[Action]:
+    meta, spec = msgspec.convert(pod["metadata"], ObjectMeta), pod["spec"]
+    names = ([each["name"] for each in spec.get(f, ())] for f in ("initContainers", "volumes"))
+    wish = meta.labels.get(mesh.INJECT_LABEL, meta.annotations.get(mesh.INJECT_LABEL))
+    ended = meta.deleting or pod.get("status", {}).get("phase") in ("Succeeded", "Failed")
+    if not (ended or wish == "false" or mesh.has_sidecar(*names)):
+        why = (
+            "it uses the host's network"
+            if spec.get("hostNetwork")
+            else "it was created before injection began; delete it, or run kubectl rollout restart"
+        )
+        yield warning(kinds.POD, meta, "SidecarMissing", f"the pod is outside the mesh: {why}")

@@ -1,0 +1,166 @@
+"""The mesh's root certificate, and the SPIFFE certificates that it signs. Pure.
+
+A root is replaced in one step, because the old root also signs the new one. Nodes learn of the
+change at different times, and every pair of pods can talk meanwhile:
+
+    the pod shows                its peer trusts    the peer verifies
+    leaf of OLD                  OLD, or both       leaf <- OLD
+    leaf of NEW, NEW by OLD      OLD                leaf <- NEW by OLD <- OLD
+    leaf of NEW, NEW by OLD      both               leaf <- NEW
+
+OLD leaves the trust bundle when the last certificate that it has signed has expired.
+"""
+
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from wherry.api.mesh import TRUST_DOMAIN
+from wherry.pki.certificates import PublicKey, create_key
+
+DAY_S: Final = 86_400
+ROOT_S: Final = 3650 * DAY_S
+WARN_S: Final = 60 * DAY_S
+REPLACE_S: Final = 30 * DAY_S
+"""A root is replaced this long before its end."""
+LEAF_S: Final = 3 * DAY_S
+"""A certificate is renewed after a third of its life, so pods outlast a weekend without masters."""
+BACKDATE_S: Final = 240
+"""For nodes whose clocks are behind; Kubernetes allows less than five minutes."""
+_ROOT_BACKDATE_S: Final = DAY_S
+_MOST_RETIRED: Final = 4
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Root:
+    """The signing root, and for a while the earlier ones; all PEM."""
+
+    certificate: bytes
+    key: bytes
+    cross: bytes = b""
+    """This root's name and key, signed by the root before it."""
+    retired: bytes = b""
+
+    def check(self) -> None:
+        """Raise `ValueError` unless this root can sign."""
+        certificate = x509.load_pem_x509_certificate(self.certificate)
+        for pem in filter(None, (self.cross, self.retired)):
+            x509.load_pem_x509_certificates(pem)
+        if certificate.public_key() != _private(self.key).public_key():
+            raise ValueError("the key is not that of the certificate")
+        values = (each.value for each in certificate.extensions)
+        if not any(isinstance(each, x509.BasicConstraints) and each.ca for each in values):
+            raise ValueError("the certificate is not that of an authority")
+
+    @property
+    def ends_at(self) -> float:
+        """The end of the root's validity, epoch seconds."""
+        return x509.load_pem_x509_certificate(self.certificate).not_valid_after_utc.timestamp()
+
+    @property
+    def begins_at(self) -> float:
+        """The beginning of the root's validity, epoch seconds."""
+        return x509.load_pem_x509_certificate(self.certificate).not_valid_before_utc.timestamp()
+
+    @property
+    def retires_at(self) -> float:
+        """When no certificate of an earlier root is valid any more."""
+        return self.begins_at + _ROOT_BACKDATE_S + LEAF_S
+
+    @property
+    def bundle(self) -> str:
+        """The roots that pods trust."""
+        return (self.certificate + self.retired).decode()
+
+
+def create_root(now: float, old: Root | None = None) -> Root:
+    """Create a root; `old` signs it and stays trusted, unless it is not valid now."""
+    pem = create_key()
+    key, serial = _private(pem), x509.random_serial_number()
+    name = x509.Name(
+        [
+            x509.NameAttribute(NameOID.ORGANIZATION_NAME, TRUST_DOMAIN),
+            x509.NameAttribute(NameOID.COMMON_NAME, f"Wherry mesh root {serial:x}"[:25]),
+        ]
+    )
+    builder = _builder(name, key.public_key(), now - _ROOT_BACKDATE_S, now + ROOT_S, ca=True)
+    new = Root(_sign(builder, name, key), pem)
+    if old is None or not old.begins_at <= now < old.ends_at:
+        return new
+    retired = x509.load_pem_x509_certificates(old.bundle.encode())[:_MOST_RETIRED]
+    cross = _sign(builder, retired[0].subject, _private(old.key))
+    return replace(new, cross=cross, retired=b"".join(map(_pem, retired)))
+
+
+def next_root(root: Root | None, now: float, *, asked: bool) -> Root:
+    """Return the root that is to be in use now; `asked` is an administrator's wish for a new one."""
+    if root is None or asked or now >= root.ends_at - REPLACE_S:
+        return create_root(now, root)
+    return Root(root.certificate, root.key) if now >= root.retires_at else root
+
+
+def issue(root: Root, identity: str, key: PublicKey, begin: float, end: float) -> str:
+    """Return the chain of an X.509-SVID: its only name is the URI `identity`."""
+    uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+    names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(identity)])
+    builder = (
+        _builder(x509.Name([]), key, begin, end, ca=False)
+        .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
+        .add_extension(names, critical=True)
+    )
+    issuer = x509.load_pem_x509_certificate(root.certificate).subject
+    return (_sign(builder, issuer, _private(root.key)) + root.cross).decode()
+
+
+def _builder(
+    name: x509.Name, key: PublicKey, begin: float, end: float, *, ca: bool
+) -> x509.CertificateBuilder:
+    usage = x509.KeyUsage(
+        digital_signature=not ca,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=ca,
+        crl_sign=ca,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    return (
+        x509.CertificateBuilder()
+        .subject_name(name)
+        .public_key(key)
+        .not_valid_before(datetime.fromtimestamp(begin, UTC))
+        .not_valid_after(datetime.fromtimestamp(end, UTC))
+        .add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)
+        .add_extension(usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+    )
+
+
+def _sign(
+    builder: x509.CertificateBuilder, issuer: x509.Name, key: ec.EllipticCurvePrivateKey
+) -> bytes:
+    signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())
+    builder = builder.issuer_name(issuer).serial_number(x509.random_serial_number())
+    return _pem(builder.add_extension(signer, critical=False).sign(key, hashes.SHA256()))
+
+
+def _private(pem: bytes) -> ec.EllipticCurvePrivateKey:
+    try:
+        key = serialization.load_pem_private_key(pem, password=None)
+    except (TypeError, UnsupportedAlgorithm) as error:
+        raise ValueError(str(error)) from error
+    if isinstance(key, ec.EllipticCurvePrivateKey):
+        return key
+    raise ValueError("the key is not an EC key")
+
+
+def _pem(certificate: x509.Certificate) -> bytes:
+    return certificate.public_bytes(serialization.Encoding.PEM)

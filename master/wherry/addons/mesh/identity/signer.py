@@ -1,0 +1,178 @@
+"""The signer `wherry.io/mesh`: keeps its root in a Secret, publishes it, and answers requests. Pure.
+
+NodeRestriction has checked that a request comes from the pod's node and names the pod's
+ServiceAccount, so the signer only has to write that name into the certificate.
+"""
+
+import base64
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from wherry.addons.mesh.identity import root as roots
+from wherry.addons.mesh.identity.root import Root
+from wherry.api import mesh
+from wherry.api.kinds import CLUSTER_TRUST_BUNDLE, POD_CERTIFICATE_REQUEST, SECRET
+from wherry.api.objects import ObjectMeta, View
+from wherry.api.objects.certificate import CertificateRequest, TrustBundle
+from wherry.api.times import format_time
+from wherry.control.framework import (
+    NOTHING,
+    Action,
+    Apply,
+    Create,
+    Environment,
+    Json,
+    Result,
+    Source,
+    own_key,
+)
+from wherry.control.guarded import normal, patch, patch_status, warning
+from wherry.pki.pod import requested_key
+
+NAMESPACE: Final = "kube-system"
+NAME: Final = "wherry-mesh-ca"
+BUNDLE: Final = f"{mesh.SIGNER.replace('/', ':')}:roots"
+REPLACE: Final = "wherry.io/replace-root"
+"""The annotation of the Secret by which an administrator asks for a new root."""
+_FIELDS: Final = {
+    "certificate": "tls.crt",
+    "key": "tls.key",
+    "cross": "cross.crt",
+    "retired": "retired.crt",
+}
+_LOOK_S: Final = 1800.0
+"""Events expire after an hour."""
+
+
+class Secret(View, frozen=True, kw_only=True):
+    """The root's Secret."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    data: dict[str, bytes] = msgspec.field(default_factory=dict)
+
+    def root(self) -> Root:
+        """Return the root.
+
+        Raises:
+            ValueError: the Secret holds none.
+        """
+        root = Root(**{field: self.data.get(key, b"") for field, key in _FIELDS.items()})
+        root.check()
+        return root
+
+
+class RootController:
+    """Creates and replaces the root, and keeps the ClusterTrustBundle equal to it."""
+
+    name = "mesh-root"
+    indices = ()
+    sources = (Source(CLUSTER_TRUST_BUNDLE, lambda *_: (NAME,)),)
+
+    def __init__(self, secret: Callable[[], Secret | None]) -> None:
+        self._secret = secret
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Take the next step; each write wakes the controller again."""
+        del key
+        actions = reconcile_root(
+            self._secret(), env.caches[CLUSTER_TRUST_BUNDLE].get(BUNDLE), env.now
+        )
+        return Result(actions, again_s=_LOOK_S)
+
+
+def reconcile_root(secret: Secret | None, bundle: TrustBundle | None, now: float) -> list[Action]:
+    """Return the write of the Secret, or else that of the bundle, and the Events."""
+    if secret is None:
+        data = {key: text for key, text in _data(roots.create_root(now)).items() if text}
+        body = {"metadata": {"name": NAME}, "type": "kubernetes.io/tls", "data": data}
+        return [Create(SECRET, NAMESPACE, body, exists_ok=True)]
+    meta = secret.metadata
+    try:
+        root = secret.root()
+    except ValueError as error:
+        text = (
+            f"no pod gets a certificate: {error}; restore the Secret, or delete it for a new root"
+        )
+        return [warning(SECRET, meta, "RootInvalid", text)]
+    desired = roots.next_root(root, now, asked=REPLACE in meta.annotations)
+    if desired != root:
+        change = {"metadata": {"annotations": {REPLACE: None}}, "data": _data(desired)}
+        text = f"the mesh has a new root, valid until {format_time(desired.ends_at)}"
+        told = [normal(SECRET, meta, "RootReplaced", text)] if desired.key != root.key else []
+        return [patch(SECRET, meta, change), *told]
+    actions: list[Action] = []
+    if bundle is None or bundle.spec.trust_bundle != root.bundle:
+        spec = {"signerName": mesh.SIGNER, "trustBundle": root.bundle}
+        head = {"apiVersion": CLUSTER_TRUST_BUNDLE.api_version, "kind": CLUSTER_TRUST_BUNDLE.kind}
+        body = {**head, "metadata": {"name": BUNDLE}, "spec": spec}
+        actions.append(Apply(CLUSTER_TRUST_BUNDLE, "", BUNDLE, body))
+    if now < root.begins_at:  # not replaced: it may be this master's clock that is wrong
+        text = (
+            f"no pod gets a certificate: the root is not valid before {format_time(root.begins_at)}; "
+            "set this master's clock, or delete the Secret for a new root"
+        )
+        actions.append(warning(SECRET, meta, "RootInvalid", text))
+    if now >= root.ends_at - roots.WARN_S:
+        text = (
+            f"the mesh's root expires at {format_time(root.ends_at)}, and will be replaced at "
+            f"{format_time(root.ends_at - roots.REPLACE_S)}; to replace it now: "
+            f"kubectl -n {NAMESPACE} annotate secret {NAME} {REPLACE}=now"
+        )
+        actions.append(warning(SECRET, meta, "RootExpiring", text))
+    return actions
+
+
+def _data(root: Root) -> dict[str, str | None]:
+    return {key: base64.b64encode(getattr(root, f)).decode() or None for f, key in _FIELDS.items()}
+
+
+class SigningController:
+    """Answers the PodCertificateRequests for the mesh's signer."""
+
+    name = "mesh-signer"
+    indices = ()
+    sources = (Source(POD_CERTIFICATE_REQUEST, own_key),)
+
+    def __init__(self, secret: Callable[[], Secret | None]) -> None:
+        self._secret = secret
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Answer one request; without a valid root it waits for `RootController`."""
+        request: CertificateRequest | None = env.caches[POD_CERTIFICATE_REQUEST].get(key)
+        if request is None or request.spec.signer_name != mesh.SIGNER:
+            return NOTHING
+        if request.status.conditions or not env.current:
+            return NOTHING
+        try:
+            root = (self._secret() or Secret()).root()
+        except ValueError:
+            return Result(again_s=1.0)
+        if not root.begins_at <= env.now < root.ends_at:
+            return Result(again_s=1.0)
+        status = answer(request, root, env.now)
+        return Result([patch_status(POD_CERTIFICATE_REQUEST, request.metadata, status)])
+
+
+def answer(request: CertificateRequest, root: Root, now: float) -> Json:
+    """Return the status of a request."""
+    spec = request.spec
+
+    def condition(type_: str, reason: str, message: str) -> Json:
+        told = {"type": type_, "status": "True", "reason": reason, "message": message}
+        return {"conditions": [{**told, "lastTransitionTime": format_time(now)}]}
+
+    if spec.unverified_user_annotations:
+        text = f"{mesh.SIGNER} takes no userAnnotations"
+        return condition("Denied", "InvalidUnverifiedUserAnnotations", text)
+    identity = mesh.spiffe_id(request.metadata.namespace, spec.service_account_name)
+    begin, life_s = int(now) - roots.BACKDATE_S, min(spec.max_expiration_seconds, roots.LEAF_S)
+    key = requested_key(msgspec.to_builtins(spec))
+    return {
+        **condition("Issued", "Issued", identity),
+        "certificateChain": roots.issue(root, identity, key, begin, begin + life_s),
+        "notBefore": format_time(begin),
+        "beginRefreshAt": format_time(begin + life_s // 3),
+        "notAfter": format_time(begin + life_s),
+    }
