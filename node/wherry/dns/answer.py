@@ -8,6 +8,9 @@
     10-244-1-3.default.pod.cluster.local       A      the address that the name spells
     dns-version.cluster.local                  TXT    1.1.0
     3.1.244.10.in-addr.arpa                    PTR    the service or endpoint of that address
+    web.default.svc.clusterset.local           A      ClusterSet IP of a ServiceImport; SRV likewise
+
+While there is no ServiceImport, `clusterset.local` is forwarded like any foreign name.
 
 IPv6 addresses have AAAA records, labels such as `fd00--3`, and PTR records in `ip6.arpa`.
 
@@ -19,7 +22,7 @@ Names are tuples of lower-case labels, most specific first, without the root.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
 from ipaddress import IPv4Address, ip_address
 
@@ -29,6 +32,7 @@ from wherry.dns.zone import EndpointRecord, PortRecord, ServiceRecord, Zone
 
 Name = tuple[str, ...]
 SPEC_VERSION = "1.1.0"
+CLUSTERSET: Name = ("clusterset", "local")
 
 
 class Type(IntEnum):
@@ -141,6 +145,8 @@ def answer(name: Name, wanted: int, zone: Zone, domain: Domain) -> Answer | None
     if name[-len(domain.name) :] == domain.name:
         relative = name[: len(name) - len(domain.name)]
         return _select(wanted, _lookup(relative, zone, domain), zone, domain)
+    if zone.clusterset and name[-2:] == CLUSTERSET:
+        return answer(name, wanted, zone.clusterset, replace(domain, name=CLUSTERSET))
     if (address := from_reverse(name)) and (found := _reverse(name, str(address), zone, domain)):
         return _select(wanted, found, zone, domain)
     return None

@@ -8,8 +8,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 import msgspec
+from msgspec.structs import replace
 
 from wherry.api.objects import Endpoint, EndpointSlice, Service
+from wherry.api.objects.service import IMPORT_LABEL, derived_name
 from wherry.dns.address import dashed, parse_address
 
 Key = tuple[str, str]
@@ -33,7 +35,10 @@ class EndpointRecord(msgspec.Struct, frozen=True):
 
 
 class ServiceRecord(msgspec.Struct, frozen=True):
-    """A Service's data for DNS; cluster IPs and `external_name` are "" if it has none."""
+    """A Service's data for DNS; cluster IPs and `external_name` are "" if it has none.
+
+    `imported` is its name in `clusterset.local`, if it serves a ServiceImport.
+    """
 
     namespace: str
     name: str
@@ -42,6 +47,7 @@ class ServiceRecord(msgspec.Struct, frozen=True):
     ports: tuple[PortRecord, ...] = ()
     endpoints: tuple[EndpointRecord, ...] = ()
     cluster_ipv6: str = ""
+    imported: str = ""
 
     @property
     def cluster_ips(self) -> list[str]:
@@ -65,7 +71,13 @@ def service_record(service: Service, slices: Iterable[EndpointSlice]) -> Service
     if spec.type == "ExternalName":
         return ServiceRecord(meta.namespace, meta.name, external_name=spec.external_name)
     addresses = _valid([spec.cluster_ip, *spec.cluster_ips])
+    imported = meta.labels.get(IMPORT_LABEL, "")
+    if imported and meta.name == derived_name(imported):
+        slices = ()  # the pods have their names, and PTR records, from the exported Service
+    else:
+        imported = ""
     return ServiceRecord(
+        imported=imported,
         namespace=meta.namespace,
         name=meta.name,
         cluster_ip=next((each for each in addresses if ":" not in each), ""),
@@ -104,12 +116,13 @@ def _valid(texts: Iterable[str]) -> list[str]:
 
 
 class Zone:
-    """All records, found by name and by address."""
+    """All records, found by name and by address; `clusterset` is None without ServiceImports."""
 
     def __init__(self, records: Iterable[ServiceRecord] = ()) -> None:
         self._records: dict[Key, ServiceRecord] = {}
         self._namespaces: Counter[str] = Counter()
         self._by_address: dict[str, set[Key]] = {}
+        self.clusterset: Zone | None = None
         for record in records:
             self.put(record)
 
@@ -120,6 +133,9 @@ class Zone:
         self._namespaces[record.namespace] += 1
         for address in _addresses(record):
             self._by_address.setdefault(address, set()).add(record.key)
+        if record.imported:
+            self.clusterset = self.clusterset or Zone()
+            self.clusterset.put(replace(record, name=record.imported, imported=""))
 
     def remove(self, key: Key) -> None:
         """Remove a Service, if it is there."""
@@ -131,6 +147,13 @@ class Zone:
             self._by_address[address].discard(key)
             if not self._by_address[address]:
                 del self._by_address[address]
+        if record.imported and self.clusterset:
+            self.clusterset.remove((record.namespace, record.imported))
+            self.clusterset = None if self.clusterset.is_empty() else self.clusterset
+
+    def is_empty(self) -> bool:
+        """Tell whether there is no record."""
+        return not self._records
 
     def get(self, namespace: str, name: str) -> ServiceRecord | None:
         """Return the record of a Service."""

@@ -1,5 +1,6 @@
 """Views of Services and EndpointSlices."""
 
+import hashlib
 from typing import Final
 
 import msgspec
@@ -9,6 +10,13 @@ from wherry.api.objects.view import View
 
 SERVICE_NAME_LABEL: Final = "kubernetes.io/service-name"
 """The label of an EndpointSlice that names its Service."""
+IMPORT_LABEL: Final = "multicluster.kubernetes.io/service-name"
+"""The label of a Service or EndpointSlice that names the ServiceImport which it serves."""
+
+
+def derived_name(imported: str) -> str:
+    """Return the name of the Service that gives a ServiceImport its ClusterSet IP."""
+    return f"clusterset-{hashlib.sha256(imported.encode()).hexdigest()[:16]}"
 
 
 class ServicePort(View, frozen=True, kw_only=True):
