@@ -242,6 +242,18 @@ def heal(layout: Layout, host: str) -> None:
     _follow(layout)
 
 
+@cli.command()
+@_layout
+@click.argument("other", callback=lambda _context, _parameter, value: validate_lab(value))
+@click.option("--mtu", type=click.IntRange(576, 1500), default=1500, show_default=True)
+def connect(layout: Layout, other: str, mtu: int) -> None:
+    """Let this lab's hosts dial those of lab OTHER, through a router with NAT."""
+    if other == layout.lab:
+        raise LabError("a lab cannot be connected to itself", "name the other lab")
+    network.connect(layout, state.running(other), mtu)
+    click.echo(f"{layout.lab} can dial {other}; {other} cannot dial {layout.lab}")
+
+
 @cli.command(context_settings={"ignore_unknown_options": True})
 @_layout
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)

@@ -12,10 +12,31 @@ import json
 import re
 from collections.abc import Sequence
 from ipaddress import IPv4Network
+from typing import Final
 
+from lablib import ranges
 from lablib.layout import NETNS, Layout
 from lablib.names import Host
 from lablib.shell import attempt, in_netns, run
+
+_ROUTER: Final = """
+table ip router {
+    chain narrow {
+        type filter hook prerouting priority -450
+        ip frag-off & 0x3fff != 0 drop
+        ip length > $mtu drop
+    }
+    chain forward {
+        type filter hook forward priority 0
+        iifname wan ct state != established drop
+    }
+    chain input { type filter hook input priority 0; policy drop; }
+    chain source {
+        type nat hook postrouting priority 100
+        oifname wan masquerade fully-random
+    }
+}
+"""
 
 
 def create(layout: Layout) -> None:
@@ -64,6 +85,38 @@ def create(layout: Layout) -> None:
         run(in_netns(layout.netns(host), ["sysctl", "-qw", "net.ipv4.ip_forward=1"]))
 
 
+def connect(inside: Layout, outside: Layout, mtu: int) -> None:
+    """Let one lab's hosts dial another's through a router with NAT, as from home to the internet.
+
+        LAB-node-1 --- [172.30.X.3  LAB-router  172.30.Y.3] --- OTHER-node-1
+
+    Nothing leads the other way. The router drops fragments and sends no ICMP, so packets larger than
+    `mtu` vanish. It is a part of `inside`.
+
+    Raises:
+        LabError: a step failed, as it does if one of the labs is connected already.
+    """
+    router = f"{inside.lab}-router"
+    ends = {"lan": inside, "wan": outside}
+    _batch(None, [f"netns add {router}"])
+    for device, lab in ends.items():
+        address, port = ranges.address(lab.network, ranges.ROUTER_HOST), "p-router"
+        _batch(
+            router,
+            [
+                f"link add {device} type veth peer name {port} netns {lab.underlay}",
+                f"addr add {address}/{lab.network.prefixlen} dev {device}",
+                f"link set {device} up",
+            ],
+        )
+        _batch(lab.underlay, [f"link set {port} master br0 up"])
+    run(in_netns(router, ["nft", "-f", "-"]), stdin=_ROUTER.replace("$mtu", str(mtu)))
+    run(in_netns(router, ["sysctl", "-qw", "net.ipv4.ip_forward=1"]))
+    via = ranges.address(inside.network, ranges.ROUTER_HOST)
+    for host in inside.hosts:
+        _batch(inside.netns(host), [f"route replace {outside.network} via {via}"])
+
+
 def destroy(lab: str, uplink: str) -> None:
     """Remove all of them that exist."""
     attempt(["ip", "link", "delete", uplink])
@@ -75,7 +128,7 @@ def namespaces(lab: str) -> list[str]:
     """The names of the lab's namespaces that exist."""
     if not NETNS.is_dir():
         return []
-    ours = ("underlay", "registry", "master-", "node-")
+    ours = ("underlay", "registry", "router", "master-", "node-")
     return sorted(
         file.name
         for file in NETNS.iterdir()
