@@ -46,6 +46,7 @@ SUBCOMMANDS: Final = {
     "why": ("wherry.cli.why", "Say why an object is as it is, and what would help."),
     "dashboard": ("wherry.cli.dashboard", "Show the cluster in a browser, now and in the past."),
     "stack": ("wherry.cli.stack", "Run Compose files: deploy, ls, ps, rm, convert."),
+    "cluster": ("wherry.cli.cluster", "Link clusters, to share exported Services: link, unlink."),
     "logs": ("wherry.cli.logs", "Search and follow the logs of many pods, also deleted ones."),
 }
 

@@ -24,6 +24,7 @@ from wherry.proxy.balancer.component import announce
 from wherry.proxy.config import PRIMARY, ProxyConfig
 from wherry.proxy.conntrack import NetlinkConntrack
 from wherry.proxy.limits import ConntrackLimits
+from wherry.proxy.link_switch import follow_switch
 from wherry.proxy.modes import PROGRAMS, proxiers, remove_other_modes, remove_rules
 from wherry.proxy.node_host import NetlinkNodeHost
 from wherry.proxy.policy.component import enforce_policies
@@ -36,8 +37,11 @@ def _cleanup(_context: click.Context, _parameter: click.Parameter, asked: bool) 
     """Clean up and exit. Click calls this before it misses the flags that were not given."""
 
     async def main(_runtime: Runtime) -> None:
+        from wherry.proxy.link.wireguard import remove_all  # a proxy without links never loads it
+
         with closing(HostThread()) as host:
             try:
+                await remove_all(host)
                 for mode in PROGRAMS:
                     await remove_rules(host, mode)
                 if shutil.which("nft"):
@@ -135,6 +139,9 @@ def command(process: ProcessOptions, flags: Flags) -> None:
                 tasks.create_task(announce(config.node, state, proxy, clock), name="balancer")
                 policies = enforce_policies(policy, state, api, runtime.health, clock, runtime.rng)
                 tasks.create_task(policies, name="policy")
+                node, pods = config.node, config.cluster_cidrs[0]
+                links = follow_switch(proxy.services, node, pods, state, api, clock, runtime.rng)
+                tasks.create_task(links, name="links")
                 await proxy.synced.wait()  # until then the rules of another mode serve
                 await remove_other_modes(host, mode)
         finally:

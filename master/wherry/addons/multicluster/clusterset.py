@@ -1,0 +1,176 @@
+"""One Service across the clusters: its ports, and which cluster serves each. Pure.
+
+The import has the ports of all exports. Where they disagree, this cluster's export wins, then the
+oldest link. The API's rule, that the oldest export wins, would let a peer redefine a local Service
+by claiming a date.
+
+    local  http 80/TCP                  import  http 80/TCP      local; west if no local pod is ready
+    west   web 80/TCP, admin 81/TCP             admin 81/TCP     west
+
+Two ports are the same if protocol and number are. A port is left out if another has its name, or if
+it would stand beside a port without a name, which no Service may have.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, cast
+
+from wherry.addons.multicluster.views import SERVICE_EXPORT, Said
+from wherry.api.families import IPV4
+from wherry.api.kinds import ENDPOINT_SLICE, NAMESPACE, SERVICE
+from wherry.api.objects import EndpointSlice, Service, ServicePort
+from wherry.api.objects.cluster_link import (
+    CLUSTER_LINK,
+    LOCAL,
+    ClusterLink,
+    Export,
+    Offer,
+    Protocol,
+)
+from wherry.api.objects.service import IMPORT_LABEL, SERVICE_NAME_LABEL
+from wherry.control.framework import Caches, Index
+
+MOST_BACKENDS: Final = 32
+"""Of one port, for the peer's connections: they all stand in one ClusterLink."""
+
+
+def service_of(one: EndpointSlice) -> str:
+    """Return `namespace/name` of a slice's Service."""
+    return f"{one.metadata.namespace}/{one.metadata.labels.get(SERVICE_NAME_LABEL, '')}"
+
+
+SLICES: Final = Index(ENDPOINT_SLICE, "service", lambda one: [service_of(one)])
+OFFERED: Final = Index(CLUSTER_LINK, "service", lambda link: {each.key[0] for each in link.offers})
+
+
+@dataclass(frozen=True, slots=True)
+class Merged:
+    """`exports` are by cluster, the winner first; `ports` are those of the import."""
+
+    exports: Mapping[str, Sequence[Offer]]
+    ports: Sequence[Offer]
+
+    @property
+    def affinity_s(self) -> int:
+        """Return the timeout of session affinity, 0 for none."""
+        return self.ports[0].affinity_seconds
+
+    def is_near(self, port: Offer) -> bool:
+        """Tell whether a ready pod of this cluster serves the port."""
+        return any(o.ready and o.key == port.key for o in self.exports.get(LOCAL, ()))
+
+    def conflict(self) -> Said:
+        """Return the condition Conflict of the local export."""
+        found: dict[str, list[str]] = defaultdict(list)
+        winner = next(iter(self.exports.values()))
+        for cluster, offers in self.exports.items():
+            if _shape(offers) != _shape(winner):
+                found["PortConflict"].append(f"{cluster} has the ports {_text(offers)}")
+            if (theirs := offers[0].affinity_seconds) != self.affinity_s:
+                reason = (
+                    "SessionAffinityConfig" if theirs and self.affinity_s else "SessionAffinity"
+                )
+                found[f"{reason}Conflict"].append(f"{cluster} has another session affinity")
+        if not found:
+            return "Conflict", False, "NoConflicts", ""
+        what = "; ".join(text for texts in found.values() for text in texts)
+        outcome = f"This cluster's Service takes precedence; the import has {_text(self.ports)}"
+        return "Conflict", True, ",".join(sorted(found)), f"{what}. {outcome}"
+
+
+def _shape(offers: Iterable[Offer]) -> set[object]:
+    return {(each.key, each.name, each.app_protocol) for each in offers}
+
+
+def _text(offers: Sequence[Offer]) -> str:
+    return ", ".join(f"{each.name} {each.port}/{each.protocol}".strip() for each in offers[:20])
+
+
+def merge(exports: Mapping[str, Sequence[Offer]]) -> Merged:
+    """Merge the exports of one Service, which are given in the order of precedence."""
+    ports: dict[object, Offer] = {}
+    names: set[str] = set()
+    for offer in (each for offers in exports.values() for each in offers):
+        fits = not names or (offer.name and names.isdisjoint(("", offer.name)))
+        if fits and offer.key not in ports:
+            ports[offer.key] = offer
+            names.add(offer.name)
+    return Merged({name: offers for name, offers in exports.items() if offers}, [*ports.values()])
+
+
+def merged(caches: Caches, key: str) -> Merged:
+    """Return a Service's exports here and in the peers; none if its namespace does not exist here."""
+    if not has_namespace(caches, key.partition("/")[0]):
+        return merge({})
+    exports = {LOCAL: [each.offer for each in local_exports(caches, key)]}
+    links: Sequence[ClusterLink] = caches[CLUSTER_LINK].by_index(OFFERED.name, key)
+    for link in sorted(links, key=lambda each: (each.metadata.creation_timestamp, each.spec.id)):
+        exports[link.metadata.name] = [each for each in link.offers if each.key[0] == key]
+    return merge(exports)
+
+
+def has_namespace(caches: Caches, name: str) -> bool:
+    """Tell whether objects can be created in a namespace."""
+    namespace = caches[NAMESPACE].get(name)
+    return namespace is not None and not namespace.metadata.deleting
+
+
+def validity(service: Service | None) -> Said:
+    """Return the condition Valid of a Service's export."""
+    if service is None:
+        return "Valid", False, "NoService", "there is no Service of this name"
+    why = ""
+    if service.spec.type == "ExternalName":
+        why = "a Service of type ExternalName cannot be exported"
+    elif service.spec.cluster_ip == "None":
+        why = "a headless Service cannot be exported, because pod addresses do not pass a link"
+    elif IPV4 not in service.spec.ip_families:
+        why = "a Service without an IPv4 address cannot be exported"
+    elif IMPORT_LABEL in service.metadata.labels:
+        why = "the Service of a ServiceImport cannot be exported again"
+    return ("Valid", False, "InvalidServiceType", why) if why else ("Valid", True, "Valid", "")
+
+
+def local_slices(caches: Caches, key: str) -> list[EndpointSlice]:
+    """Return the IPv4 slices of a Service."""
+    found: Sequence[EndpointSlice] = caches[ENDPOINT_SLICE].by_index(SLICES.name, key)
+    return [one for one in found if one.address_type == IPV4 and not one.metadata.deleting]
+
+
+def local_exports(caches: Caches, key: str) -> list[Export]:
+    """Return the ports of a Service if it is exported, without their ports on a link."""
+    service: Service = caches[SERVICE].get(key)
+    if caches[SERVICE_EXPORT].get(key) is None or not validity(service)[1]:
+        return []
+    found, slices = [], local_slices(caches, key)
+    for port in service.spec.ports:
+        backends = tuple(sorted(set(_ready(port, slices))))[:MOST_BACKENDS]
+        offer = Offer(
+            namespace=service.metadata.namespace,
+            service=service.metadata.name,
+            name=port.name,
+            protocol=cast(Protocol, port.protocol),
+            port=port.port,
+            app_protocol=port.app_protocol or "",
+            affinity_seconds=_affinity_s(service),
+            ready=bool(backends),
+        )
+        found.append(Export(offer=offer, backends=backends))
+    return found
+
+
+def _affinity_s(service: Service) -> int:
+    if service.spec.session_affinity != "ClientIP":
+        return 0
+    config = service.spec.session_affinity_config
+    return (config and config.client_ip and config.client_ip.timeout_seconds) or 10800
+
+
+def _ready(port: ServicePort, slices: Iterable[EndpointSlice]) -> Iterator[tuple[str, int]]:
+    for one in slices:
+        for target in one.ports:
+            if (target.name or "", target.protocol) == (port.name, port.protocol):
+                ready = (each for each in one.endpoints if each.conditions.ready is not False)
+                if target.port and 0 < target.port < 65536:
+                    yield from ((each.addresses[0], target.port) for each in ready)

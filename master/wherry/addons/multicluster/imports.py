@@ -1,0 +1,272 @@
+"""The objects of one Service that some cluster exports. Pure.
+
+    ClusterRole wherry:multicluster
+      `- Service clusterset-HASH     without a selector; has the ClusterSet IP, and DNS finds it
+           |- ServiceImport NAME
+           |- EndpointSlices         copies of the exported Service's, if it is exported here
+           `- EndpointSlices         one for each peer: its gateway, for the ports without a near pod
+
+Each is owned by the one above, so the garbage collector removes them all.
+"""
+
+import hashlib
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from wherry.addons.multicluster.clusterset import (
+    OFFERED,
+    SLICES,
+    Merged,
+    local_slices,
+    merged,
+    service_of,
+    validity,
+)
+from wherry.addons.multicluster.views import (
+    SERVICE_EXPORT,
+    SERVICE_IMPORT,
+    ImportSpec,
+    Said,
+    ServiceImport,
+    changed_conditions,
+)
+from wherry.api.families import IPV4
+from wherry.api.kinds import CLUSTER_ROLE, ENDPOINT_SLICE, NAMESPACE, SERVICE, Kind
+from wherry.api.objects import EndpointSlice, ObjectMeta, Service
+from wherry.api.objects.cluster_link import CLUSTER_LINK, LOCAL, MOST_OFFERS, OWNER, ClusterLink
+from wherry.api.objects.service import IMPORT_LABEL, SERVICE_NAME_LABEL, derived_name
+from wherry.api.objects.view import null_free
+from wherry.control import guarded
+from wherry.control.framework import (
+    NOTHING,
+    Action,
+    Apply,
+    Caches,
+    Delete,
+    Environment,
+    Json,
+    Result,
+    Source,
+    own_key,
+    split_key,
+)
+
+MANAGER: Final = "multicluster.wherry.io"
+_MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
+_SOURCE_CLUSTER: Final = "multicluster.kubernetes.io/source-cluster"
+_MOST_PORTS: Final = 100
+"""Of one EndpointSlice."""
+
+
+def concerned(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    """Wake the import that a Service or EndpointSlice serves, or the export that it belongs to."""
+    for each in filter(None, (old, new)):
+        meta = each.metadata
+        key = service_of(each) if isinstance(each, EndpointSlice) else meta.key
+        if imported := meta.labels.get(IMPORT_LABEL):
+            yield f"{meta.namespace}/{imported}"
+        if caches[SERVICE_EXPORT].get(key):
+            yield key
+
+
+def _all_keys(caches: Caches) -> set[str]:
+    keys = {each.metadata.key for each in caches[SERVICE_EXPORT].values()}
+    return keys | {offer.key[0] for link in caches[CLUSTER_LINK].values() for offer in link.offers}
+
+
+def _link_keys(caches: Caches, old: ClusterLink | None, new: ClusterLink | None) -> Iterable[str]:
+    def seen(link: ClusterLink | None) -> object:
+        if link is None:
+            return None
+        exported = [each.offer.key for each in link.status.exports]
+        return link.connected, link.status.report, link.offers, link.status.imports, exported
+
+    if seen(old) == seen(new):
+        return ()
+    return _all_keys(caches) | {offer.key[0] for offer in (old.offers if old else ())}
+
+
+def _namespace_keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    return [key for key in _all_keys(caches) if split_key(key)[0] == (new or old).metadata.name]
+
+
+def _owner_keys(caches: Caches, old: Any, new: Any) -> Iterable[str]:
+    return _all_keys(caches) if (new or old).metadata.name == OWNER else ()
+
+
+class ImportController:
+    """The key is a Service's `namespace/name`."""
+
+    name = "multicluster-imports"
+    indices = (SLICES, OFFERED)
+    sources = (
+        Source(SERVICE_EXPORT, own_key),
+        Source(SERVICE_IMPORT, own_key),
+        Source(SERVICE, concerned),
+        Source(ENDPOINT_SLICE, concerned),
+        Source(CLUSTER_LINK, _link_keys),
+        Source(NAMESPACE, _namespace_keys),
+        Source(CLUSTER_ROLE, _owner_keys),
+    )
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Write the export's conditions first, so that they tell why the rest is refused."""
+        owner = env.caches[CLUSTER_ROLE].get(OWNER)
+        if owner is None or not env.current:
+            return NOTHING
+        found = merged(env.caches, key)
+        writes = list(_objects(key, found, owner.metadata, env))
+        return Result([*_tell(key, found, env, pending=bool(writes)), *writes])
+
+
+def _tell(key: str, found: Merged, env: Environment, *, pending: bool) -> Iterator[Action]:
+    failure = env.failure if pending else ""
+    if (export := env.caches[SERVICE_EXPORT].get(key)) is None:
+        if failure:
+            namespace, name = split_key(key)
+            meta = ObjectMeta(namespace=namespace, name=name)
+            yield guarded.warning(SERVICE_IMPORT, meta, "ImportFailed", failure)
+        return
+    said = [validity(env.caches[SERVICE].get(key))]
+    if LOCAL in found.exports:
+        said += [_exported(key, found, failure, env.caches), found.conflict()]
+    else:
+        said.append(("Ready", False, "Failed", said[0][3]))
+    if status := changed_conditions(export.metadata, export.status.conditions, said, env.now):
+        yield guarded.patch_status(SERVICE_EXPORT, export.metadata, status)
+
+
+def _exported(key: str, found: Merged, failure: str, caches: Caches) -> Said:
+    if failure:
+        return "Ready", False, "Failed", failure
+    for link in caches[CLUSTER_LINK].values():
+        exports = link.status.exports
+        if sum(each.offer.key[0] == key for each in exports) < len(found.exports[LOCAL]):
+            if len(exports) == MOST_OFFERS:
+                return "Ready", False, "Failed", f"a link carries at most {MOST_OFFERS} ports"
+            return "Ready", False, "Pending", ""
+    if caches[SERVICE_IMPORT].get(key) is None:
+        return "Ready", False, "Pending", ""
+    return "Ready", True, "Exported", ""
+
+
+def _objects(key: str, found: Merged, owner: ObjectMeta, env: Environment) -> Iterator[Action]:
+    namespace, name = split_key(key)
+    derived = derived_name(name)
+    service: Service | None = env.caches[SERVICE].get(f"{namespace}/{derived}")
+    if not found.ports:
+        if service is not None and not service.metadata.deleting:
+            yield Delete(SERVICE, namespace, derived, service.metadata.uid)
+        return
+    spec = _shared_spec(found)
+    if service is None or not _is_owned(service.metadata, owner) or _differs(service, spec, name):
+        body = {"metadata": {"labels": {IMPORT_LABEL: name}}, "spec": spec}
+        yield _apply(SERVICE, namespace, derived, body, CLUSTER_ROLE, owner)
+        return
+    far = list(_far(key, found, env.caches))
+    yield from _slices(service, [*far, *_near(key, found, env.caches)], env.caches)
+    actual: ServiceImport | None = env.caches[SERVICE_IMPORT].get(key)
+    spec |= {"type": "ClusterSetIP", "ips": [service.spec.cluster_ip], "ipFamilies": [IPV4]}
+    same = actual is not None and actual.spec == msgspec.convert(spec, ImportSpec)
+    if actual is None or not same or not _is_owned(actual.metadata, service.metadata):
+        yield _apply(SERVICE_IMPORT, namespace, name, {"spec": spec}, SERVICE, service.metadata)
+    elif status := _import_status(actual, found, [cluster for cluster, _, _ in far], env.now):
+        yield guarded.patch_status(SERVICE_IMPORT, actual.metadata, status)
+
+
+def _shared_spec(found: Merged) -> Json:
+    """Return the fields that a Service and a ServiceImport have in common."""
+    ports = [
+        {"port": p.port, "protocol": p.protocol, "name": p.name or None}
+        | {"appProtocol": p.app_protocol or None}
+        for p in found.ports
+    ]
+    spec: Json = {"ports": null_free(ports), "sessionAffinity": "None"}
+    if found.affinity_s:
+        spec["sessionAffinity"] = "ClientIP"
+        spec["sessionAffinityConfig"] = {"clientIP": {"timeoutSeconds": found.affinity_s}}
+    return spec
+
+
+def _differs(service: Service, spec: Json, name: str) -> bool:
+    desired, actual = msgspec.convert(spec, ImportSpec), service.spec
+    ports = {msgspec.structs.replace(each, target_port=None) for each in actual.ports}
+    return (
+        ports != set(desired.ports)
+        or actual.session_affinity_config != desired.session_affinity_config
+        or service.metadata.labels.get(IMPORT_LABEL) != name
+    )
+
+
+def _is_owned(meta: ObjectMeta, owner: ObjectMeta) -> bool:
+    return any(ref.uid == owner.uid for ref in meta.owner_references)
+
+
+def _apply(kind: Kind, namespace: str, name: str, body: Json, by: Kind, owner: ObjectMeta) -> Apply:
+    ref = {"apiVersion": by.api_version, "kind": by.kind, "name": owner.name, "uid": owner.uid}
+    meta = {"name": name, "namespace": namespace, "ownerReferences": [ref]}
+    head = {"apiVersion": kind.api_version, "kind": kind.kind}
+    return Apply(kind, namespace, name, head | body | {"metadata": body.get("metadata", {}) | meta})
+
+
+_Slice = tuple[str, str, Json]
+"""The source cluster, what tells the slice from that cluster's others, its ports and endpoints."""
+
+
+def _near(key: str, found: Merged, caches: Caches) -> Iterator[_Slice]:
+    """Copy the slices whole: pods that terminate serve while no other cluster does."""
+    for one in local_slices(caches, key) if LOCAL in found.exports else ():
+        endpoints = [msgspec.structs.replace(each, hints=None) for each in one.endpoints]
+        body = null_free(msgspec.to_builtins({"ports": one.ports, "endpoints": endpoints}))
+        yield LOCAL, one.metadata.name, body
+
+
+def _far(key: str, found: Merged, caches: Caches) -> Iterator[_Slice]:
+    names = {port.key: port.name for port in found.ports if not found.is_near(port)}
+    for cluster in found.exports:
+        link: ClusterLink | None = caches[CLUSTER_LINK].get(cluster)
+        if link is None or not link.connected:
+            continue
+        ports = [
+            {"name": names[each.key], "protocol": each.protocol, "port": each.gateway_port}
+            for each in link.status.imports
+            if each.service == key and each.key in names
+        ]
+        endpoints = [{"addresses": [link.status.report.address], "conditions": {"ready": True}}]
+        for at in range(0, len(ports), _MOST_PORTS):
+            yield cluster, str(at), {"ports": ports[at : at + _MOST_PORTS], "endpoints": endpoints}
+
+
+def _slices(service: Service, wanted: Sequence[_Slice], caches: Caches) -> Iterator[Action]:
+    """Write before deleting, so that the Service is never without endpoints in between."""
+    meta = service.metadata
+    actual = {one.metadata.name: one for one in local_slices(caches, meta.key)}
+    for cluster, part, body in wanted:
+        name = f"{meta.name}-{hashlib.sha256(f'{cluster}/{part}'.encode()).hexdigest()[:10]}"
+        old, new = actual.pop(name, None), msgspec.convert(body, EndpointSlice)
+        same = old is not None and (old.ports, old.endpoints) == (new.ports, new.endpoints)
+        if old is None or not same or not _is_owned(old.metadata, meta):
+            labels = {
+                SERVICE_NAME_LABEL: meta.name,
+                IMPORT_LABEL: meta.labels[IMPORT_LABEL],
+                _SOURCE_CLUSTER: cluster,
+                _MANAGED_BY: MANAGER,
+            }
+            whole = body | {"metadata": {"labels": labels}, "addressType": IPV4}
+            yield _apply(ENDPOINT_SLICE, meta.namespace, name, whole, SERVICE, meta)
+    for name, one in actual.items():
+        if one.metadata.labels.get(_MANAGED_BY) == MANAGER:
+            yield Delete(ENDPOINT_SLICE, meta.namespace, name, one.metadata.uid)
+
+
+def _import_status(actual: ServiceImport, found: Merged, far: list[str], now: float) -> Json:
+    serving = dict.fromkeys([LOCAL] * any(map(found.is_near, found.ports)) + far)
+    said: Said = ("Ready", True, "Ready", f"connections go to: {', '.join(serving)}")
+    if not serving:
+        said = ("Ready", False, "NoEndpoints", "no connected cluster has a ready pod")
+    status = changed_conditions(actual.metadata, actual.status.conditions, [said], now)
+    if [each.cluster for each in actual.status.clusters] != list(found.exports):
+        status["clusters"] = [{"cluster": each} for each in found.exports]
+    return status

@@ -1,0 +1,73 @@
+"""Views of ServiceExport and ServiceImport, and their conditions. Pure."""
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+from wherry.api import conditions
+from wherry.api.kinds import Kind
+from wherry.api.objects import Condition, ObjectMeta, ServicePort, View
+from wherry.api.objects.service import SessionAffinityConfig
+
+SERVICE_EXPORT: Final = Kind("multicluster.x-k8s.io", "v1beta1", "ServiceExport", "serviceexports")
+SERVICE_IMPORT: Final = Kind("multicluster.x-k8s.io", "v1beta1", "ServiceImport", "serviceimports")
+Said = tuple[str, bool, str, str]
+"""A condition's type, status, reason and message."""
+
+
+class Cluster(View, frozen=True, kw_only=True):
+    """Entry of a ServiceImport's `.status.clusters`."""
+
+    cluster: str = ""
+
+
+class Status(View, frozen=True, kw_only=True):
+    """`.status` of both kinds."""
+
+    conditions: tuple[Condition, ...] = ()
+    clusters: tuple[Cluster, ...] = ()
+
+
+class ServiceExport(View, frozen=True, kw_only=True):
+    """Exports the Service of the same name."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    status: Status = Status()
+
+
+class ImportSpec(View, frozen=True, kw_only=True):
+    """`.spec` of a ServiceImport."""
+
+    ips: list[str] = []
+    ports: list[ServicePort] = []
+    session_affinity: str = "None"
+    session_affinity_config: SessionAffinityConfig | None = None
+
+
+class ServiceImport(View, frozen=True, kw_only=True):
+    """A Service as all clusters export it."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: ImportSpec = ImportSpec()
+    status: Status = Status()
+
+
+def changed_conditions(
+    meta: ObjectMeta, old: Sequence[Condition], said: Sequence[Said], now: float
+) -> dict[str, Any]:
+    """Return the part of a status that sets the conditions; empty if they are so already."""
+    new = [
+        {
+            "type": type_,
+            "status": str(holds),
+            "reason": reason,
+            "message": message,
+            "observedGeneration": meta.generation,
+            "lastTransitionTime": conditions.transition_time(
+                conditions.find(old, type_), str(holds), now
+            ),
+        }
+        for type_, holds, reason, message in said
+    ]
+    return {} if msgspec.convert(new, list[Condition]) == list(old) else {"conditions": new}

@@ -1,0 +1,352 @@
+"""`wherry cluster link` and `unlink`: write a ClusterLink and its keys (docs/multicluster.md)."""
+
+import asyncio
+import re
+import secrets
+import sys
+from base64 import b64decode, b64encode
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from typing import Any, Final
+
+import click
+import msgspec
+import orjson
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+
+from wherry.addons.multicluster.links import is_ready
+from wherry.addons.multicluster.token import MOST_ENDPOINTS, Token, parse
+from wherry.api import conditions, kinds
+from wherry.api.duration import parse_duration
+from wherry.api.errors import AlreadyExistsError, ConfigError, ConflictError, NotFoundError
+from wherry.api.objects import Decoder, Meta, Node
+from wherry.api.objects.cluster_link import (
+    CLUSTER_LINK,
+    LOCAL,
+    NAME,
+    NAMESPACE,
+    OWN_KEY,
+    OWNER,
+    ClusterLink,
+    HostPort,
+    LinkSpec,
+)
+from wherry.api.times import format_time
+from wherry.client.api import Api
+from wherry.client.clock import SystemClock
+from wherry.client.kubeconfig import load
+from wherry.client.rest import RestApi
+from wherry.machine.plan import at
+
+FIRST_LISTEN_PORT: Final = 51830
+"""The overlay's WireGuard has 51820 and 51821."""
+_decode: Final = Decoder(ClusterLink)
+Json = dict[str, Any]
+
+
+def _name(_ctx: click.Context, _param: click.Parameter, name: str) -> str:
+    if name == LOCAL or not re.fullmatch(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?", name):
+        raise click.BadParameter(f"use up to 63 of a-z, 0-9 and '-', and not '{LOCAL}'")
+    return name
+
+
+_peer: Final = click.argument("name", callback=_name)
+_kubeconfig: Final = click.option(
+    "--kubeconfig",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
+)
+_context: Final = click.option(
+    "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
+)
+
+
+@click.group("cluster", context_settings={"show_default": True})
+def command() -> None:
+    """Link clusters, so that each reaches the Services that the other exports."""
+
+
+@command.command()
+@_peer
+@click.option("--token", help="What the other cluster has printed; '-' reads standard input.")
+@click.option(
+    "--gateway",
+    "gateways",
+    multiple=True,
+    metavar="NODE",
+    help="A node that may hold the tunnel.  [default: any]",
+)
+@click.option(
+    "--endpoint",
+    "endpoints",
+    multiple=True,
+    metavar="HOST[:PORT]",
+    help="Where the cluster that makes the token is reached.  [default: its nodes' addresses]",
+)
+@click.option(
+    "--port",
+    type=click.IntRange(1, 65535),
+    help=f"The UDP port to listen on.  [default: {FIRST_LISTEN_PORT}, or the next without a link]",
+)
+@click.option("--ttl", help="How long the token can be used.  [default: 24h]")
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    default=120,
+    metavar="SECONDS",
+    help="How long --token waits for the connection; 0 does not wait.",
+)
+@_kubeconfig
+@_context
+def link(
+    name: str,
+    token: str | None,
+    gateways: tuple[str, ...],
+    endpoints: tuple[str, ...],
+    port: int | None,
+    ttl: str | None,
+    timeout: float,
+    kubeconfig: Path | None,
+    context: str,
+) -> None:
+    """Link this cluster to another, which is called NAME here.
+
+    Run it without --token in the cluster that can be reached: it prints a token. Then run it with
+    that token in the cluster that dials.
+    """
+    if token is None:
+        ttl_s = _ttl_s(ttl or "24h")
+        _run(kubeconfig, context, lambda api: _invite(api, name, gateways, endpoints, port, ttl_s))
+    elif port or ttl:
+        raise ConfigError("--port and --ttl belong to the command that makes the token")
+    else:
+        given = parse(_read_input() if token == "-" else token)  # noqa: S105
+        if endpoints:
+            theirs = int(given.endpoints[0].rpartition(":")[2])
+            given = msgspec.structs.replace(given, endpoints=_endpoints(endpoints, theirs))
+        _run(kubeconfig, context, lambda api: _accept(api, name, gateways, given, timeout))
+
+
+@command.command()
+@_peer
+@_kubeconfig
+@_context
+def unlink(name: str, kubeconfig: Path | None, context: str) -> None:
+    """Remove the link to the cluster NAME, with its tunnel and its imports."""
+
+    async def remove(api: Api) -> None:
+        names = [each.metadata.name for each in await _links(api)]
+        if name not in names:
+            raise ConfigError(
+                f"there is no link {name}; the links are: {', '.join(names) or 'none'}"
+            )
+        await api.delete(CLUSTER_LINK, name)
+        click.echo(f"unlinked {name}; run 'wherry cluster unlink' in that cluster too")
+
+    _run(kubeconfig, context, remove)
+
+
+def _run(kubeconfig: Path | None, context: str, use: Callable[[Api], Awaitable[None]]) -> None:
+    async def run() -> None:
+        async with RestApi(load(kubeconfig, context)) as api:
+            await use(api)
+
+    asyncio.run(run())
+
+
+def _read_input() -> str:
+    """PowerShell writes UTF-16 or a byte order mark; a token is ASCII."""
+    data = sys.stdin.buffer.read(1 << 16)
+    return data.replace(b"\0", b"").decode("ascii", errors="ignore")
+
+
+def _ttl_s(text: str) -> float:
+    try:
+        seconds = parse_duration(text)
+    except ValueError as error:
+        raise ConfigError(f"--ttl: {error}") from error
+    if seconds <= 0:
+        raise ConfigError(f"--ttl {text}: a token without an end cannot be made")
+    return seconds
+
+
+def _endpoints(given: Sequence[str], port: int) -> tuple[str, ...]:
+    found = []
+    for text in given:
+        has_port = text.count(":") == 1 or "]:" in text
+        found.append(text if has_port else at(text.strip("[]"), port))
+        try:
+            valid = 0 < int(msgspec.convert(found[-1], HostPort).rpartition(":")[2]) < 65536
+        except msgspec.ValidationError:
+            valid = False
+        if not valid:
+            raise ConfigError(f"--endpoint {text!r}: expected HOST or HOST:PORT")
+    if len(found) > MOST_ENDPOINTS:
+        raise ConfigError(f"--endpoint: give at most {MOST_ENDPOINTS}")
+    return tuple(found)
+
+
+async def _invite(
+    api: Api,
+    name: str,
+    gateways: Sequence[str],
+    endpoints: Sequence[str],
+    port: int | None,
+    ttl_s: float,
+) -> None:
+    others, nodes = await _links(api), await _nodes(api, gateways)
+    used = {each.spec.listen_port: each.metadata.name for each in others}
+    if port in used:
+        raise ConfigError(f"--port {port}: the link {used[port]} listens there")
+    port = port or next(each for each in count(FIRST_LISTEN_PORT) if each not in used)
+    if not endpoints:
+        # The peer learns no address later, so only these nodes may become the gateway.
+        nodes = sorted(nodes, key=lambda node: not is_ready(node))[:MOST_ENDPOINTS]
+        gateways, endpoints = [node.metadata.name for node in nodes], [*map(_address, nodes)]
+    reached = _endpoints([*dict.fromkeys(endpoints)], port)
+    id_ = secrets.token_hex(8)
+    while _collision(id_, others):
+        id_ = secrets.token_hex(8)
+    key, expires = _new_key(), int(SystemClock().now() + ttl_s)
+    invitation = {"publicKey": _public(key), "expires": format_time(expires)}
+    spec = {"id": id_, "listenPort": port, "gateways": gateways, "invitation": invitation}
+    own = await _create(api, name, spec, {})
+    click.echo(
+        f"{name} must reach {', '.join(reached)} by UDP. There, until {format_time(expires)}, run:\n"
+        "  wherry cluster link NAME-FOR-THIS-CLUSTER --token TOKEN",
+        err=True,
+    )
+    click.echo(Token(id_, _public(own), key, reached, expires).text)
+
+
+async def _accept(
+    api: Api, name: str, gateways: Sequence[str], token: Token, timeout_s: float
+) -> None:
+    others = await _links(api)
+    await _nodes(api, gateways)
+    other = _collision(token.id, others)
+    if other and other.spec.id == token.id and other.spec.listen_port:
+        raise ConfigError("this cluster has made the token: use it in the other one")
+    if other and (other.spec.id, other.metadata.name) != (token.id, name):
+        what = "token" if other.spec.id == token.id else "tunnel addresses"
+        raise ConfigError(f"the link {other.metadata.name} has the same {what}: make a new token")
+    if other is None:
+        if token.expires < SystemClock().now():
+            raise ConfigError(
+                f"the token has expired at {format_time(token.expires)}: in the other cluster, "
+                "unlink and link again"
+            )
+        spec = {"id": token.id, "endpoints": token.endpoints, "gateways": gateways}
+        spec["peerPublicKey"] = token.public_key
+        await _create(api, name, spec, {token.id: token.private_key})
+    else:  # the command is repeated, perhaps because it was interrupted
+        await _save_keys(api, other, {token.id: token.private_key})
+    if timeout_s:
+        click.echo(f"linked to {name} through node {await _wait(api, name, timeout_s)}")
+
+
+async def _wait(api: Api, name: str, timeout_s: float) -> str:
+    """Return the gateway once the link is connected."""
+    why = "the add-on's controller has not answered"
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while not (found := _decode(await api.get(CLUSTER_LINK, name))).connected:
+                if said := conditions.find(found.status.conditions, "Connected"):
+                    why = said.message
+                await asyncio.sleep(0.5)
+            return found.status.gateway.node
+    raise ConfigError(
+        f"{name} is not connected after {timeout_s:g} s: {why}. The link stays and keeps trying; "
+        "see 'kubectl get clusterlinks -o wide' in both clusters"
+    )
+
+
+async def _owner(api: Api) -> Meta:
+    try:
+        return Decoder(Meta)(await api.get(kinds.CLUSTER_ROLE, OWNER))
+    except NotFoundError as error:
+        raise ConfigError(
+            "the add-on is off: start the masters with --enable multicluster"
+        ) from error
+
+
+async def _links(api: Api) -> list[ClusterLink]:
+    await _owner(api)
+    return [_decode(raw) for raw in (await api.list(CLUSTER_LINK)).items]
+
+
+async def _nodes(api: Api, names: Sequence[str]) -> list[Node]:
+    """Return the nodes of these names, or all."""
+    nodes = [Decoder(Node)(raw) for raw in (await api.list(kinds.NODE)).items]
+    if unknown := set(names) - {node.metadata.name for node in nodes}:
+        raise ConfigError(f"--gateway: there is no node {min(unknown)!r}")
+    if not nodes:
+        raise ConfigError("the cluster has no node that could hold the tunnel")
+    return [node for node in nodes if not names or node.metadata.name in names]
+
+
+def _address(node: Node) -> str:
+    external = (each.address for each in node.status.addresses if each.type == "ExternalIP")
+    if address := next(external, node.internal_ip):
+        return address
+    raise ConfigError(f"node {node.metadata.name} has no address: give --gateway or --endpoint")
+
+
+def _collision(id_: str, others: Sequence[ClusterLink]) -> ClusterLink | None:
+    """Return the link whose tunnel has the addresses that this id gives."""
+    own = LinkSpec(id=id_).tunnel_addresses()[0]
+    return next((each for each in others if own in each.spec.tunnel_addresses()), None)
+
+
+def _new_key() -> str:
+    return b64encode(X25519PrivateKey.generate().private_bytes_raw()).decode()
+
+
+def _public(private: str) -> str:
+    key = X25519PrivateKey.from_private_bytes(b64decode(private))
+    return b64encode(key.public_key().public_bytes_raw()).decode()
+
+
+def _reference(kind: kinds.Kind, owner: Meta | ClusterLink) -> Json:
+    meta = owner.metadata
+    return {"apiVersion": kind.api_version, "kind": kind.kind, "name": meta.name, "uid": meta.uid}
+
+
+async def _create(api: Api, name: str, spec: Json, keys: dict[str, str]) -> str:
+    """Create a link and save its keys; return the cluster's private key."""
+    meta = {"name": name, "ownerReferences": [_reference(kinds.CLUSTER_ROLE, await _owner(api))]}
+    body = {"apiVersion": CLUSTER_LINK.api_version, "kind": CLUSTER_LINK.kind, "metadata": meta}
+    try:
+        made = _decode(await api.create(CLUSTER_LINK, orjson.dumps(body | {"spec": spec})))
+    except AlreadyExistsError as error:
+        raise ConfigError(
+            f"there is a link {name}: choose another name, or run 'wherry cluster unlink {name}'"
+        ) from error
+    return await _save_keys(api, made, keys)
+
+
+async def _save_keys(api: Api, owner: ClusterLink, keys: dict[str, str]) -> str:
+    """Add keys to the Secret, which all links own, so that it goes with the last of them."""
+    while True:
+        try:
+            secret = orjson.loads(await api.get(kinds.SECRET, NAME, NAMESPACE))
+        except NotFoundError:
+            secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": NAME}}
+        links, meta = await _links(api), secret["metadata"]
+        alive = {OWN_KEY, *(each.spec.id for each in links)}
+        kept = {k: b64decode(v).decode() for k, v in secret.pop("data", {}).items() if k in alive}
+        keys = {OWN_KEY: _new_key()} | kept | keys
+        secret["data"] = {name: b64encode(key.encode()).decode() for name, key in keys.items()}
+        owners = {each.metadata.uid: _reference(CLUSTER_LINK, each) for each in (*links, owner)}
+        meta["ownerReferences"] = [*owners.values()]
+        try:
+            if "uid" in meta:
+                await api.update(kinds.SECRET, NAME, orjson.dumps(secret), NAMESPACE)
+            else:
+                await api.create(kinds.SECRET, orjson.dumps(secret), NAMESPACE)
+        except (AlreadyExistsError, ConflictError):
+            del keys[OWN_KEY]
+        else:
+            return keys[OWN_KEY]

@@ -1,0 +1,285 @@
+"""Holds the tunnels of the ClusterLinks that name this node as their gateway.
+
+    ClusterLinks, keys --> checkpoint --> rules --> devices and sessions --> status.report, status.peer
+
+One task programs the host and never waits for a master; another talks to the masters. The checkpoint
+exists for as long as the host may have rules or devices, and is what the gateway goes by until a
+master answers. No tunnel is up without its rules.
+"""
+
+import asyncio
+import logging
+import os
+from base64 import b64decode
+from contextlib import closing, suppress
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+
+import msgspec
+
+from wherry.api import kinds
+from wherry.api.clock import Clock
+from wherry.api.errors import NotFoundError, StatusError, UnavailableError
+from wherry.api.objects.cluster_link import (
+    CLUSTER_LINK,
+    NAME,
+    NAMESPACE,
+    OWN_KEY,
+    ClusterLink,
+    Key,
+    Peer,
+    Report,
+)
+from wherry.api.times import format_micro_time
+from wherry.client.api import Api
+from wherry.client.informer import Informer
+from wherry.host.file import DiskFile
+from wherry.host.nft import NftCommand
+from wherry.host.thread import HostError, HostThread
+from wherry.process.trouble import Trouble
+from wherry.proxy.conntrack import PROTOCOLS, NetlinkConntrack
+from wherry.proxy.link import wireguard
+from wherry.proxy.link.render import TABLE, Forward, Front, device_name, forwards, render, stale
+from wherry.proxy.link.session import Session, Tunnel
+
+log = logging.getLogger(__name__)
+PERIOD_S: Final = 5.0
+"""Between heartbeats, and between checks that the rules are still there."""
+_SETTLE_S: Final = 0.1
+
+
+class Held(msgspec.Struct, frozen=True):
+    """The content of the checkpoint."""
+
+    links: tuple[ClusterLink, ...] = ()
+    keys: dict[str, Key] = {}
+
+
+class _Secret(msgspec.Struct):
+    data: dict[str, str] = {}
+
+
+async def hold_links(
+    node: str, pod_cidr: str, checkpoint: Path, api: Api, clock: Clock, rng: Random
+) -> None:
+    """Run until cancelled; tunnels and rules stay."""
+    with closing(HostThread()) as host:
+        await Gateway(node, pod_cidr, checkpoint, api, host, clock, rng).run()
+
+
+async def leave_links(checkpoint: Path) -> None:
+    """Remove all that a gateway has left on this host.
+
+    Raises:
+        HostError: something stays.
+    """
+    with closing(HostThread()) as host:
+        await _leave(host, checkpoint)
+
+
+async def _leave(host: HostThread, checkpoint: Path) -> None:
+    await wireguard.remove_all(host)
+    try:
+        await host.call(checkpoint.unlink, missing_ok=True)
+    except OSError as error:
+        raise HostError(f"cannot remove {checkpoint}: {error.strerror}") from error
+
+
+class Gateway:
+    """One for each node while the add-on is on; idle on a node that no link names."""
+
+    def __init__(
+        self,
+        node: str,
+        pod_cidr: str,
+        checkpoint: Path,
+        api: Api,
+        host: HostThread,
+        clock: Clock,
+        rng: Random,
+    ) -> None:
+        self._node = node
+        self._pod_cidr = pod_cidr
+        self._checkpoint = DiskFile(checkpoint)
+        self._api = api
+        self._host = host
+        self._clock = clock
+        self._links = Informer(api, CLUSTER_LINK, ClusterLink, rng=rng)
+        self._links.add_listener(self._link_changed)
+        self._saved: Held | None = None
+        with suppress(msgspec.DecodeError, UnicodeDecodeError):
+            self._saved = msgspec.json.decode(self._checkpoint.load() or b"", type=Held)
+        self._keys = self._saved.keys if self._saved else {}
+        self._clean = False
+        self._address = ""
+        self._script = self._listed = ""
+        self._fronts: dict[Front, Forward] = {}
+        self._sessions: dict[str, tuple[Session, asyncio.Task[None]]] = {}
+        self._tasks = asyncio.TaskGroup()
+        self._to_program, self._to_report = asyncio.Event(), asyncio.Event()
+        self._programming = Trouble(log, "the gateway is set up again")
+        self._saving = Trouble(log, "the links are saved again")
+        self._reporting = Trouble(log, "the gateway reports again")
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        async with self._tasks:
+            self._tasks.create_task(self._links.run(), name="link-links")
+            self._tasks.create_task(self._keep_reporting(), name="link-report")
+            while True:
+                self._to_program.clear()
+                await self._program()
+                await _pause(self._to_program)
+
+    def _link_changed(self, old: ClusterLink | None, new: ClusterLink | None) -> None:
+        if any(each and each.status.gateway.node == self._node for each in (old, new)):
+            self._to_program.set()
+            self._to_report.set()
+
+    def _mine(self) -> list[ClusterLink]:
+        if not self._links.synced.is_set():
+            return [*self._saved.links] if self._saved else []
+        mine = (each for each in self._links.values() if each.status.gateway.node == self._node)
+        return sorted(mine, key=lambda each: each.metadata.name)
+
+    # -- the host ------------------------------------------------------------------
+
+    async def _program(self) -> None:
+        links = self._mine()
+        try:
+            if links:
+                await self._hold(links)
+            elif self._links.synced.is_set() and not self._clean:
+                await self._keep_sessions([])
+                await _leave(self._host, self._checkpoint.path)
+                self._clean, self._saved, self._keys, self._script = True, None, {}, ""
+            self._programming.succeeded()
+        except HostError as error:
+            self._programming.failed(str(error))
+            with suppress(HostError):  # older rules may admit what is no longer exported
+                await self._keep_sessions([])
+            self._to_report.set()
+
+    async def _hold(self, links: list[ClusterLink]) -> None:
+        self._clean = False
+        await self._save(Held(tuple(links), self._keys))
+        self._address = await wireguard.address_in(self._host, self._pod_cidr)
+        names = {device_name(link, self._node) for link in links}
+        await self._stop(self._sessions.keys() - names)
+        await wireguard.remove_devices(self._host, keep=names)
+        nft, fronts = NftCommand(self._host), forwards(links, self._node, self._address)
+        script = render(links, self._node, fronts, os.geteuid())
+        if script != self._script or await nft.read(TABLE) != self._listed:
+            await nft.apply(script)
+            self._script, self._listed = script, await nft.read(TABLE)
+        if fronts != self._fronts:
+            conntrack = NetlinkConntrack(self._host)
+            for protocol in PROTOCOLS:
+                await conntrack.delete(stale(await conntrack.read(protocol), self._fronts, fronts))
+            self._fronts = fronts
+        await self._keep_sessions(links if OWN_KEY in self._keys else [])
+
+    async def _save(self, held: Held) -> None:
+        try:
+            if held != self._saved:
+                await self._host.call(self._checkpoint.save, msgspec.json.encode(held))
+            self._saved = held
+            self._saving.succeeded()
+        except HostError as error:
+            self._saving.failed(str(error))
+            with suppress(HostError):  # an outdated file would undo newer rules
+                await self._host.call(self._checkpoint.save, b"")
+
+    async def _keep_sessions(self, links: list[ClusterLink]) -> None:
+        if not links:
+            await self._stop({*self._sessions})
+            await wireguard.remove_devices(self._host)
+        for link in links:
+            name, status = device_name(link, self._node), link.status
+            token_key = "" if status.peer else self._keys.get(link.spec.id, "")
+            tunnel = Tunnel(name, link.spec, status.gateway.term, self._keys[OWN_KEY], token_key)
+            if name not in self._sessions or self._sessions[name][0].tunnel != tunnel:
+                await self._stop({name} & self._sessions.keys())
+                changed = self._to_report.set
+                session = Session(
+                    tunnel, self._host, self._clock, changed, connected=link.connected
+                )
+                self._sessions[name] = session, self._tasks.create_task(session.run(), name=name)
+                changed()
+            self._sessions[name][0].ours = tuple(each.offer for each in status.exports)
+
+    async def _stop(self, names: set[str]) -> None:
+        for name in names:
+            _, task = self._sessions.pop(name)
+            task.cancel()
+            await asyncio.wait([task])
+
+    # -- the masters ---------------------------------------------------------------
+
+    async def _keep_reporting(self) -> None:
+        await self._links.synced.wait()
+        self._to_program.set()
+        while True:
+            self._to_report.clear()
+            try:
+                if self._mine():
+                    await self._read_keys()
+                    await self._report()
+                self._reporting.succeeded()
+            except (StatusError, UnavailableError) as error:
+                self._reporting.failed(f"the gateway cannot report: {error}")
+            await _pause(self._to_report)
+
+    async def _read_keys(self) -> None:
+        keys: dict[str, str] = {}
+        with suppress(NotFoundError, ValueError, msgspec.DecodeError):
+            raw = await self._api.get(kinds.SECRET, NAME, NAMESPACE)
+            data = msgspec.json.decode(raw, type=_Secret).data
+            texts = {name: b64decode(text).decode().strip() for name, text in data.items()}
+            keys = msgspec.convert(texts, dict[str, Key])
+        if keys != self._keys:
+            self._keys = keys
+            self._to_program.set()
+
+    async def _report(self) -> None:
+        beats = {}
+        for link in self._mine():
+            session, _ = self._sessions.get(device_name(link, self._node), (None, None))
+            if session and session.trouble.message is None:
+                beats[link.spec.id] = format_micro_time(self._clock.now())
+            if status := self._news(link, session):
+                body = {"metadata": {"uid": link.metadata.uid}, "status": status}
+                name, data = link.metadata.name, msgspec.json.encode(body)
+                await self._api.patch(CLUSTER_LINK, name, data, subresource="status")
+        if beats:
+            data = msgspec.json.encode({"metadata": {"annotations": beats}})
+            await self._api.patch(kinds.LEASE, NAME, data, NAMESPACE)
+
+    def _news(self, link: ClusterLink, session: Session | None) -> dict[str, Any]:
+        """Return the parts of the link's status that are outdated."""
+        if session is None:
+            lacking = "" if OWN_KEY in self._keys else f"Secret {NAMESPACE}/{NAME} has no valid key"
+            if not (error := self._programming.message or lacking):
+                return {}  # the session is about to start
+            report = Report(node=self._node, error=error)
+        else:
+            report = Report(
+                node=self._node,
+                address=self._address,
+                connected=session.connected,
+                error=session.trouble.message or session.refusal.message or "",
+                claimed_key=session.claimed_key,
+            )
+        news: dict[str, Any] = {} if report == link.status.report else {"report": report}
+        if session and session.theirs is not None:
+            peer = Peer(offers=session.theirs)
+            news |= {} if peer == link.status.peer else {"peer": peer}
+        return news
+
+
+async def _pause(wake: asyncio.Event) -> None:
+    await asyncio.sleep(_SETTLE_S)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(PERIOD_S):
+            await wake.wait()

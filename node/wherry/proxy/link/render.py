@@ -1,0 +1,158 @@
+"""Renders the links of a gateway to the nftables table `inet wherry-link`. Pure.
+
+Both clusters may have the same ranges, so only the tunnel's two addresses appear in it:
+
+    pod --> ClusterSet IP:80 --proxy--> gateway:63001 --DNAT, masquerade--> 198.18.0.1:62417
+                                                                  | WireGuard
+                  pod:8080 <--DNAT, masquerade-- 198.18.0.1:62417 '
+
+A host translates a connection's destination once. The gateway therefore leads the peer's connections
+to pods and not to a cluster IP, and its own pods' connections straight into the tunnel; its chains
+come before those of the Services.
+
+What the peer sends is filtered before any translation, and each packet is: a connection ends with
+its export.
+"""
+
+import hashlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from wherry.api.families import IPV4
+from wherry.api.objects.cluster_link import FIRST_PORT, ClusterLink
+from wherry.host.nft import removal
+from wherry.proxy.address import parse_address
+from wherry.proxy.portal import Backend
+from wherry.proxy.stale import Flow
+
+TABLE: Final = "inet wherry-link"
+DEVICES: Final = "wherry-[0-9a-f]{8}"
+EXCHANGE_PORT: Final = 60999
+MTU: Final = 1280
+"""With WireGuard's 60 or 80 bytes this fits into PPPoE, mobile networks and most VPNs."""
+_CLAMP: Final = f"tcp flags syn tcp option maxseg size set {MTU - 40}"
+"""Pods have a larger MTU, and must not depend on ICMP. The kernel never raises the value."""
+
+
+class Front(NamedTuple):
+    """A destination that is translated; `device` is "" for one that the own cluster uses."""
+
+    device: str
+    address: str
+    protocol: str
+    port: int
+
+
+class Forward(NamedTuple):
+    """Where the connections to a front go; with `sticky`, by the client's address."""
+
+    backends: tuple[Backend, ...]
+    sticky: bool = False
+
+
+def device_name(link: ClusterLink, node: str) -> str:
+    """Return a name that no other host has: those of a lab share the sockets of wireguard-go."""
+    return f"wherry-{hashlib.sha256(f'{link.metadata.uid} {node}'.encode()).hexdigest()[:8]}"
+
+
+def forwards(links: Sequence[ClusterLink], node: str, address: str) -> dict[Front, Forward]:
+    """Return all translations of a gateway, which has `address` in the pod network."""
+    found: dict[Front, Forward] = {}
+    for link in (each for each in links if each.spec.invitation is None):
+        own, peer = link.spec.tunnel_addresses()
+        for export in link.status.exports:
+            offer = export.offer
+            pods = tuple(Backend(*each) for each in export.backends if parse_address(each[0], IPV4))
+            front = Front(device_name(link, node), own, offer.protocol.lower(), offer.link_port)
+            found[front] = Forward(pods, bool(offer.affinity_seconds))
+        for each in link.status.imports:
+            far, protocol = Backend(peer, each.link_port), each.protocol.lower()
+            found[Front("", address, protocol, each.gateway_port)] = Forward((far,))
+            if each.address and link.connected:
+                front = Front("", each.address, protocol, each.port)
+                others = found.get(front, Forward(())).backends
+                found[front] = Forward((*others, far), each.sticky)
+    return found
+
+
+def render(
+    links: Sequence[ClusterLink], node: str, fronts: Mapping[Front, Forward], uid: int
+) -> str:
+    """Return the script that replaces the table; only the user `uid` may ask for the peer's exports."""
+    devices = {device_name(link, node): link for link in links}
+    names = ", ".join(f'"{name}"' for name in devices)
+    chains = {
+        "services": [_dnat(front, each) for front, each in fronts.items() if each.backends],
+        **{f"from-{name}": [*_from(name, link, fronts)] for name, link in devices.items()},
+        **{f"to-{name}": [*_to(link, uid)] for name, link in devices.items()},
+        "enter": [
+            "type filter hook prerouting priority -150",
+            *(f'iifname "{name}" goto from-{name}' for name in devices),
+        ],
+        "leave": [
+            "type filter hook postrouting priority 0",
+            *(f'oifname "{name}" goto to-{name}' for name in devices),
+        ],
+        "nat-prerouting": ["type nat hook prerouting priority -110", "goto services"],
+        "nat-output": ["type nat hook output priority -110", "goto services"],
+        "nat-postrouting": [
+            "type nat hook postrouting priority 90",
+            f"oifname {{ {names} }} masquerade fully-random",
+            *(
+                f"ip saddr {link.spec.tunnel_addresses()[1]} masquerade fully-random"
+                for link in links
+            ),
+        ],
+    }
+    lines = (line for name, rules in chains.items() for line in (f"chain {name} {{", *rules, "}"))
+    return removal(TABLE) + "\n".join((f"table {TABLE} {{", *lines, "}", ""))
+
+
+def _dnat(front: Front, forward: Forward) -> str:
+    entering = f'iifname "{front.device}" ' if front.device else ""
+    match = f"{entering}ip daddr {front.address} {front.protocol} dport {front.port}"
+    if len(forward.backends) == 1:
+        return f"{match} dnat ip to {forward.backends[0]}"
+    count = len(forward.backends)
+    pick = f"jhash ip saddr mod {count} seed 1" if forward.sticky else f"numgen random mod {count}"
+    among = ", ".join(f"{n} : {b.address} . {b.port}" for n, b in enumerate(forward.backends))
+    return f"{match} dnat ip addr . port to {pick} map {{ {among} }}"
+
+
+def _from(device: str, link: ClusterLink, fronts: Mapping[Front, Forward]) -> Iterator[str]:
+    own, _ = link.spec.tunnel_addresses()
+    yield from ("meta nfproto != ipv4 drop", f"ip daddr != {own} drop", _CLAMP)
+    yield from ("ct direction reply accept", "meta l4proto icmp ct state related accept")
+    if link.spec.listen_port:
+        yield f"tcp dport {EXCHANGE_PORT} accept"
+    exported = [front for front in fronts if front.device == device]
+    yield from _accept("", [front for front in exported if fronts[front].backends])
+    yield from _accept("ct status dnat ", exported)  # pods that terminate finish their requests
+    yield "drop"
+
+
+def _accept(condition: str, fronts: Sequence[Front]) -> Iterator[str]:
+    if ports := ", ".join(f"{each.protocol} . {each.port}" for each in fronts):
+        yield f"{condition}meta l4proto . th dport {{ {ports} }} accept"
+
+
+def _to(link: ClusterLink, uid: int) -> Iterator[str]:
+    own, _ = link.spec.tunnel_addresses()
+    yield from (_CLAMP, "ct state established,related accept")
+    yield f"ct status dnat meta l4proto {{ tcp, udp, sctp }} th dport >= {FIRST_PORT} accept"
+    yield f"ip saddr {own} tcp dport {EXCHANGE_PORT} meta skuid {uid} accept"
+    yield "drop"
+
+
+def stale(
+    flows: Iterable[Flow], old: Mapping[Front, Forward], new: Mapping[Front, Forward]
+) -> list[Flow]:
+    """Return the flows to a front that lead where it no longer does (`wherry.proxy.stale`)."""
+    allowed = {front[1:]: new.get(front, Forward(())).backends for front in (*old, *new)}
+    return [
+        flow
+        for flow in flows
+        if (backends := allowed.get((flow.destination, flow.protocol, flow.destination_port)))
+        is not None
+        and (flow.answered_by, flow.answered_port) not in backends
+    ]

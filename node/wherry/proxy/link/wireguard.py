@@ -1,0 +1,101 @@
+"""WireGuard devices: the kernel's, or else those of wireguard-go. Every function raises `HostError`."""
+
+import errno
+import re
+import shutil
+import socket
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from ipaddress import ip_network
+from typing import Any, Final, TypeVar
+
+from pyroute2 import IPRoute
+from pyroute2.netlink.exceptions import NetlinkError
+
+from wherry.host.addresses import addresses
+from wherry.host.nft import NftCommand, removal
+from wherry.host.thread import HostError, HostThread
+from wherry.proxy.link.render import DEVICES, MTU, TABLE
+
+R = TypeVar("R")
+_USERSPACE: Final = ("setsid", "--wait", "env", "LOG_LEVEL=silent", "wireguard-go")
+"""It forks, outlives the proxy as a device of the kernel would, and ends with its device."""
+
+
+async def ensure_device(host: HostThread, name: str, address: str) -> bool:
+    """Create the device with its address in a /30; return whether it was there."""
+    if not shutil.which("wg"):
+        raise HostError("the program wg is missing: install wireguard-tools")
+    existed = bool(await index_of(host, name))
+    if not existed and not await _netlink(host, lambda route: _add(route, name)):
+        if not shutil.which("wireguard-go"):
+            raise HostError(
+                "this kernel has no WireGuard: load its module, or install wireguard-go"
+            )
+        await host.run([*_USERSPACE, name])
+    await _netlink(host, lambda route: _configure(route, name, address))
+    return existed
+
+
+async def index_of(host: HostThread, name: str) -> int:
+    """Return a device's index, 0 if there is none."""
+    with suppress(OSError):
+        return await host.call(socket.if_nametoindex, name)
+    return 0
+
+
+async def configure(host: HostThread, name: str, config: str, *, reset: bool) -> None:
+    """Set keys and peer; with `reset` the next packet begins a handshake, else sessions go on."""
+    verb = "setconf" if reset else "syncconf"
+    # By default wg tries for minutes to resolve an endpoint's name.
+    command = ["env", "WG_ENDPOINT_RESOLUTION_RETRIES=0", "wg", verb, name, "/dev/stdin"]
+    await host.run(command, stdin=config, timeout_s=30)
+
+
+async def remove_devices(host: HostThread, keep: Collection[str] = ()) -> None:
+    """Remove the tunnels, with their addresses and routes."""
+    for index, name in await host.call(socket.if_nameindex):
+        if re.fullmatch(DEVICES, name) and name not in keep:
+            await _netlink(host, lambda route, index=index: route.link("del", index=index))  # type: ignore[misc]
+
+
+async def remove_all(host: HostThread) -> None:
+    """Remove the tunnels, and only then the rules that guard them."""
+    await remove_devices(host)
+    if shutil.which("nft"):
+        await NftCommand(host).apply(removal(TABLE))
+
+
+async def address_in(host: HostThread, cidr: str) -> str:
+    """Return an address that this host has in the pod network."""
+    found = await _netlink(host, lambda route: addresses(route, 4))
+    if inside := [each.ip for _, each in found if each.ip in ip_network(cidr)]:
+        return str(max(inside, key=int))  # the bridge's, which every backend of the overlay has
+    raise HostError(f"this node has no address in the pod network {cidr}")
+
+
+async def _netlink(host: HostThread, function: Callable[[Any], R]) -> R:
+    def call() -> R:
+        try:
+            with IPRoute() as route:
+                return function(route)
+        except (NetlinkError, OSError) as error:
+            raise HostError(f"netlink: {error}") from error
+
+    return await host.call(call)
+
+
+def _add(route: Any, name: str) -> bool:
+    try:
+        route.link("add", ifname=name, kind="wireguard")
+    except NetlinkError as error:
+        if error.code != errno.EOPNOTSUPP:
+            raise
+        return False
+    return True
+
+
+def _configure(route: Any, name: str, address: str) -> None:
+    index = socket.if_nametoindex(name)
+    route.addr("replace", index=index, address=address, prefixlen=30)
+    route.link("set", index=index, mtu=MTU, state="up")

@@ -1,0 +1,61 @@
+"""Runs the gateway of linked clusters while the add-on multicluster is on, and imports it only then.
+
+The add-on has a Service of a fixed name, which the proxy sees without a watch of its own.
+"""
+
+import asyncio
+import logging
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+
+from wherry.api.clock import Clock
+from wherry.api.objects import Service
+from wherry.client.api import Api
+from wherry.client.informer import Informer
+from wherry.host.thread import HostError
+
+log = logging.getLogger(__name__)
+SWITCH: Final = "kube-system/wherry-multicluster"
+CHECKPOINT: Final = "links.json"
+_RETRY_S: Final = 5.0
+
+
+async def follow_switch(
+    services: Informer[Service],
+    node: str,
+    pod_cidr: str,
+    state_dir: Path,
+    api: Api,
+    clock: Clock,
+    rng: Random,
+) -> None:
+    """Run until cancelled. After a restart a gateway goes on at once, without a master."""
+    checkpoint, flipped = state_dir / CHECKPOINT, asyncio.Event()
+
+    def changed(old: Any, new: Any) -> None:
+        if (new or old).metadata.key == SWITCH:
+            flipped.set()
+
+    async def until(*, on: bool) -> None:
+        await services.synced.wait()
+        while (SWITCH in services.items) != on:
+            flipped.clear()
+            await flipped.wait()
+
+    services.add_listener(changed)
+    while True:
+        if not checkpoint.exists():
+            await until(on=True)
+        from wherry.proxy.link.gateway import hold_links, leave_links
+
+        async with asyncio.TaskGroup() as tasks:
+            holding = hold_links(node, pod_cidr, checkpoint, api, clock, rng)
+            task = tasks.create_task(holding, name="link-gateway")
+            await until(on=False)
+            task.cancel()
+        try:
+            await leave_links(checkpoint)
+        except HostError as error:
+            log.warning("the tunnels to linked clusters are not removed: %s", error)
+            await asyncio.sleep(_RETRY_S)
