@@ -1,4 +1,4 @@
-"""One sample object of every kind (`every_kind.yaml`), but a CertificateSigningRequest, made here."""
+"""One sample object of every kind (`every_kind.yaml`), but those with keys, which are made here."""
 
 import base64
 import copy
@@ -13,6 +13,8 @@ from cryptography.x509.oid import NameOID
 
 from wherry.kinds.catalogue import BUILT_IN
 from wherry.kinds.resource import Resource
+from wherry.pki.certificates import create_ca
+from wherry.pki.pod import create_request
 
 SERVED = tuple(row for row in BUILT_IN.values() if row.answered_by == "registry")
 RESOURCES = tuple(row for row in SERVED if row.stored_as is None)
@@ -37,9 +39,20 @@ def _signing_request() -> dict[str, Any]:
     }
 
 
+def _of_pods() -> list[dict[str, Any]]:
+    head = {"apiVersion": "certificates.k8s.io/v1beta1", "metadata": {"name": "sample"}}
+    named = {f"{a}{b}": "a" for a in ("pod", "node", "serviceAccount") for b in ("Name", "UID")}
+    key = {"signerName": "example.test/a", "stubPKCS10Request": create_request("ED25519")[1]}
+    bundle = {"trustBundle": create_ca("sample", now_s=1e9).certificate.decode()}
+    return [
+        copy.deepcopy(head) | {"kind": "PodCertificateRequest", "spec": named | key},
+        head | {"kind": "ClusterTrustBundle", "spec": bundle},
+    ]
+
+
 def samples() -> list[dict[str, Any]]:
     """Return fresh copies of all samples."""
-    return copy.deepcopy([*yaml.safe_load(_FILE.read_text()), _signing_request()])
+    return copy.deepcopy([*yaml.safe_load(_FILE.read_text()), _signing_request(), *_of_pods()])
 
 
 def row_of(sample: dict[str, Any]) -> Resource:
