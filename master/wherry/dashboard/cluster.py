@@ -10,11 +10,22 @@ import orjson
 
 from wherry.api.clock import Clock
 from wherry.api.discovery import AGGREGATED, PATHS, parse_served
-from wherry.api.errors import StatusError, WherryError
+from wherry.api.errors import (
+    ForbiddenError,
+    InternalError,
+    NotFoundError,
+    ServiceUnavailableError,
+    StatusError,
+    UnavailableError,
+    WherryError,
+)
+from wherry.api.history import Span
 from wherry.api.kinds import Kind
+from wherry.client import history
 from wherry.client.rest import RestApi
 
 PULSE_S: Final = 2.0
+_ANSWER_S: Final = 10.0
 _DISCOVERY_PULSES: Final = 5
 
 
@@ -30,6 +41,7 @@ class Cluster:
         user: The user's name; "" if the server does not tell.
         version: The server's version.
         trouble: Why the API server cannot be used at the moment; "" if it can.
+        span: The recorded times; None if the server keeps no history.
         tasks: For tasks that last as long as the process; set by `server.py`.
     """
 
@@ -45,6 +57,7 @@ class Cluster:
         self.user = ""
         self.version = ""
         self.trouble = ""
+        self.span: Span | None = None
         self._ahead_s = 0.0
 
     @property
@@ -60,7 +73,11 @@ class Cluster:
     async def connect(self) -> None:
         """Read what the frame shows. Raises the errors of `RestApi`."""
         await self.discover()
-        await self._pulse()
+        with suppress(UnavailableError):  # the page says so, and shows what it can
+            await self._pulse()
+        with suppress(StatusError):
+            version = orjson.loads(await self.api.request("GET", "/version"))
+            self.version = version.get("gitVersion", "")
         review = {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}
         with suppress(StatusError):  # Kubernetes before 1.28
             status = await self.review("selfsubjectreviews", review)
@@ -89,25 +106,68 @@ class Cluster:
         answer = await self.api.request("POST", path, orjson.dumps(body))
         return orjson.loads(answer).get("status") or {}
 
+    async def may(
+        self, verb: str, kind: Kind, namespace: str = "", subresource: str = "", name: str = ""
+    ) -> bool:
+        """Ask whether the user has a right."""
+        about = {"verb": verb, "group": kind.group, "resource": kind.plural, "name": name}
+        about |= {"namespace": namespace if kind.namespaced else "", "subresource": subresource}
+        review = {
+            "apiVersion": "authorization.k8s.io/v1",
+            "kind": "SelfSubjectAccessReview",
+            "spec": {"resourceAttributes": about},
+        }
+        return bool((await self.review("selfsubjectaccessreviews", review)).get("allowed"))
+
+    async def listable(self, namespace: str) -> set[Kind]:
+        """Return the kinds that the user may list there; all, if the server cannot tell."""
+        review = {"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectRulesReview"}
+        spec = {"namespace": namespace or self.api.config.namespace}
+        status: dict[str, Any] = {"incomplete": True}
+        with suppress(WherryError):
+            status = await self.review("selfsubjectrulesreviews", review | {"spec": spec})
+        return {
+            kind
+            for kind in self.kinds.values()
+            if status.get("incomplete")
+            or any(_lets_list(rule, kind) for rule in status.get("resourceRules") or ())
+        }
+
     async def run(self) -> None:
-        """Keep `trouble`, the date and the kinds current."""
+        """Keep `trouble`, the date, the recorded times and the kinds current."""
         while True:
             for pulse in range(_DISCOVERY_PULSES):
                 await asyncio.sleep(PULSE_S)
                 try:
-                    await self._pulse()
+                    async with asyncio.timeout(_ANSWER_S):
+                        await self._pulse()
                     if not pulse:
                         await self.discover()
                 except WherryError as error:
                     self.trouble = str(error)
+                except TimeoutError:
+                    self.trouble = f"{self.api.config.server}: no answer in {_ANSWER_S:.0f} s"
 
     async def _pulse(self) -> None:
-        self.version = orjson.loads(await self.api.request("GET", "/version")).get("gitVersion", "")
+        try:
+            await self.api.request("GET", "/readyz")
+        except (ForbiddenError, NotFoundError):
+            pass
+        except (InternalError, ServiceUnavailableError) as error:
+            raise UnavailableError(f"{self.api.config.server} is not ready") from error
+        self.span = await history.span(self.api)
         self.trouble = ""
         with suppress(ValueError):
             # The header has whole seconds: a smaller difference is no difference of the clocks.
             ahead_s = parsedate_to_datetime(self.api.date).timestamp() + 0.5 - self.clock.now()
             self._ahead_s = ahead_s if abs(ahead_s) > 2 else 0.0
+
+
+def _lets_list(rule: dict[str, Any], kind: Kind) -> bool:
+    wanted = {"verbs": "list", "apiGroups": kind.group, "resources": kind.plural}
+    return not rule.get("resourceNames") and all(
+        {"*", value} & set(rule.get(name) or ()) for name, value in wanted.items()
+    )
 
 
 def _verbs(document: bytes) -> dict[str, list[str]]:

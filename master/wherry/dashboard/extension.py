@@ -5,13 +5,18 @@ current: it is cancelled when the user leaves. A `WherryError` that it raises is
 and after a failure that may pass it is run again.
 """
 
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
-from typing import Any
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
 
+from wherry.api.errors import WherryError
 from wherry.api.kinds import Kind
 from wherry.dashboard.cluster import Cluster
 from wherry.dashboard.session import Session
+
+T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -22,6 +27,21 @@ class Subject:
     name: str
     namespace: str
     obj: dict[str, Any]
+    _changed: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def update(self, obj: dict[str, Any]) -> None:
+        """Take a newer version."""
+        if obj != self.obj:
+            self.obj = obj
+            self._changed.set()
+            self._changed = asyncio.Event()
+
+    async def versions(self) -> AsyncGenerator[dict[str, Any], None]:
+        """Yield `obj` now and after its changes, for ever."""
+        while True:
+            changed = self._changed
+            yield self.obj
+            await changed.wait()
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +56,7 @@ class Page:
         group: The heading of the navigation above it; "" is the top.
         past: Whether it can show a recorded moment.
         offered: Whether the navigation has it for this cluster.
+        allowed: Whether it has it for this user, in the chosen namespace.
     """
 
     path: str
@@ -45,6 +66,7 @@ class Page:
     group: str = ""
     past: bool = False
     offered: Callable[[Cluster], bool] = lambda _: True
+    allowed: Callable[[Session], Awaitable[bool]] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +78,8 @@ class Tab:
     view: Callable[[Session, Subject], Awaitable[None]]
     applies: Callable[[Subject], bool] = lambda _: True
     past: bool = False
+    allowed: Callable[[Session, Subject], Awaitable[bool]] | None = None
+    """Whether the user has the rights for it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +94,7 @@ class Action:
         verb: The right on the object without which the button is not shown.
         subresource: The subresource that the right is about.
         danger: Whether it destroys.
+        allowed: Decides in place of `verb` and `subresource`.
     """
 
     title: str
@@ -79,3 +104,18 @@ class Action:
     verb: str = "patch"
     subresource: str = ""
     danger: bool = False
+    allowed: Callable[[Session, Subject], Awaitable[bool]] | None = None
+
+
+async def permitted(things: Sequence[T], ask: Callable[[T], Awaitable[bool] | None]) -> list[T]:
+    """Return those for which `ask` does not say no; if it fails, the API server decides later."""
+
+    async def answer(thing: T) -> bool:
+        with suppress(WherryError):
+            asking = ask(thing)
+            return asking is None or await asking
+        return True
+
+    async with asyncio.TaskGroup() as tasks:
+        answers = [tasks.create_task(answer(thing)) for thing in things]
+    return [thing for thing, given in zip(things, answers, strict=True) if given.result()]

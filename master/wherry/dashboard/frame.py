@@ -2,21 +2,36 @@
 
 import asyncio
 import json
+from collections.abc import Awaitable, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Final
 
+import orjson
 from nicegui import Client, ui
 
 from wherry.api.errors import NotFoundError, WherryError
+from wherry.api.kinds import NAMESPACE, POD, Kind
 from wherry.dashboard import catalogue
 from wherry.dashboard.cluster import Cluster
-from wherry.dashboard.extension import Page
+from wherry.dashboard.extension import Page, permitted
+from wherry.dashboard.navigation import Navigation
 from wherry.dashboard.place import ALL_NAMESPACES, Place, parse_place
-from wherry.dashboard.session import Session
-from wherry.dashboard.source import PASSING
+from wherry.dashboard.session import Session, contained, moment_of
+from wherry.dashboard.slider import Slider
+from wherry.dashboard.source import Query
+from wherry.dashboard.views.home import show_home
+from wherry.dashboard.views.kinds import show_kinds, title_of
 from wherry.dashboard.views.object import show_object
-from wherry.dashboard.widgets import box, failure, icon, text
+from wherry.dashboard.views.table import show_kind
+from wherry.dashboard.widgets import Moment, box, icon, link, state, text
 
-PAGES: Final[tuple[Page, ...]] = (*catalogue.PAGES,)
+PAGES: Final = (
+    Page("/", "Home", "home", show_home, past=True),
+    *catalogue.PAGES,
+    Page("/kinds", "All kinds", "apps", show_kinds, "Cluster", past=True),
+)
+_RIGHTS_EVERY_S: Final = 5.0
 
 
 class Frame:
@@ -27,6 +42,11 @@ class Frame:
         self._cluster = cluster
         self._client = client
         self._moved = asyncio.Event()
+        self._pages: Sequence[Page] = [
+            page for page in PAGES if page.offered(cluster) and not page.allowed
+        ]
+        self._allowed: set[Kind] = set()
+        self._namespaces: Sequence[str] = ()
 
     def go(self, url: str) -> None:
         """See `Window.go`."""
@@ -44,46 +64,117 @@ class Frame:
 
     async def run(self) -> None:
         """Draw the frame, and the views one after the other."""
+        namespace = self.place.query.get("ns") or await self._first_namespace()
+        self._allowed = await self._cluster.listable(namespace.replace(ALL_NAMESPACES, ""))
         with box("w-app"):
-            with box("w-bar", "header"):
-                text("Wherry", "w-brand")
-            with box("w-nav", "nav"):
-                for page in PAGES:
-                    with box("w-nav-item", "a", href=page.path):
-                        icon(page.icon)
-                        text(page.title)
-            main = box("w-main", "main")
-        while True:
-            self._moved.clear()
-            if "ns" not in self.place.query:
-                self.remember(self.place.changed(ns=ALL_NAMESPACES))
-            async with asyncio.TaskGroup() as tasks:
-                shown = tasks.create_task(self._show(main))
-                await self._moved.wait()
-                shown.cancel()
+            navigation = Navigation(self._cluster)
+            with box("w-notices"):
+                away, past = box(role="alert"), box(role="status")
+            main = box("w-main", "main", tabindex=-1)
+            slider = Slider(self._cluster)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(slider.run())
+            tasks.create_task(self._report_trouble(away))
+            while True:
+                self._moved.clear()
+                namespace = self.place.query.get("ns") or namespace
+                if "ns" not in self.place.query:
+                    self.remember(self.place.changed(ns=namespace))
+                self._announce_moment(past, slider)
+                navigation.update(self.place, self._pages, self._allowed, self._namespaces)
+                with main.clear():
+                    view = box("w-view")
+                async with asyncio.TaskGroup() as shown:
+                    running = [shown.create_task(contained(view, self._view))]
+                    running.append(shown.create_task(self._keep_current(navigation, shown)))
+                    await self._moved.wait()
+                    for task in running:
+                        task.cancel()
 
-    async def _show(self, main: ui.element) -> None:
-        while True:
-            main.clear()
-            with main, box("w-view") as view:
-                try:
-                    async with asyncio.TaskGroup() as tasks:
-                        await self._view(Session(self._cluster, self, tasks))
-                        await asyncio.Future()
-                except* WherryError as errors:
-                    error = errors.exceptions[0]
-                view.clear()
-                failure(error)
-            if not isinstance(error, PASSING):
-                return
-            await asyncio.sleep(2)
+    async def _first_namespace(self) -> str:
+        """Return the context's namespace; all, if that is `default` and the user may see them."""
+        own = self._cluster.api.config.namespace
+        with suppress(WherryError):
+            if own == "default" and await self._cluster.may("list", POD):
+                return ALL_NAMESPACES
+        return own
 
-    async def _view(self, session: Session) -> None:
-        for page in PAGES:
-            if page.path == self.place.path:
-                return await page.view(session)
-        first, *rest = self.place.parts or [""]
-        kind = self._cluster.kinds.get(first)
-        if kind and len(rest) == 1 + kind.namespaced:
-            return await show_object(session, kind, rest[-1], rest[0] if kind.namespaced else "")
-        raise NotFoundError(f"The dashboard has no page {self.place.path}")
+    @property
+    def _namespace(self) -> str:
+        return self.place.query.get("ns", "").replace(ALL_NAMESPACES, "")
+
+    def _announce_moment(self, notice: ui.element, slider: Slider) -> None:
+        at = None
+        with suppress(WherryError):  # the view says what is wrong with it
+            at = moment_of(self.place)
+        slider.follow(at, self._namespace)
+        with notice.clear():
+            if at is not None:
+                with box("w-notice w-past"):
+                    icon("history")
+                    with box("w-grow"):
+                        text("The cluster as it was at ")
+                        Moment(at)
+                        text(". Read-only.")
+                    link("Back to now", self.place.changed(at="").url)
+
+    async def _report_trouble(self, notice: ui.element) -> None:
+        shown = ""
+        while True:
+            if shown != (shown := self._cluster.trouble):
+                with notice.clear():
+                    if shown:
+                        with box("w-notice w-away"):
+                            icon("cloud_off")
+                            text(f"The API server is away, and what you see may be old. {shown}")
+            await asyncio.sleep(0.5)
+
+    async def _keep_current(self, navigation: Navigation, tasks: asyncio.TaskGroup) -> None:
+        while True:
+            self._allowed = await self._cluster.listable(self._namespace)
+            names = {self._cluster.api.config.namespace, self._namespace} - {""}
+            with suppress(WherryError):
+                session = Session(self._cluster, self, tasks)
+                offered = [page for page in PAGES if page.offered(self._cluster)]
+                self._pages = await permitted(offered, partial(_allowed, session))
+                items = await session.source.items(Query(NAMESPACE))
+                names = {orjson.loads(item)["metadata"]["name"] for item in items}
+            self._namespaces = sorted(names)
+            navigation.update(self.place, self._pages, self._allowed, self._namespaces)
+            await asyncio.sleep(_RIGHTS_EVERY_S)
+
+    async def _view(self) -> None:
+        """Run the view of the URL, and the tasks that it starts, until this is cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            await self._draw(Session(self._cluster, self, tasks))
+            await asyncio.Future()
+
+    async def _draw(self, session: Session) -> None:
+        page = next((page for page in PAGES if page.path == self.place.path), None)
+        if session.at is not None and not self._cluster.span:
+            state("history_toggle_off", "This cluster keeps no history")
+        elif page and session.at is not None and not page.past:
+            state(
+                "history", f"{page.title} exists only in the present", "Go back to now to use it."
+            )
+        elif page:
+            ui.page_title(f"{page.title} · Wherry")
+            await page.view(session)
+        else:
+            await self._draw_kind(session, *self.place.parts)
+
+    async def _draw_kind(self, session: Session, word: str, *rest: str) -> None:
+        if word not in self._cluster.kinds:  # it may have been defined a moment ago
+            await self._cluster.discover()
+        kind = self._cluster.kinds.get(word)
+        if kind is None or len(rest) not in (0, 1 + kind.namespaced):
+            raise NotFoundError(f"There is no page or kind {'/'.join((word, *rest))}")
+        ui.page_title(f"{rest[-1] if rest else title_of(kind)} · Wherry")
+        if rest:
+            await show_object(session, kind, rest[-1], rest[0] if kind.namespaced else "")
+        else:
+            await show_kind(session, kind)
+
+
+def _allowed(session: Session, page: Page) -> Awaitable[bool] | None:
+    return page.allowed(session) if page.allowed else None

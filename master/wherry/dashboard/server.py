@@ -12,6 +12,7 @@ from fastapi import FastAPI
 from nicegui import Client, app, ui
 
 from wherry.client.clock import SystemClock
+from wherry.client.interactive.failover import follow_masters
 from wherry.client.kubeconfig import ClientConfig
 from wherry.client.rest import RestApi
 from wherry.dashboard.cluster import Cluster
@@ -57,6 +58,7 @@ async def serve(
         )
         async with asyncio.TaskGroup() as cluster.tasks:
             cluster.tasks.create_task(cluster.run())
+            cluster.tasks.create_task(follow_masters(api, load))
             ready(f"http://{host}/#key={guard.key}", f"http://{host}/#code={guard.code}")
             await uvicorn.Server(config).serve([listener])
 

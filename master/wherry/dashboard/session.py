@@ -1,23 +1,26 @@
 """What a view gets: the cluster at the chosen moment, the URL, and a parent for its tasks."""
 
 import asyncio
+import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
-from contextlib import aclosing
-from typing import Any, Protocol, TypeVar
+from contextlib import aclosing, suppress
+from typing import Any, Final, Protocol, TypeVar
 
 import orjson
 from nicegui import ui
 
-from wherry.api.errors import BadRequestError, WherryError
+from wherry.api.errors import BadRequestError, InternalError, WherryError
 from wherry.api.kinds import Kind
 from wherry.api.times import parse_time
 from wherry.dashboard.cluster import Cluster
 from wherry.dashboard.place import ALL_NAMESPACES, Place, object_path
-from wherry.dashboard.source import Json, Query, Source
-from wherry.dashboard.widgets import toast
+from wherry.dashboard.source import PASSING, Json, Query, Source
+from wherry.dashboard.widgets import box, failure, toast
 from wherry.explain.reader import CachedReader
 
 T = TypeVar("T")
+log = logging.getLogger(__name__)
+_BUG: Final = "This is a fault of the dashboard; its terminal has the details."
 
 
 class Window(Protocol):
@@ -99,6 +102,13 @@ class Session:
         task.add_done_callback(lambda _: work.close())  # it may be cancelled before its first step
         return task
 
+    def part(
+        self, view: Callable[[], Awaitable[object]], classes: str = "w-part"
+    ) -> asyncio.Task[None]:
+        """Run a part of the view beside the rest; its failure is shown in its own place."""
+        with box(classes) as place:
+            return self.spawn(contained(place, view))
+
     # Reading
 
     async def get(self, kind: Kind, name: str, namespace: str = "") -> Json:
@@ -111,12 +121,13 @@ class Session:
     ) -> Sequence[Json]:
         """Return the objects of one namespace, or of all."""
         items = await self.source.items(Query(kind, namespace, labels, fields))
-        return [orjson.loads(item) for item in items]
+        head = {"apiVersion": kind.api_version, "kind": kind.kind}
+        return [head | orjson.loads(item) for item in items]
 
     async def follow(
         self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = ""
     ) -> AsyncGenerator[Sequence[Json], None]:
-        """Yield all objects, and again after changes, at most five times a second; in the past once."""
+        """Yield all objects, and again after changes in batches; in the past once."""
         known: dict[tuple[str, str], Json] = {}
         head = {"apiVersion": kind.api_version, "kind": kind.kind}
         async with aclosing(self.source.changes(Query(kind, namespace, labels, fields))) as changes:
@@ -131,7 +142,25 @@ class Session:
                             del known[key]
                 if not change.more:
                     yield [known[key] for key in sorted(known)]
-                    await asyncio.sleep(0.2 if self.at is None else 0)
+
+    async def poll(
+        self, read: Callable[[], Awaitable[T]], period_s: float = 2.0
+    ) -> AsyncGenerator[T, None]:
+        """Yield what `read` returns, and again whenever that changes; in the past once.
+
+        Reading takes at most a fifth of the time. After the first result, a server that is away
+        is waited for.
+        """
+        clock = self.cluster.clock
+        began = clock.monotonic()
+        last = await read()
+        yield last
+        while self.at is None:
+            await asyncio.sleep(max(period_s, 4 * min(clock.monotonic() - began, 10)))
+            began = clock.monotonic()
+            with suppress(*PASSING):
+                if (found := await read()) != last:
+                    yield (last := found)
 
     async def read(self, explain: Callable[[CachedReader], T], *, thorough: bool = False) -> T:
         """Run a function of `wherry.explain`, whose reads block, in a thread."""
@@ -145,14 +174,31 @@ class Session:
         self, verb: str, kind: Kind, namespace: str = "", subresource: str = "", name: str = ""
     ) -> bool:
         """Ask the API server whether the user has a right, as `kubectl auth can-i` does."""
-        about = {"verb": verb, "group": kind.group, "resource": kind.plural, "name": name}
-        about |= {"namespace": namespace if kind.namespaced else "", "subresource": subresource}
-        review = {
-            "apiVersion": "authorization.k8s.io/v1",
-            "kind": "SelfSubjectAccessReview",
-            "spec": {"resourceAttributes": about},
-        }
-        return bool((await self.cluster.review("selfsubjectaccessreviews", review)).get("allowed"))
+        return await self.cluster.may(verb, kind, namespace, subresource, name)
+
+
+async def contained(place: ui.element, view: Callable[[], Awaitable[object]]) -> None:
+    """Run a view in `place`; show its failure there, and try again after one that may pass."""
+    while True:
+        error: BaseException | None = None
+        try:
+            with place:
+                await view()
+        except* WherryError as errors:
+            error = errors
+        except* Exception as errors:  # a fault in one view must leave the others usable
+            log.exception("a view of the dashboard failed")
+            error = errors
+        if error is None:
+            return
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        with place.clear():
+            failure(error if isinstance(error, WherryError) else InternalError(_BUG))
+        if not isinstance(error, PASSING):
+            return
+        await asyncio.sleep(2)
+        place.clear()
 
 
 def moment_of(place: Place) -> float | None:

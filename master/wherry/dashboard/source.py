@@ -1,16 +1,20 @@
 """Reads objects and tables, of the present or of a recorded moment, and follows their changes."""
 
 import asyncio
+import re
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
+import msgspec
 import orjson
 
 from wherry.api.errors import (
     ExpiredError,
+    ForbiddenError,
+    NotFoundError,
     ServiceUnavailableError,
     TimeoutStatusError,
     TooManyRequestsError,
@@ -18,15 +22,13 @@ from wherry.api.errors import (
     error_from_status,
 )
 from wherry.api.kinds import Kind
+from wherry.client.history import past_path
 from wherry.dashboard.cluster import Cluster
 
 Json = dict[str, Any]
 TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
-METADATA: Final = (
-    "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json"
-)
 OBJECTS: Final = "application/json"
-POLL_S: Final = 10.0
+POLL_S: Final = 5.0
 """How often a kind that cannot be watched is listed."""
 PASSING: Final = (
     UnavailableError,
@@ -36,11 +38,14 @@ PASSING: Final = (
 )
 """The errors after which a read is tried again."""
 _PAGE: Final = 2000
+_BATCH_S: Final = 0.15
+_CAUGHT_UP_BYTES: Final = 16 << 10
+"""After a smaller read nothing is waiting, so a watch can pause and let changes gather."""
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """Which objects; `namespace` is "" for all. `accept` is `OBJECTS`, `TABLE` or `METADATA`."""
+    """Which objects; `namespace` is "" for all. `accept` is `OBJECTS` or `TABLE`."""
 
     kind: Kind
     namespace: str = ""
@@ -52,7 +57,7 @@ class Query:
         """Return the path of the list."""
         query = {"labelSelector": self.labels, "fieldSelector": self.fields, **more}
         given = urlencode({name: value for name, value in query.items() if value})
-        return f"{self.kind.path(quote(self.namespace, safe=''))}?{given}".removesuffix("?")
+        return f"{self.kind.path(_segment(self.namespace))}?{given}".removesuffix("?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +73,11 @@ class Change:
     more: bool = False
 
 
+class _List(msgspec.Struct):
+    items: list[msgspec.Raw] | None = None
+    metadata: Json = {}  # a Struct copies its default
+
+
 class Source:
     """The cluster at one moment; `at` is None for the present."""
 
@@ -75,25 +85,33 @@ class Source:
         self._cluster = cluster
         self._at = at
 
-    async def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
-        """Return an object."""
-        return await self._cluster.api.get(kind, name, namespace)
+    async def get(self, kind: Kind, name: str, namespace: str = "", accept: str = OBJECTS) -> bytes:
+        """Return an object, or its Table."""
+        if name in ("", ".", "..") or "/" in name:
+            raise NotFoundError(f'{kind.qualified} "{name}" not found')
+        return await self._read(kind.path(_segment(namespace), _segment(name)), accept)
 
     async def items(self, query: Query) -> Sequence[bytes]:
-        """Return the objects."""
-        api = self._cluster.api
-        found = await api.list(
-            query.kind, query.namespace, labels=query.labels, fields=query.fields
-        )
-        return found.items
+        """Return the objects; those of built-in kinds lack `apiVersion` and `kind`."""
+        items: list[bytes] = []
+        token = ""
+        while True:
+            raw = await self._read(query.path(limit=_PAGE, **{"continue": token}), OBJECTS)
+            page = msgspec.json.decode(raw, type=_List)
+            items += map(bytes, page.items or ())
+            if not (token := page.metadata.get("continue", "")):
+                return items
+
+    async def _read(self, path: str, accept: str) -> bytes:
+        path = path if self._at is None else past_path(path, self._at)
+        return await self._cluster.api.request("GET", path, headers={"Accept": accept})
 
     async def pages(self, query: Query) -> AsyncGenerator[Json, None]:
         """Yield the pages of a list; the first is small, so that it can be shown early."""
         token, limit = "", 500
         while True:
             path = query.path(limit=limit, **{"continue": token})
-            raw = await self._cluster.api.request("GET", path, headers={"Accept": query.accept})
-            page = orjson.loads(raw)
+            page = orjson.loads(await self._read(path, query.accept))
             yield page
             token, limit = page.get("metadata", {}).get("continue"), _PAGE
             if not token:
@@ -117,10 +135,15 @@ class Source:
                 if self._at is not None:
                     return
                 listed = True
-                async with aclosing(self._watch(query, revision)) as watch:
-                    async for change in watch:
-                        yield change
+                if query.kind in self._cluster.watchable:
+                    with suppress(ForbiddenError):  # a user may have `list` without `watch`
+                        async with aclosing(self._watch(query, revision)) as watch:
+                            async for change in watch:
+                                yield change
+                await asyncio.sleep(POLL_S)
             except ExpiredError:
+                if self._at is not None:  # that moment is not recorded
+                    raise
                 await asyncio.sleep(0.2)
             except PASSING:
                 if not listed:
@@ -128,10 +151,7 @@ class Source:
                 await asyncio.sleep(1)
 
     async def _watch(self, query: Query, revision: str) -> AsyncGenerator[Change, None]:
-        """Yield changes after a revision; end when it is time to list again."""
-        if query.kind not in self._cluster.watchable:
-            await asyncio.sleep(POLL_S)
-            return
+        """Yield changes after a revision, in batches."""
         api, headers = self._cluster.api, {"Accept": query.accept}
         while True:
             path = query.path(watch=1, resourceVersion=revision, allowWatchBookmarks="true")
@@ -147,7 +167,18 @@ class Source:
                         revision = document.get("metadata", {}).get("resourceVersion") or revision
                     if news := [event for event in events if event[0] != "BOOKMARK"]:
                         yield Change(news)
+                    if len(piece) < _CAUGHT_UP_BYTES:
+                        await asyncio.sleep(_BATCH_S)
             await asyncio.sleep(0.2)
+
+
+def escaped(value: str) -> str:
+    """Return a value as it stands in a field selector."""
+    return re.sub(r"([\\,=])", r"\\\1", value)
+
+
+def _segment(name: str) -> str:
+    return quote(name, safe="")
 
 
 def _event(event: Mapping[str, Any]) -> tuple[str, Json]:

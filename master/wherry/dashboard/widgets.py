@@ -12,10 +12,16 @@ from typing import Any, Final, Literal
 from nicegui import ui
 from nicegui.elements.mixins.text_element import TextElement
 
-from wherry.api.errors import ForbiddenError, NotFoundError, UnauthorizedError, WherryError
+from wherry.api.errors import (
+    ExpiredError,
+    ForbiddenError,
+    NotFoundError,
+    UnauthorizedError,
+    WherryError,
+)
+from wherry.dashboard.rows import Tone as Tone
 from wherry.dashboard.source import PASSING
 
-Tone = Literal["fine", "waiting", "broken", "plain"]
 Cell = str | Callable[[], object]
 """Text, or a function that draws."""
 _ICONS: Final = {"fine": "check_circle", "waiting": "schedule", "broken": "error", "plain": "info"}
@@ -58,6 +64,26 @@ def button(
             icon(symbol)
         text(title)
     return element.on("click", on_click, [])
+
+
+class Ago(ui.element, component="static/ago.js"):
+    """How long before `now` something was, as kubectl writes it; in the present it counts on."""
+
+    def __init__(self, since: float, now: float, *, live: bool, suffix: str = "") -> None:
+        super().__init__()
+        self.props.update(since=since, now=now, live=live, suffix=suffix)
+
+
+class Moment(ui.element, component="static/moment.js"):
+    """A time in the browser's time zone."""
+
+    def __init__(self, at: float) -> None:
+        super().__init__()
+        self.props["at"] = at
+
+
+class Yaml(ui.element, component="static/yaml.js"):
+    """YAML with line numbers and colours; `props["text"]` is the text."""
 
 
 def badge(content: str, tone: Tone = "plain") -> TextElement:
@@ -158,6 +184,8 @@ def failure(error: WherryError) -> ui.element:
         return state("key_off", "The API server does not accept your credentials", str(error))
     if isinstance(error, NotFoundError):
         return state("search_off", "Not found", str(error))
+    if isinstance(error, ExpiredError):
+        return state("history_toggle_off", "This moment is not recorded", str(error))
     if isinstance(error, PASSING):
         return state("cloud_off", "The API server does not answer", f"{error}. Trying again.")
     return state("error_outline", "This cannot be shown", str(error))

@@ -52,6 +52,33 @@
   }
   addEventListener("popstate", announce);
 
+  /** Return this URL with other parameters; an empty one is removed. */
+  function changed(parameters, path = location.pathname) {
+    const query = new URLSearchParams(location.search);
+    for (const [name, value] of Object.entries(parameters)) value ? query.set(name, value) : query.delete(name);
+    return `${path}?${String(query).replaceAll("%3A", ":")}`;
+  }
+
+  /** Write a duration as kubectl does: 42s, 2m5s, 12m, 3h20m, 9h, 2d1h, 5d, 2y30d. */
+  function age(seconds) {
+    const units = { s: 1, m: 60, h: 3600, d: 86400, y: 31536000 };
+    const whole = Math.max(0, Math.floor(seconds));
+    const steps = [[120, "s"], [600, "m", "s"], [10800, "m"], [28800, "h", "m"], [172800, "h"], [691200, "d", "h"], [63072000, "d"], [Infinity, "y", "d"]];
+    const [, big, small] = steps.find(([below]) => whole < below);
+    const rest = small ? Math.floor((whole % units[big]) / units[small]) : 0;
+    return Math.floor(whole / units[big]) + big + (rest ? rest + small : "");
+  }
+
+  /** Write epoch seconds in the browser's time zone; today needs no date. */
+  function moment(at) {
+    const date = new Date(at * 1000);
+    const day = (each) => each.toLocaleDateString("sv"); // Swedish dates are ISO dates
+    return (day(date) === day(new Date()) ? "" : `${day(date)} `) + date.toLocaleTimeString("sv");
+  }
+
+  const clock = Vue.ref(Date.now() / 1000); // for whatever counts on
+  setInterval(() => document.hidden || (clock.value = Date.now() / 1000), 1000);
+
   const systemIsDark = () => matchMedia("(prefers-color-scheme: dark)").matches;
   function toggleTheme() {
     const dark = !document.body.classList.contains("body--dark");
@@ -62,7 +89,7 @@
   addEventListener("DOMContentLoaded", applyTheme);
 
   function copy(button) {
-    navigator.clipboard.writeText(button.previousElementSibling.innerText);
+    navigator.clipboard.writeText(button.closest(".w-command, .w-card").querySelector("code, pre").innerText);
     button.firstElementChild.textContent = "check";
     setTimeout(() => (button.firstElementChild.textContent = "content_copy"), 1500);
   }
@@ -76,19 +103,21 @@
     } else if (within(".w-copy")) copy(within(".w-copy"));
     else if (within(".w-theme")) toggleTheme();
     else if (within(".w-menu, .w-shade")) document.body.classList.toggle("w-nav-open");
+    else if (within(".w-help")) $(".w-keys").showModal();
+    else if (event.target.matches?.("dialog")) event.target.close(); // a click beside it
     else if (within(".w-skip")) $(".w-main").focus();
   });
 
   // An element with data-key="x" is focused, if it takes text, or else clicked, by the key x.
   addEventListener("keydown", (event) => {
-    if (event.ctrlKey || event.metaKey || event.altKey || $(".q-dialog")) return;
+    if (event.ctrlKey || event.metaKey || event.altKey || $(".q-dialog, dialog[open]")) return;
     if (event.target.closest?.("input:not([type=range]), textarea, select, [contenteditable]")) return;
     const target = [...document.querySelectorAll("[data-key]")].findLast((each) => each.dataset.key === event.key);
     if (!target) return;
     event.preventDefault();
-    if (target.matches("input, select")) target.focus();
+    if (target.matches("input, select, [tabindex]")) target.focus();
     else target.click();
   });
 
-  window.wherry = { go };
+  window.wherry = { go, changed, age, moment, clock };
 })();

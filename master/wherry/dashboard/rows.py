@@ -1,0 +1,140 @@
+"""From the server's Tables to the rows of the dashboard. Pure.
+
+The server writes ages as text, which would stand still in a live table. So an age becomes
+`(text before, epoch seconds, text after)`, and the browser counts on: `3 (5m ago)` is
+`("3 (", now - 300, " ago)")`.
+"""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final, Literal, NamedTuple
+
+from wherry.api.times import parse_time
+
+Tone = Literal["fine", "waiting", "broken", "plain"]
+Cell = str | tuple[str, float, str]
+SEVERITY: Final[Mapping[Tone, int]] = {"broken": 0, "waiting": 1, "fine": 2, "plain": 3}
+"""For sorting: the worst first."""
+
+_UNIT_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400, "y": 365 * 86400}
+_AGE: Final = re.compile(r"()((?:\d+[smhdy])+)()")
+_RESTARTS: Final = re.compile(r"(\d+ \()((?:\d+[smhdy])+)( ago\))")
+_AGES: Final = ("Age", "Last Seen", "First Seen", "Last Schedule")
+_BROKEN: Final = re.compile(
+    r"Err|BackOff|Fail|OOM|Evicted|NotReady|Lost|Invalid|OutOf|Exceeded|ExitCode|Signal|Denied"
+)
+_WAITING: Final = re.compile(
+    r"Pending|Creating|Init|Terminating|Unknown|Disabled|Gated|Released|Suspended|Progressing"
+)
+_FINE: Final = ("Running", "Ready", "Active", "Bound", "Available", "Healthy")
+
+
+class Column(NamedTuple):
+    """A column; a `wide` one is that of `kubectl get -o wide`."""
+
+    name: str
+    wide: bool = False
+    age: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One object in a table."""
+
+    meta: Mapping[str, Any]
+    cells: Sequence[Cell]
+    tone: Tone
+
+    @property
+    def name(self) -> str:
+        """The object's name."""
+        return str(self.meta.get("name", ""))
+
+    @property
+    def namespace(self) -> str:
+        """The object's namespace."""
+        return str(self.meta.get("namespace", ""))
+
+
+_PLAIN_COLUMNS: Final = (Column("Name"), Column("Age", age=True))
+
+
+def columns_of(document: Mapping[str, Any]) -> Sequence[Column]:
+    """Return the columns; none for a watch's later events. An aggregated API may have no Tables."""
+    if document.get("kind") != "Table":
+        return _PLAIN_COLUMNS
+    return tuple(
+        Column(c["name"], c.get("priority", 0) > 0, c["name"] in _AGES or c.get("type") == "date")
+        for c in document.get("columnDefinitions") or ()
+    )
+
+
+def rows_of(document: Mapping[str, Any], columns: Sequence[Column], now: float) -> Iterator[Row]:
+    """Yield the rows of a Table, a list or an object."""
+    if document.get("kind") == "Table":
+        found = [
+            ((r.get("object") or {}).get("metadata", {}), r["cells"])
+            for r in document.get("rows") or ()
+        ]
+    else:
+        objects = (document["items"] or ()) if "items" in document else (document,)
+        found = [(obj["metadata"], [obj["metadata"].get("name"), ""]) for obj in objects]
+    names = [column.name for column in columns]
+    for meta, values in found:
+        texts = [_text(value) for value in values] + [""] * (len(columns) - len(values))
+        cells = [
+            _cell(column, text, meta, now) for column, text in zip(columns, texts, strict=False)
+        ]
+        tone = tone_of(dict(zip(names, texts, strict=False)))
+        yield Row(meta, cells, "waiting" if meta.get("deletionTimestamp") else tone)
+
+
+def _text(value: object) -> str:
+    if isinstance(value, bool):
+        return str(value).lower()
+    return "" if value is None else str(value)
+
+
+def _cell(column: Column, text: str, meta: Mapping[str, Any], now: float) -> Cell:
+    if column.name == "Age" and (created := epoch_s(meta.get("creationTimestamp"))):
+        return ("", created, "")
+    pattern = _AGE if column.age else _RESTARTS if column.name == "Restarts" else None
+    if pattern and (age := pattern.fullmatch(text)):
+        seconds = sum(int(n) * _UNIT_S[unit] for n, unit in re.findall(r"(\d+)(\D)", age[2]))
+        return (age[1], round(now - seconds), age[3])
+    return text
+
+
+def epoch_s(time: object) -> float | None:
+    """Parse a time of an object; None if it is missing or is no time."""
+    with suppress(ValueError):
+        return parse_time(time) if isinstance(time, str) else None
+    return None
+
+
+def tone_of(cells: Mapping[str, str]) -> Tone:
+    """Judge a row by its cells, as a reader of `kubectl get` does."""
+    status, ready = cells.get("Status") or cells.get("Phase", ""), cells.get("Ready", "")
+    if _BROKEN.search(status):
+        return "broken"
+    if _WAITING.search(status) or cells.get("Type") == "Warning" or ready in ("False", "Unknown"):
+        return "waiting"
+    have, slash, wanted = ready.partition("/")
+    wanted = wanted if slash else cells.get("Desired", "")
+    if have.isdecimal() and wanted.isdecimal() and status in ("", *_FINE):
+        return "waiting" if int(have) < int(wanted) else "fine" if int(wanted) else "plain"
+    return "fine" if status in _FINE or ready == "True" else "plain"
+
+
+def summary_of(row: Row, columns: Sequence[Column]) -> str:
+    """Return a row's state in a few words, such as `Running, 1/1 ready`."""
+    cells = {
+        c.name: cell for c, cell in zip(columns, row.cells, strict=True) if isinstance(cell, str)
+    }
+    ready = cells.get("Ready", "")
+    if ready.isdecimal() and "Desired" in cells:
+        ready = f"{ready}/{cells['Desired']}"
+    ready = {"": "", "True": "ready", "False": "not ready"}.get(ready, f"{ready} ready")
+    return ", ".join(filter(None, (cells.get("Status") or cells.get("Phase"), ready)))

@@ -1,0 +1,110 @@
+"""Feeds the time slider: the recorded times, their gaps, and when something changed."""
+
+import asyncio
+from collections import Counter
+from contextlib import suppress
+from datetime import timedelta, timezone
+from typing import Final
+
+from nicegui import ui
+from nicegui.events import GenericEventArguments
+
+from wherry.api.errors import WherryError
+from wherry.api.history import Span, parse_moment
+from wherry.api.times import format_time
+from wherry.client import history
+from wherry.dashboard.cluster import PULSE_S, Cluster
+from wherry.dashboard.widgets import toast
+
+WINDOWS_S: Final = (900, 3600, 6 * 3600, 86400)
+"""The lengths of the slider; 0 stands for all that is recorded."""
+_MOST_PAGES: Final = 5
+
+
+class Slider(ui.element, component="static/slider.js"):
+    """The slider of one tab; it is hidden while the server keeps no history."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__()
+        self._cluster = cluster
+        self._namespace = ""
+        self._stale = asyncio.Event()
+        self.props.update(since=0, until=1, gaps=[], marks=[], at=None, window=WINDOWS_S[1])
+        self.on("window", self._choose_window)
+        self.on("typed", self._go_to_typed)
+        self._show(cluster.span)
+
+    def follow(self, at: float | None, namespace: str) -> None:
+        """Take the moment and the namespace of the URL; the slider grows to reach the moment."""
+        self.props["at"] = at
+        back_s = 0.0 if at is None else self._cluster.now - at
+        if 0 < self.props["window"] < back_s:
+            self.props["window"] = next((each for each in WINDOWS_S if each > back_s), 0)
+            self._stale.set()
+        if namespace != self._namespace:
+            self._namespace = namespace
+            self._stale.set()
+
+    async def run(self) -> None:
+        """Keep the slider current."""
+        marks: Counter[int] = Counter()
+        read_until = 0.0
+        while True:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._stale.wait(), PULSE_S)
+            if self._stale.is_set():
+                self._stale.clear()
+                marks, read_until = Counter(), 0.0
+            self._show(span := self._cluster.span)
+            if span is None or span.until <= read_until:
+                continue
+            start = max(span.since, span.until - (self.props["window"] or span.until))
+            with suppress(WherryError):
+                marks += await self._count(max(start, read_until), span.until)
+                read_until = span.until
+            marks = Counter(
+                {second: count for second, count in marks.items() if second >= start - 1}
+            )
+            self.props["marks"] = sorted(marks.items())
+
+    async def _count(self, since: float, until: float) -> Counter[int]:
+        """Count the changes in each second, the newest first and as far back as a few pages reach."""
+        counted: Counter[int] = Counter()
+        pages, length_s = _MOST_PAGES, 60.0
+        while until > since and pages:
+            start, token = max(since, until - length_s), ""
+            while pages:
+                page = await history.timeline(
+                    self._cluster.api,
+                    self._namespace,
+                    since=start,
+                    until=until,
+                    continue_token=token,
+                )
+                counted.update(int(each.time) for each in page.items if each.kind != "Event")
+                if not (token := page.continue_token):
+                    break
+                pages -= 1
+            until, length_s = start, length_s * 4
+        return counted
+
+    def _show(self, span: Span | None) -> None:
+        self.visible = span is not None
+        if span:
+            gaps = [(gap.since, gap.until) for gap in span.gaps]
+            self.props.update(since=span.since, until=span.until, gaps=gaps, problem=span.problem)
+
+    def _choose_window(self, event: GenericEventArguments) -> None:
+        self.props["window"] = int(event.args)
+        self._stale.set()
+
+    def _go_to_typed(self, event: GenericEventArguments) -> None:
+        typed, behind_utc_minutes = event.args
+        zone = timezone(timedelta(minutes=-behind_utc_minutes))
+        try:
+            at = parse_moment(typed, self._cluster.now, zone) if typed.strip() else None
+            self.run_method(
+                "open", "" if at is None or at >= self._cluster.now else format_time(at)
+            )
+        except (ValueError, OverflowError, OSError) as error:
+            toast(str(error), "broken")

@@ -1,0 +1,192 @@
+// A live table. It holds all rows, searches and sorts them itself, and draws only those in sight.
+// views/table.py sends transactions; rows.py says what a row is.
+const HEIGHT = 30;
+const ruler = document.createElement("canvas").getContext("2d");
+const collator = new Intl.Collator("en", { numeric: true });
+const plain = (cell) => (Array.isArray(cell) ? cell[0] + cell[2] : cell);
+
+/** Return the test for a search: all words must match, `!word` must not, and `a=b` is a label. */
+function matcher(search) {
+  const tests = search.toLowerCase().split(/[\s,]+/).filter((word) => word && word !== "!").map((word) => {
+    const wanted = word[0] !== "!";
+    const text = wanted ? word : word.slice(1);
+    const label = text.includes("=") && ` ${text}${text.endsWith("=") ? "" : " "}`;
+    return (row) => wanted === (label ? row.labels.includes(label) : row.text.includes(text));
+  });
+  return (row) => tests.every((test) => test(row));
+}
+
+export default {
+  props: { title: String, note: String, plural: String, query: String, live: Boolean, page: Boolean },
+  data() {
+    const url = new URLSearchParams(this.page ? location.search : "");
+    return {
+      search: url.get("q") ?? "", sort: url.get("sort") ?? "", columns: [], version: 0, complete: false,
+      ahead: 0, now: 0, top: 0, width: 0, height: 0, cursor: null,
+    };
+  },
+  created() {
+    this.rows = new Map(); // not reactive: `version` stands for it
+  },
+  mounted() {
+    this.observer = new ResizeObserver(([{ target }]) => ([this.width, this.height] = [target.clientWidth, target.clientHeight]));
+    this.observer.observe(this.$refs.body);
+  },
+  unmounted() {
+    this.observer.disconnect();
+    clearTimeout(this.remembering);
+  },
+  watch: { search: "changed", sort: "changed" },
+  computed: {
+    total() {
+      return this.version && this.rows.size;
+    },
+    order() {
+      const name = this.sort.replace(/^-/, "");
+      const chosen = this.columns.findIndex((column) => column.name === name);
+      const index = chosen >= 0 ? chosen : this.columns[0]?.name === "Last Seen" ? 0 : -1;
+      return { index, sign: this.sort[0] === "-" ? -1 : 1 };
+    },
+    sorted() {
+      const { index, sign } = this.order;
+      const byKey = (a, b) => (a.key < b.key ? -1 : 1);
+      const byCell = ({ cells: { [index]: a } }, { cells: { [index]: b } }) =>
+        collator.compare(plain(a), plain(b)) || (Array.isArray(a) && Array.isArray(b) ? b[1] - a[1] : 0);
+      const rows = this.version ? [...this.rows.values()] : [];
+      return rows.sort(index < 0 ? byKey : (a, b) => sign * byCell(a, b) || byKey(a, b));
+    },
+    found() {
+      return this.search.trim() ? this.sorted.filter(matcher(this.search)) : this.sorted;
+    },
+    first() {
+      return Math.max(0, Math.min(Math.floor(this.top / HEIGHT), this.found.length) - 8);
+    },
+    visible() {
+      return this.found.slice(this.first, this.first + Math.ceil(this.height / HEIGHT) + 16);
+    },
+    /** The columns of `kubectl get`, and those of `-o wide` that have content and room. */
+    shown() {
+      ruler.font = `500 13px ${getComputedStyle(document.body).fontFamily}`;
+      const most = Math.max(170, this.width * 0.45);
+      const all = this.columns.map((column, index) => {
+        const content = ruler.measureText(column.longest).width * 1.04;
+        return { ...column, index, px: Math.ceil(Math.min(most, Math.max(content, ruler.measureText(column.name).width + 8))) + 20 };
+      });
+      let room = this.width - 36 - all.reduce((sum, column) => sum + (column.wide ? 0 : column.px), 0);
+      return all.filter((column) => !column.wide || (column.longest && column.px <= room && (room -= column.px) >= 0));
+    },
+    layout() {
+      const track = (column) => `minmax(${column.px}px, ${column.px}fr)`;
+      const least = this.shown.reduce((sum, column) => sum + column.px, 32);
+      return { "--tracks": `32px ${this.shown.map(track).join(" ")}`, minWidth: `${least}px` };
+    },
+    count() {
+      const total = this.total.toLocaleString("en") + (this.complete ? "" : "…");
+      return this.found === this.sorted ? total : `${this.found.length.toLocaleString("en")} of ${total}`;
+    },
+  },
+  methods: {
+    transact({ columns, put, remove, reset, more, now }) {
+      // A list that is read again replaces the old rows only when it is whole.
+      if (reset) this.stale = new Set(this.rows.keys());
+      if (columns && String(columns) !== this.defined) {
+        this.defined = String(columns);
+        this.columns = columns.map(([name, wide, state]) => ({ name, wide, state, longest: "" }));
+        this.rows.clear();
+      }
+      const longest = this.columns.map((column) => column.longest);
+      for (const [key, path, tone, labels, cells] of put) {
+        const text = cells.map(plain).join(" ").toLowerCase();
+        this.rows.set(key, { key, path, tone, cells, text, labels: ` ${labels.toLowerCase()} ` });
+        this.stale?.delete(key);
+        cells.forEach((cell, index) => {
+          const sample = Array.isArray(cell) ? `${cell[0]}00m00s${cell[2]}` : cell;
+          if (sample.length > longest[index]?.length && sample !== "<none>") longest[index] = sample;
+        });
+      }
+      longest.forEach((sample, index) => (this.columns[index].longest = sample));
+      for (const key of remove) this.rows.delete(key);
+      if (!more) {
+        this.stale?.forEach((key) => this.rows.delete(key));
+        this.stale = null;
+        this.complete = true;
+      }
+      this.now = now;
+      this.ahead = now - Date.now() / 1000;
+      this.version++;
+    },
+    show(cell) {
+      if (!Array.isArray(cell)) return cell;
+      const now = this.live ? Math.max(this.now, wherry.clock.value + this.ahead) : this.now;
+      return cell[0] + wherry.age(now - cell[1]) + cell[2];
+    },
+    changed() {
+      this.$refs.body.scrollTop = this.top = 0;
+      this.cursor = null;
+      if (!this.page) return;
+      const path = location.pathname;
+      clearTimeout(this.remembering); // Safari limits how often the URL may be replaced
+      this.remembering = setTimeout(() => {
+        if (path === location.pathname) history.replaceState(null, "", wherry.changed({ q: this.search, sort: this.sort }));
+      }, 100);
+    },
+    sortBy({ name }) {
+      this.sort = this.sort === name ? `-${name}` : this.sort === `-${name}` ? "" : name;
+    },
+    key(event) {
+      if (event.target.matches("button") || event.ctrlKey || event.metaKey || event.altKey) return;
+      const typing = event.target.matches("input");
+      const at = this.found.findIndex((row) => row.key === this.cursor);
+      const page = Math.floor(this.height / HEIGHT) - 2;
+      const moves = { ArrowDown: 1, ArrowUp: -1, PageDown: page, PageUp: -page, ...(typing || { j: 1, k: -1, Home: -1e9, End: 1e9 }) };
+      if (event.key in moves && this.found.length) {
+        const next = Math.max(0, Math.min(this.found.length - 1, at + moves[event.key]));
+        const body = this.$refs.body;
+        this.cursor = this.found[next].key;
+        body.scrollTop = Math.min(next * HEIGHT, Math.max(body.scrollTop, (next + 2) * HEIGHT + 2 - this.height));
+      } else if (event.key === "Enter" && this.found.length) wherry.go(this.found[Math.max(at, 0)].path + this.query);
+      else if (event.key === "Escape") (this.search = ""), this.$refs.body.focus();
+      else return;
+      event.preventDefault();
+    },
+  },
+  template: `
+    <div :class="['w-grid', page && 'w-grid-page']" :data-complete="complete" @keydown="key">
+      <header :class="page ? 'w-heading' : 'w-card-head'">
+        <component :is="page ? 'h1' : 'h2'">{{ title }}</component>
+        <span class="w-muted w-grid-count" aria-live="polite">{{ version ? count : "" }}</span>
+        <span class="w-muted">{{ note }}</span>
+        <div v-if="page || total > 10" class="w-tools">
+          <input v-model="search" class="w-input w-search" type="search" data-key="/" aria-label="Search"
+                 placeholder="Search: word, !word, app=web" spellcheck="false" autocapitalize="off">
+        </div>
+      </header>
+      <div ref="body" class="w-grid-body" role="table" tabindex="0" data-key="j" :aria-label="title"
+           :aria-rowcount="found.length + 1" @scroll="top = $event.target.scrollTop">
+        <div v-if="found.length" :style="layout">
+          <div class="w-grid-head" role="row">
+            <span role="columnheader" aria-label="State"></span>
+            <span v-for="column in shown" role="columnheader"
+                  :aria-sort="column.index !== order.index ? 'none' : order.sign > 0 ? 'ascending' : 'descending'">
+              <button @click="sortBy(column)">{{ column.name }}</button>
+            </span>
+          </div>
+          <div role="rowgroup" :style="{ height: found.length * ${HEIGHT} + 'px', paddingTop: first * ${HEIGHT} + 'px' }">
+            <a v-for="(row, at) in visible" :key="row.key" :href="row.path + query" role="row" tabindex="-1"
+               :aria-rowindex="first + at + 2" :class="['w-grid-row', row.key === cursor && 'w-cursor']">
+              <span role="cell"><i :class="['w-dot', 'w-' + row.tone]"></i></span>
+              <span v-for="column in shown" role="cell" :title="row.cells[column.index]?.length > 24 ? row.cells[column.index] : null"
+                    :class="row.cells[column.index] === '<none>' ? 'w-faint' : column.name === 'Name' ? 'w-name' : column.state && row.tone !== 'fine' && 'w-' + row.tone"
+                    >{{ show(row.cells[column.index]) }}</span>
+            </a>
+          </div>
+        </div>
+        <div v-else-if="complete" class="w-state" role="status">
+          <i class="w-icon material-icons-outlined" aria-hidden="true">{{ total ? "search_off" : "inbox" }}</i>
+          <div class="w-state-title">{{ total ? "Nothing matches the search" : "No " + plural }}</div>
+          <div v-if="!total && page && live" class="w-muted">New ones appear here at once.</div>
+        </div>
+        <div v-else class="w-loading"></div>
+      </div>
+    </div>`,
+};

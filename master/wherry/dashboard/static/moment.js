@@ -1,0 +1,6 @@
+export default {
+  props: { at: Number },
+  render() {
+    return Vue.h("time", wherry.moment(this.at));
+  },
+};

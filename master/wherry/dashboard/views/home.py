@@ -1,0 +1,211 @@
+"""Home: what is wrong, with cause and remedy; and the nodes with their pods and load."""
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from nicegui import ui
+
+from wherry.api import kinds as k
+from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
+from wherry.api.kinds import Kind
+from wherry.api.objects import Meta, Node, Pod
+from wherry.dashboard.rows import SEVERITY, Tone
+from wherry.dashboard.session import Session
+from wherry.dashboard.views.kinds import title_of
+from wherry.dashboard.views.why import show_answer, show_ref
+from wherry.dashboard.widgets import box, card, heading, link, state, text
+from wherry.explain.reader import CachedReader
+from wherry.explain.survey import Problem, Survey, survey
+from wherry.scheduler.cache.resource import Resources, requests_of, resources_of
+
+_COUNTED: Final = (k.NODE, k.POD, k.DEPLOYMENT, k.STATEFUL_SET, k.DAEMON_SET, k.JOB, k.SERVICE)
+_NODE_METRICS: Final = "nodes.metrics.k8s.io"
+MOST_PROBLEMS: Final = 40
+MOST_NODES: Final = 24
+MOST_PODS: Final = 120
+"""Of each node; the worst are shown."""
+
+
+@dataclass(frozen=True, slots=True)
+class Placed:
+    """A node, None if it may not be read, with the pods of the chosen namespace on it."""
+
+    name: str
+    node: Node | None
+    pods: Sequence[tuple[Tone, str, str]]
+    requested: Resources
+
+
+@dataclass(frozen=True, slots=True)
+class Overview:
+    """All that Home shows but the metrics."""
+
+    survey: Survey
+    counts: Mapping[Kind, Counter[Tone]]
+    nodes: Sequence[Placed]
+
+
+class Nodes(ui.element, component="../static/nodes.js"):
+    """The nodes in the browser."""
+
+
+def look(namespace: str, reader: CachedReader) -> Overview:
+    """Read the cluster; counts and nodes use the lists that the survey has read."""
+    found = survey(reader, namespace)
+    tones: dict[tuple[Kind, str, str], Tone] = {
+        (ref.kind, ref.namespace, ref.name): problem.answer.state
+        for problem in reversed(found.problems)  # the broken ones come first, and win
+        for ref in (problem.answer.about, *problem.affected)
+    }
+    counts: dict[Kind, Counter[Tone]] = {}
+    for kind in _COUNTED:
+        with suppress(ForbiddenError, NotFoundError):
+            metas = [each.metadata for each in reader.all(kind, Meta, namespace)]
+            counts[kind] = Counter(tones.get((kind, m.namespace, m.name), "fine") for m in metas)
+    nodes = {n.metadata.name: n for n in (reader.all(k.NODE, Node) if k.NODE in counts else ())}
+    pods: dict[str, list[Pod]] = defaultdict(list, {name: [] for name in nodes})
+    for pod in reader.all(k.POD, Pod, namespace) if k.POD in counts else ():
+        if not pod.finished:
+            pods[pod.spec.node_name].append(pod)
+    placed = []
+    for name, own in pods.items():
+        keys = [(pod.metadata.namespace, pod.metadata.name) for pod in own]
+        squares = [(tones.get((k.POD, *key), "fine"), *key) for key in keys]
+        asked = [requests_of(pod.spec) for pod in own]
+        total = Resources(sum(a.cpu_millicores for a in asked), sum(a.memory_bytes for a in asked))
+        squares.sort(key=lambda square: (SEVERITY[square[0]], square))
+        placed.append(Placed(name, nodes.get(name), squares, total))
+    placed.sort(key=lambda p: (SEVERITY[_condition(p)[0]] > 1, not p.name, len(p.name), p.name))
+    return Overview(found, counts, placed)
+
+
+def _condition(placed: Placed) -> tuple[Tone, str]:
+    pods = f"{len(placed.pods)} pod{'s' * (len(placed.pods) != 1)}"
+    if placed.node is None:
+        return "plain", pods
+    if not any((c.type, c.status) == ("Ready", "True") for c in placed.node.status.conditions):
+        return "broken", f"NotReady, {pods}"
+    return ("waiting", f"Cordoned, {pods}") if placed.node.spec.unschedulable else ("fine", pods)
+
+
+async def show_home(session: Session) -> None:
+    """Draw Home, and keep it current."""
+
+    async def read() -> tuple[Overview, dict[str, Resources]]:
+        overview = await session.read(partial(look, session.namespace))
+        return overview, await _usage(session) if k.NODE in overview.counts else {}
+
+    with heading(
+        "Home", f"namespace {session.namespace}" if session.namespace else "all namespaces"
+    ):
+        pass
+    tiles = box("w-tiles")
+    with box("w-home"):
+        problems = box("w-part w-loading")
+        with box("w-part") as right, card("Nodes", flush=True):
+            nodes = Nodes()
+            nodes.props["nodes"] = []
+            more = link("", session.url_of(k.NODE), "w-more")
+    right.visible = False
+    shown: Overview | None = None
+    async with aclosing(session.poll(read)) as results:
+        async for overview, usage in results:
+            if shown is None or shown.counts != overview.counts:
+                with tiles.clear():
+                    _show_counts(session, overview.counts)
+            if shown is None or shown.survey != overview.survey:
+                with problems.clear().classes(remove="w-loading"):
+                    _show_problems(session, overview.survey)
+            shown = overview
+            nodes.props["nodes"] = [_node(session, p, usage) for p in overview.nodes[:MOST_NODES]]
+            more.text = f"{len(overview.nodes) - MOST_NODES} more nodes"
+            more.visible, right.visible = len(overview.nodes) > MOST_NODES, bool(overview.nodes)
+
+
+async def _usage(session: Session) -> dict[str, Resources]:
+    """Return what each node uses; nothing in the past, and without the metrics API."""
+    kind = session.cluster.kinds.get(_NODE_METRICS)
+    with suppress(WherryError):
+        found = await session.list(kind) if kind and session.at is None else ()
+        return {each["metadata"]["name"]: resources_of(each["usage"]) for each in found}
+    return {}
+
+
+def _node(session: Session, placed: Placed, usage: Mapping[str, Resources]) -> dict[str, Any]:
+    tone, note = _condition(placed)
+    load = []
+    offered = resources_of(placed.node.status.allocatable if placed.node else {})
+    for title, resource in (("CPU", "cpu"), ("Memory", "memory")):
+        if whole := offered.of(resource):
+            asked = round(100 * placed.requested.of(resource) / whole)
+            used = (
+                round(100 * usage[placed.name].of(resource) / whole)
+                if placed.name in usage
+                else None
+            )
+            by = f"{asked}% requested" + " here" * bool(session.namespace)
+            load.append((title, used, asked, by if used is None else f"{used}% used, {by}"))
+    return {
+        "name": placed.name or "Not scheduled",
+        "url": session.url_of(k.NODE, placed.name) if placed.node else "",
+        "tone": tone,
+        "note": note,
+        "load": load,
+        "pods": [
+            (f"{namespace}/{name}", state, session.url_of(k.POD, name, namespace))
+            for state, namespace, name in placed.pods[:MOST_PODS]
+        ],
+        "more": max(0, len(placed.pods) - MOST_PODS),
+    }
+
+
+def _show_counts(session: Session, counts: Mapping[Kind, Counter[Tone]]) -> None:
+    for kind, tones in counts.items():
+        if tones or kind == k.POD:
+            with box("w-card w-tile", "a", href=session.url_of(kind)):
+                text(title_of(kind), "w-muted")
+                with box("w-row"):
+                    text(f"{tones.total():,}", "w-figure")
+                    for tone in ("broken", "waiting"):
+                        if tones[tone]:
+                            text(f"{tones[tone]:,} {tone}", f"w-{tone}")
+                with box("w-share", aria_hidden="true"):
+                    for each in sorted(tones, key=SEVERITY.__getitem__, reverse=True):
+                        box(f"w-{each}", "i").style(f"flex-grow: {tones[each]}")
+
+
+def _show_problems(session: Session, found: Survey) -> None:
+    count = len(found.problems)
+    with card("What is wrong", f"{count} cause{'s' * (count > 1)}" if count else "", flush=True):
+        for problem in found.problems[:MOST_PROBLEMS]:
+            with box("w-problem w-why"):
+                show_answer(session, problem.answer, where=not session.namespace)
+                _show_affected(session, problem)
+        if not count:
+            state(
+                "check_circle",
+                "Nothing is wrong",
+                "Workloads, Services and claims are as specified.",
+            ).classes("w-all-fine")
+        if count > MOST_PROBLEMS:
+            text(
+                f"{count - MOST_PROBLEMS} more: choose a namespace, or run wherry why.",
+                "w-more w-muted",
+            )
+        if found.unread:
+            names = ", ".join(title_of(kind) for kind in found.unread)
+            text(f"Not checked, because you may not list them: {names}.", "w-more w-muted")
+
+
+def _show_affected(session: Session, problem: Problem) -> None:
+    if problem.affected:
+        with box("w-affected w-muted"):
+            text("Affects")
+            for ref in problem.affected[:3]:
+                show_ref(session, ref)
+            if len(problem.affected) > 3:
+                text(f"and {len(problem.affected) - 3:,} more")

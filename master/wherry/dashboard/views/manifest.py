@@ -1,0 +1,64 @@
+"""The tab with an object's YAML."""
+
+from contextlib import aclosing
+from typing import Final
+
+from wherry.api.kinds import SECRET
+from wherry.api.yaml_text import encode_all
+from wherry.dashboard.extension import Subject
+from wherry.dashboard.session import Session
+from wherry.dashboard.source import Json
+from wherry.dashboard.views.overview import LAST_APPLIED
+from wherry.dashboard.widgets import Yaml, box, button, card, icon, text
+
+HIDDEN: Final = "(hidden)"
+
+
+def to_yaml(obj: Json, *, without: tuple[str, ...] = ("managedFields",)) -> str:
+    """Return an object's YAML without some fields of its metadata, its status last."""
+    meta = {name: value for name, value in obj["metadata"].items() if name not in without}
+    head = {name: obj[name] for name in ("apiVersion", "kind") if name in obj} | {"metadata": meta}
+    rest = sorted(obj.keys() - head.keys(), key=lambda name: (name == "status", name))
+    return encode_all([head | {name: obj[name] for name in rest}], allow_unicode=True)
+
+
+def hide_values(secret: Json) -> Json:
+    """Return a Secret without its values, also those that `kubectl apply` has copied."""
+    meta = secret["metadata"]
+    if LAST_APPLIED in (meta.get("annotations") or {}):
+        meta = meta | {"annotations": meta["annotations"] | {LAST_APPLIED: HIDDEN}}
+    data = {"data": dict.fromkeys(secret["data"], HIDDEN)} if secret.get("data") else {}
+    return secret | {"metadata": meta} | data
+
+
+async def show_yaml(session: Session, subject: Subject) -> None:
+    """Draw the YAML, and keep it current. A Secret's values reach the browser only after a click."""
+    chosen = {"managedFields": False, "values": subject.kind != SECRET}
+
+    def draw() -> None:
+        obj = subject.obj if chosen["values"] else hide_values(subject.obj)
+        code.props["text"] = to_yaml(
+            obj, without=() if chosen["managedFields"] else ("managedFields",)
+        )
+
+    def add_switch(name: str) -> None:
+        def toggle() -> None:
+            chosen[name] = not chosen[name]
+            switch.props["aria-pressed"] = str(chosen[name]).lower()
+            draw()
+
+        switch = button(f"Show {name}", toggle, look="quiet")
+        switch.props["aria-pressed"] = "false"
+
+    with card(flush=True):
+        with box("w-code-tools"):
+            if subject.kind == SECRET and session.at is None:
+                add_switch("values")
+            add_switch("managedFields")
+            with box("w-button w-quiet w-copy", "button", type="button"):
+                icon("content_copy")
+                text("Copy")
+        code = Yaml()
+    async with aclosing(subject.versions()) as versions:
+        async for _ in versions:
+            draw()

@@ -1,0 +1,162 @@
+"""The first tab of an object: why, its facts, its tree, its containers, conditions and pods."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import Any, Final
+
+import orjson
+
+from wherry.api import kinds as k
+from wherry.api.errors import WherryError
+from wherry.dashboard.extension import Subject
+from wherry.dashboard.rows import Tone, columns_of, epoch_s, rows_of, tone_of
+from wherry.dashboard.session import Session
+from wherry.dashboard.source import TABLE, Json, Query
+from wherry.dashboard.views.table import show_table
+from wherry.dashboard.views.tree import show_tree
+from wherry.dashboard.views.why import show_why
+from wherry.dashboard.widgets import Ago, Cell, badge, box, card, facts, link, table, text
+
+LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+_LONGEST: Final = 300
+
+
+async def show_overview(session: Session, subject: Subject) -> None:
+    """Draw the tab, and keep it current."""
+    session.part(partial(show_why, session, subject))
+    with box("w-columns"):
+        about = box("w-part")
+        session.part(partial(show_tree, session, subject))
+    below = box("w-part")
+    if pods := _pods_of(subject):
+        session.part(partial(show_table, session, pods, "Pods"), "w-part w-card")
+    async with aclosing(subject.versions()) as versions:
+        async for obj in versions:
+            cells = await _cells(session, subject)
+            with about.clear(), card("Details"):
+                facts([*cells, *_metadata(session, subject, obj["metadata"])])
+            with below.clear():
+                if subject.kind == k.POD:
+                    _show_containers(obj)
+                _show_conditions(session, obj)
+
+
+def since(session: Session, time: object, suffix: str = "") -> Cell:
+    """Return the cell for how long ago a time of an object was."""
+    at = epoch_s(time)
+    return partial(Ago, at, session.now, live=session.at is None, suffix=suffix) if at else ""
+
+
+def _pods_of(subject: Subject) -> Query | None:
+    """Return the pods that an object has without owning them."""
+    if subject.kind == k.NODE:
+        return Query(k.POD, fields=f"spec.nodeName={subject.name}")
+    if subject.kind == k.NAMESPACE:
+        return Query(k.POD, subject.name)
+    if subject.kind == k.SERVICE and (selector := subject.obj["spec"].get("selector")):
+        return Query(k.POD, subject.namespace, ",".join(f"{a}={b}" for a, b in selector.items()))
+    return None
+
+
+async def _cells(session: Session, subject: Subject) -> list[tuple[str, Cell]]:
+    """Return what `kubectl get -o wide` says."""
+    found: list[tuple[str, Cell]] = []
+    with suppress(WherryError):
+        raw = await session.source.get(subject.kind, subject.name, subject.namespace, TABLE)
+        columns = columns_of(document := orjson.loads(raw))
+        for row in rows_of(document, columns, session.now):
+            for column, cell in zip(columns, row.cells, strict=True):
+                if column.name in ("Name", "Age", "Created At") or cell == "<none>":
+                    continue
+                if not isinstance(cell, str):
+                    found.append((column.name, partial(_show_age, session, *cell)))
+                elif column.name == "Node" and subject.kind == k.POD:
+                    found.append(("Node", partial(link, cell, session.url_of(k.NODE, cell))))
+                else:
+                    found.append((column.name, cell))
+    return found
+
+
+def _show_age(session: Session, before: str, at: float, after: str) -> None:
+    text(before)
+    Ago(at, session.now, live=session.at is None, suffix=after)
+
+
+def _metadata(session: Session, subject: Subject, meta: Json) -> list[tuple[str, Cell]]:
+    def labels() -> None:
+        with box("w-chips"):
+            for pair in map("=".join, meta["labels"].items()):
+                text(pair, "w-chip", "a", href=session.url_of(subject.kind, q=pair))
+
+    def annotations() -> None:
+        for name, value in notes.items():
+            with box():
+                text(f"{name}: ", "w-muted")
+                text(value if len(value) <= _LONGEST else f"{value[:_LONGEST]}…")
+
+    notes = {a: b for a, b in (meta.get("annotations") or {}).items() if a != LAST_APPLIED}
+    return [
+        ("Created", since(session, meta.get("creationTimestamp"), " ago")),
+        ("Labels", labels if meta.get("labels") else ""),
+        ("Annotations", annotations if notes else ""),
+        ("Finalizers", ", ".join(meta.get("finalizers") or ())),
+    ]
+
+
+def _show_containers(pod: Json) -> None:
+    status, rows = pod.get("status") or {}, []
+    for field, statuses, note in (
+        ("initContainers", "initContainerStatuses", " (init)"),
+        ("containers", "containerStatuses", ""),
+        ("ephemeralContainers", "ephemeralContainerStatuses", " (debug)"),
+    ):
+        known = {each["name"]: each for each in status.get(statuses) or ()}
+        for container in pod["spec"].get(field) or ():
+            own, resources = known.get(container["name"], {}), container.get("resources") or {}
+            ports = container.get("ports") or ()
+            row: Sequence[Cell] = (
+                container["name"] + note,
+                partial(badge, *_container_state(own)),
+                str(own.get("restartCount", 0)),
+                container.get("image", ""),
+                ", ".join(f"{p['containerPort']}/{p.get('protocol', 'TCP')}" for p in ports),
+                *(_amounts(resources.get(bound) or {}) for bound in ("requests", "limits")),
+            )
+            rows.append(row)
+    with card("Containers", flush=True):
+        table(("Name", "State", "Restarts", "Image", "Ports", "Requests", "Limits"), rows)
+
+
+def _amounts(amounts: Mapping[str, str]) -> str:
+    return ", ".join(f"{name} {amount}" for name, amount in amounts.items())
+
+
+def _container_state(status: Json) -> tuple[str, Tone]:
+    state = status.get("state") or {}
+    if "running" in state:
+        return ("Running", "fine") if status.get("ready") else ("Running, not ready", "waiting")
+    if ended := state.get("terminated"):
+        code = ended.get("exitCode", 0)
+        return f"{ended.get('reason') or 'Ended'} ({code})", "broken" if code else "plain"
+    reason = (state.get("waiting") or {}).get("reason") or "Waiting"
+    return reason, "broken" if tone_of({"Status": reason}) == "broken" else "waiting"
+
+
+def _show_conditions(session: Session, obj: Json) -> None:
+    status: Any = obj.get("status")  # that of a custom object may have any shape
+    listed = status.get("conditions") if isinstance(status, dict) else None
+    conditions = [c for c in listed if isinstance(c, dict)] if isinstance(listed, list) else []
+    if conditions:
+        with card("Conditions", flush=True):
+            table(
+                ("Type", "Status", "Since", "Reason", "Message"),
+                (
+                    (
+                        *(str(each.get(name, "")) for name in ("type", "status")),
+                        since(session, each.get("lastTransitionTime")),
+                        *(str(each.get(name) or "") for name in ("reason", "message")),
+                    )
+                    for each in conditions
+                ),
+            )

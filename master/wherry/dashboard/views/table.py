@@ -1,0 +1,75 @@
+"""Live tables: one watch feeds row transactions to `static/grid.js`."""
+
+from collections.abc import Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from typing import Final
+
+from nicegui import ui
+
+from wherry.api.kinds import Kind
+from wherry.dashboard.place import object_path
+from wherry.dashboard.rows import Cell, Column, Row, columns_of, rows_of
+from wherry.dashboard.session import Session
+from wherry.dashboard.source import TABLE, Query
+from wherry.dashboard.views.kinds import title_of
+
+_STATE_COLUMNS: Final = ("Status", "Ready", "Phase", "Type")
+
+
+class Grid(ui.element, component="../static/grid.js"):
+    """The table in the browser."""
+
+
+async def show_kind(session: Session, kind: Kind) -> None:
+    """Draw the page with all objects of a kind in the chosen namespace."""
+    namespace = session.namespace if kind.namespaced else ""
+    note = f"in {namespace}" if namespace else "in all namespaces" if kind.namespaced else ""
+    await show_table(session, Query(kind, namespace), title_of(kind), note, page=True)
+
+
+async def show_table(
+    session: Session, query: Query, title: str, note: str = "", *, page: bool = False
+) -> None:
+    """Draw a table and keep it current. A `page` fills the view, and keeps its search in the URL."""
+    grid = Grid()
+    grid.props.update(title=title, note=note, plural=title_of(query.kind), page=page)
+    grid.props.update(query=session.url(""), live=session.at is None)
+    mixed = query.kind.namespaced and not query.namespace
+    columns: Sequence[Column] = ()
+    async with aclosing(session.source.changes(replace(query, accept=TABLE))) as changes:
+        async for change in changes:
+            now = session.now
+            rows: dict[str, Row | None] = {}
+            for what, document in change.events:
+                newer = columns_of(document) or columns
+                if newer != columns and not change.reset:  # its definition was changed
+                    session.go(session.place.url)
+                    return
+                columns = newer
+                for row in rows_of(document, columns, now):
+                    rows[f"{row.namespace} {row.name}"] = None if what == "DELETED" else row
+            head = [(c.name, c.wide, c.name in _STATE_COLUMNS) for c in columns]
+            head[1:1] = [("Namespace", False, False)] * mixed
+            put = [
+                (key, *_encoded(session, query.kind, row, columns, mixed=mixed))
+                for key, row in rows.items()
+                if row
+            ]
+            transaction = {"columns": head, "reset": change.reset, "more": change.more, "now": now}
+            transaction |= {"put": put, "remove": [key for key, row in rows.items() if not row]}
+            grid.run_method("transact", transaction)
+
+
+def _encoded(
+    session: Session, kind: Kind, row: Row, columns: Sequence[Column], *, mixed: bool
+) -> tuple[str, str, str, Sequence[Cell]]:
+    """Return a row's path, tone, labels and cells. An Event leads to the object that it is about."""
+    path = object_path(kind, row.name, row.namespace)
+    if kind.kind == "Event":
+        cells = dict(zip((column.name for column in columns), row.cells, strict=True))
+        word, _, name = str(cells.get("Object", "")).partition("/")
+        about = next((k for k in session.cluster.kinds.values() if k.kind.lower() == word), None)
+        path = object_path(about, name, row.namespace) if about and name else path
+    labels = " ".join(f"{name}={value}" for name, value in (row.meta.get("labels") or {}).items())
+    return path, row.tone, labels, [*row.cells[:1], *[row.namespace] * mixed, *row.cells[1:]]

@@ -1,0 +1,84 @@
+"""Draws the answers of `wherry why`."""
+
+from contextlib import aclosing
+from functools import partial
+from typing import Final
+
+from wherry.api.errors import NotFoundError
+from wherry.control.explanation import Ref
+from wherry.dashboard.extension import Subject
+from wherry.dashboard.session import Session
+from wherry.dashboard.widgets import box, button, icon, link, table, text, tone_icon
+from wherry.explain.answer import Answer, sentence
+from wherry.explain.ask import ask
+
+_MOST_ROWS: Final = 50
+
+
+def show_ref(session: Session, ref: Ref, classes: str = "") -> None:
+    """Add a link to an object."""
+    link(str(ref), session.url_of(ref.kind, ref.name, ref.namespace), classes)
+
+
+def show_answer(session: Session, answer: Answer, *, top: bool = True, where: bool = False) -> None:
+    """Add the cause, what is behind it, and the remedy; `where` also names the namespace."""
+    with box("w-answer"):
+        tone_icon(answer.state)
+        with box("w-answer-text"):
+            with box(tag="p"):
+                if where and answer.about.namespace:
+                    text(answer.about.namespace, "w-chip w-namespace")
+                show_ref(session, answer.about, "w-name")
+                text(f" {sentence(answer.cause)}")
+            for cause in answer.because:
+                show_answer(session, cause, top=False)
+            if answer.helps:
+                with box("w-remedy", "p"):
+                    icon("build")
+                    text(sentence(answer.helps[0].upper() + answer.helps[1:]))
+            if answer.next and top and not where:
+                text(f"What comes next: {sentence(answer.next)}", "w-muted", "p")
+
+
+async def show_why(session: Session, subject: Subject) -> None:
+    """Draw why the object is as it is, and keep that current."""
+    thorough = "details" in session.place.query
+    explain = partial(ask, subject.kind, subject.name, subject.namespace)
+
+    async def read() -> Answer | None:
+        try:
+            return await session.read(explain, thorough=thorough)
+        except NotFoundError:  # the object view says that it was deleted
+            return None
+
+    def toggle() -> None:
+        session.go(session.place.changed(details="" if thorough else "1").url)
+
+    place = box("w-part")
+    async with aclosing(session.poll(read, 1.0)) as answers:
+        async for answer in answers:
+            with place.clear():
+                if answer:
+                    with box(f"w-card w-why w-why-{answer.state}", "section", aria_label="Why"):
+                        with box("w-why-top"):
+                            show_answer(session, answer)
+                            button("Less" if thorough else "Details", toggle, look="quiet")
+                        if thorough:
+                            _show_details(answer)
+
+
+def _show_details(answer: Answer) -> None:
+    pending, shown = [answer], False
+    while pending:
+        each = pending.pop(0)
+        pending += each.because
+        for details in each.details:
+            shown = True
+            with box("w-card-head"):
+                text(details.title.capitalize(), tag="h3")
+                cut = f", the first {_MOST_ROWS} of {len(details.rows)}"
+                text(each.subject + cut * (len(details.rows) > _MOST_ROWS), "w-muted")
+            head = [name.capitalize() for name in details.head]
+            table(head, ([str(cell) for cell in row] for row in details.rows[:_MOST_ROWS]))
+    if not shown:
+        text("There are no more details.", "w-card-head w-muted", "p")
