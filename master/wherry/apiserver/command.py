@@ -25,6 +25,9 @@ from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditFlags, AuditLog, open_audit_log
 from wherry.apiserver.encryption.config import Encryption
 from wherry.apiserver.encryption.store import TransformingStore
+from wherry.apiserver.history.database import Database
+from wherry.apiserver.history.flags import IN_MEMORY, HistoryFlags
+from wherry.apiserver.history.recorder import Recorder
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.rest.cors import parse_origins
@@ -116,6 +119,13 @@ class Flags:
     admission: AdmissionFlags
     front_proxy: FrontProxyFlags
     audit: AuditFlags
+    history_dir: Annotated[
+        str,
+        f"Where the history of changes is kept; {IN_MEMORY} keeps it in this process. Without it "
+        "there is none.",
+        Flag(metavar="DIRECTORY", show_default=False),
+    ] = ""
+    history: HistoryFlags
     encryption_provider_config: Annotated[
         Path | None,
         FILE,
@@ -168,6 +178,11 @@ class Flags:
     sibling: Annotated[
         bool, "Be one of the others of --workers.", Flag("--sibling", hidden=True)
     ] = False
+
+    @property
+    def keeps_history(self) -> bool:
+        """Whether changes are recorded."""
+        return bool(self.history_dir) and self.history.enabled
 
 
 @process_command("apiserver")
@@ -260,6 +275,10 @@ async def assembled(
     own = MonitoredStore(plain, space, essential=True)  # default roles, this master's address
     registry = Registry(store, clock=clock, rng=rng, config=config)
     gate = set_up(flags.access, registry, own, ca_file=flags.client_ca_file, clock=clock, rng=rng)
+    recorder = None
+    if flags.keeps_history:
+        directory = None if flags.history_dir == IN_MEMORY else Path(flags.history_dir)
+        recorder = Recorder(plain, Database(directory), encryption, flags.history, clock)
     server = ApiServer(
         ServerConfig(
             tls=tls,
@@ -290,6 +309,8 @@ async def assembled(
         rng=rng,
         audit=audit,
         warning=space.problem,
+        recorder=recorder,
+        raft=opened.survey.ask if opened.survey else None,
     )
     for name in server.checks():
         runtime.health.add_check(name, partial(_check, server, name))
@@ -305,6 +326,8 @@ async def assembled(
                 for task in beside:
                     task.cancel()
     finally:
+        if opened.survey is not None:
+            opened.survey.close()
         await store.close()
 
 
@@ -344,6 +367,7 @@ def registry_config(flags: Flags) -> RegistryConfig:
         node_ports=(int(first), int(last)),
         dns_ip=str(ranges[0][DNS_OFFSET]),
         root_ca=read_text(flags.client_ca_file),
+        authors=flags.keeps_history,
         tokens=TokenConfig(
             signing_key=read_text(key_file).encode() if key_file else None,
             issuer=flags.service_account_issuer,

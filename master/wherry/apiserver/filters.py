@@ -64,6 +64,7 @@ class Filters:
             record.impersonated = acts_as
         if request is not None:
             request.user, request.annotations = acts_as, record.annotations
+            request.authenticated = user.name
             if request.verb in ("update", "patch"):
                 create = replace(request.attributes, verb="create")
                 request.may_create = partial(authorize, self._gate, acts_as, create)

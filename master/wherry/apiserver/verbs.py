@@ -82,6 +82,7 @@ class ApiRequest(msgspec.Struct):
         name: "" for a collection, and for a new object, whose name stands in the body.
         subresource: `status`, `scale`, `eviction` and so on.
         user: The authenticated user, after impersonation.
+        authenticated: The name of the user before impersonation; "" for the server's own request.
         dry_run: The write is checked and answered, but not stored.
         field_manager: The manager of the fields that are written; "" keeps `managedFields`.
         field_validation: Ignore, Warn or Strict, about unknown and repeated fields.
@@ -101,6 +102,7 @@ class ApiRequest(msgspec.Struct):
     name: str = ""
     subresource: str = ""
     user: User = ANONYMOUS
+    authenticated: str = ""
 
     dry_run: bool = False
     field_manager: str = ""

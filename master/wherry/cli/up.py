@@ -22,6 +22,7 @@ import click
 
 from wherry.agent.runtime.hollow.flags import HollowFlags
 from wherry.api.errors import ConfigError
+from wherry.apiserver.history.flags import HistoryFlags
 from wherry.client.kubeconfig import user_files
 from wherry.machine import addons, preflight
 from wherry.machine.directory import default_directory
@@ -126,6 +127,7 @@ class Flags:
         "[default: that of 'wherry store']",
     ] = None
     snapshots: SnapshotFlags
+    history: HistoryFlags
     enable: Annotated[
         tuple[str, ...],
         "Add-ons to run, with commas or repeated; on every master. A start without a name removes "
@@ -233,6 +235,7 @@ def command(process: ProcessOptions, flags: Flags) -> None:
         ipv6_address=ipv6,
         signing_duration=flags.cluster_signing_duration,
         snapshots=flags.snapshots.arguments(),
+        history=flags.history.arguments(),
         quota_backend_bytes=flags.quota_backend_bytes,
         store_flags=_dashed(flags.store_arg),
         apiserver_flags=_dashed(flags.kube_apiserver_arg),

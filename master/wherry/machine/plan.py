@@ -103,6 +103,8 @@ class Machine:
     """Further names and addresses of the API server, of a lone master."""
     snapshots: tuple[str, ...] = ()
     """Flags of the store about the snapshots that it saves."""
+    history: tuple[str, ...] = ()
+    """Flags of the API server about the bounds of its history."""
     quota_backend_bytes: int | None = None
     """None: the store's default."""
     apiserver_flags: tuple[str, ...] = ()
@@ -249,6 +251,8 @@ def _apiserver(machine: Machine) -> Planned:
             *("--secure-port", ports["secure"]),
             *("--grpc-port", ports["grpc"]),
             *("--store", "memory://" if machine.ephemeral else stores),
+            *("--history-dir", "memory://" if machine.ephemeral else machine.directory / "history"),
+            *machine.history,
             *("--service-cluster-ip-range", machine.service_cidr),
             *("--cluster-cidr", machine.cluster_cidr),
             *("--tls-cert-file", pki / "apiserver.crt"),

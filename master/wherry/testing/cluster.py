@@ -104,6 +104,7 @@ class Cluster(Client):
     Args:
         nodes: How many hollow nodes; they are called node-0, node-1 and so on.
         hollow_rules: See `set_hollow_rules`.
+        history: Record changes, for `wherry history` and `wherry why --at`.
 
     Attributes:
         kubeconfig: An administrator's.
@@ -112,7 +113,9 @@ class Cluster(Client):
         operators: What `run` has started.
     """
 
-    def __init__(self, *, nodes: int = 3, hollow_rules: "GivenRules" = ()) -> None:
+    def __init__(
+        self, *, nodes: int = 3, hollow_rules: "GivenRules" = (), history: bool = False
+    ) -> None:
         if not isinstance(nodes, int) or nodes < 0:  # type: ignore[redundant-expr]  # users' input
             raise ConfigError(f"nodes={nodes!r}: expected a whole number, 0 or more")
         rules = _encoded(hollow_rules) if hollow_rules else ""
@@ -126,7 +129,7 @@ class Cluster(Client):
                 stdout=subprocess.DEVNULL,
                 start_new_session=True,  # a signal to pytest's group must leave it time to clean up
             )
-        self._open(control, process.pid, process, nodes=nodes)
+        self._open(control, process.pid, process, nodes=nodes, history=bool(history))
         if rules:
             self.call("hollow_rules", rules=rules)
 

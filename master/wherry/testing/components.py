@@ -15,6 +15,10 @@ from typing import Final, cast
 from wherry.api.errors import UnavailableError
 from wherry.apiserver.access.authentication.tokens import TokenConfig
 from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
+from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.history.database import Database
+from wherry.apiserver.history.flags import DEFAULT_BOUNDS
+from wherry.apiserver.history.recorder import Recorder
 from wherry.apiserver.registry.config import RegistryConfig
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.serving.access_flags import AccessFlags, set_up
@@ -45,10 +49,17 @@ class Components:
         directory: Gets the certificates.
         nodes: How many hollow nodes.
         intercept: Wraps the verbs of REST clients.
+        history: Whether changes are recorded, in memory.
     """
 
     def __init__(
-        self, loop: ClusterLoop, directory: Path, nodes: int, intercept: Callable[[Verbs], Verbs]
+        self,
+        loop: ClusterLoop,
+        directory: Path,
+        nodes: int,
+        intercept: Callable[[Verbs], Verbs],
+        *,
+        history: bool = False,
     ) -> None:
         self._loop = loop
         self._rng = rng = SystemRandom()  # it has no state that forks would share
@@ -60,7 +71,7 @@ class Components:
             store,
             clock=loop,
             rng=rng,
-            config=RegistryConfig(root_ca=ca, tokens=TokenConfig(pki.token_key)),
+            config=RegistryConfig(root_ca=ca, tokens=TokenConfig(pki.token_key), authors=history),
             outbound=partial(LocalOutbound, loop),
             token_clock=REAL,
         )
@@ -68,6 +79,9 @@ class Components:
         serving = pki.files("apiserver")
         self._gate = set_up(AccessFlags(), registry, store, ca_file=serving.ca, clock=REAL, rng=rng)
         proxy = pki.front_proxy
+        recorder = None
+        if history:
+            recorder = Recorder(store, Database(None), Encryption(), DEFAULT_BOUNDS, loop)
         self._server = server = ApiServer(
             ServerConfig(
                 serving,
@@ -90,6 +104,7 @@ class Components:
             dialer=self.beside,
             rng=rng,
             intercept=lambda verbs: cast("Verbs", RealTimeWatches(intercept(verbs), loop)),
+            recorder=recorder,
         )
         self.rest = server.http
         self.rest.handler = self.front = Front(self.rest.handler, self._gate, loop)

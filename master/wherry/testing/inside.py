@@ -105,11 +105,13 @@ class Inside:
             with suppress(ConnectionError):  # the caller was interrupted
                 caller.sendall(channel.line(answer))
 
-    async def open(self, nodes: int | None = None) -> Json:
+    async def open(self, nodes: int | None = None, *, history: bool = False) -> Json:
         """Listen; with `nodes`, start the components first. Return where the cluster is."""
         if nodes is not None:
             pki = self.directory / "pki"
-            self.components = Components(self.loop, pki, nodes, self._injector.wrap)
+            self.components = Components(
+                self.loop, pki, nodes, self._injector.wrap, history=history
+            )
             await self.components.start(self.spawn)
             self._admin = self.components.pki.user(ADMIN, ("system:masters",))
             self.loop.ahead_s = 0.0

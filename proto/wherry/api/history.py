@@ -31,6 +31,8 @@ class Span(msgspec.Struct, frozen=True):
     until: float
     gaps: tuple[Gap, ...] = ()
     problem: str = ""
+    now: float = 0.0
+    """The server's time; without a `problem` it is `until`."""
 
 
 class Change(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
@@ -48,7 +50,7 @@ class Change(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     owner: str = ""
     """The uid of the object's controller."""
     user: str = ""
-    """The authenticated user. Empty for the API server itself, an expired Event, or `etcdctl`."""
+    """The authenticated user. Empty for an expired Event, `etcdctl`, or a master without history."""
     impersonated: str = ""
     """The user that `user` acted as; a controller acts as its ServiceAccount."""
     manager: str = ""
@@ -104,7 +106,7 @@ def parse_moment(text: str, now: float, zone: tzinfo | None = None) -> float:
     text = text.strip()
     try:
         if ":" not in text and "-" not in text:
-            return now - parse_duration(text)
+            return max(now - parse_duration(text), 0.0)
         if "-" in text.partition(":")[0]:
             moment = datetime.fromisoformat(text)
             return (moment if moment.tzinfo else moment.replace(tzinfo=zone)).timestamp()

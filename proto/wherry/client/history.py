@@ -16,7 +16,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from wherry.api.errors import ForbiddenError, NotFoundError, UnavailableError
+from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError, UnavailableError
 from wherry.api.history import HISTORY, RAFT, Changes, Raft, Span
 from wherry.api.kinds import Kind
 from wherry.client.kubeconfig import ClientConfig
@@ -41,6 +41,16 @@ async def span(api: RestApi) -> Span | None:
         return await _read(api, HISTORY, {}, Span)
     except (NotFoundError, ForbiddenError):
         return None
+
+
+async def required_span(api: RestApi) -> Span:
+    """Return the recorded times; raises `ConfigError` if the server keeps no history."""
+    if (found := await span(api)) is None:
+        raise ConfigError(
+            f"{api.config.server} keeps no history: it is not Wherry, is an older release, or runs "
+            "with --history-max-age 0"
+        )
+    return found
 
 
 async def changes(

@@ -23,6 +23,8 @@ class RegistryConfig:
     """The cluster's authority, PEM, that a new namespace is given; "" for none."""
     namespace_content: bool = True
     """A namespace is created with its ServiceAccount `default` and that authority."""
+    authors: bool = False
+    """Each write stores its time and user, for the history."""
     event_ttl_s: int = 3600
     ring_events: int = 10_000
     ring_bytes: int = 16 << 20

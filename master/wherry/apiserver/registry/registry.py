@@ -85,7 +85,7 @@ class Registry:
         followers += [services.ips, services.ports, compacted, changes]
         self.feed = Feed(store, followers, rng=rng)
         self.outbound = outbound(self, rng)
-        converter = Converter(self.outbound, rng)
+        self.converter = converter = Converter(self.outbound, rng)
         self._definitions = Definitions(
             self.feed, changes, self.caches, self.catalogue, converter, self._cache_of
         )
@@ -106,7 +106,9 @@ class Registry:
             rng=rng,
             caches=self.caches,
             reader=self._reader,
-            writer=ConvertingWriter(converter, store, self._reader, self.caches),
+            writer=ConvertingWriter(
+                converter, store, self._reader, self.caches, clock if self.config.authors else None
+            ),
             admission=build_chain(self.config.admission, clock, rng, self.outbound),
             addresses=ServiceAddresses(services, self._reader),
             event_lease=EventLease(store, clock, self.config.event_ttl_s),

@@ -11,6 +11,7 @@ from functools import partial
 
 import msgspec
 
+from wherry.api.clock import Clock
 from wherry.api.errors import (
     ConflictError,
     InsufficientStorageError,
@@ -19,9 +20,11 @@ from wherry.api.errors import (
     StatusError,
     UnavailableError,
 )
+from wherry.api.kinds import LEASE
 from wherry.apiserver import refusal
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.plan import Current, Guard, Plan, Stale, Transform
+from wherry.apiserver.registry.author import stamp
 from wherry.apiserver.registry.essential import is_essential
 from wherry.apiserver.registry.read import Reader
 from wherry.apiserver.verbs import ApiRequest
@@ -37,6 +40,7 @@ from wherry.store.kv import (
     RangeResult,
     Store,
     Target,
+    TxnResult,
 )
 from wherry.store.quota.space import ESSENTIAL
 
@@ -53,9 +57,19 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 class Writer:
-    """Writes to the store; a dry run stops before the transaction."""
+    """Writes to the store; a dry run stops before the transaction.
 
-    def __init__(self, store: Store, reader: Reader, caches: dict[Resource, WatchCache]) -> None:
+    With `author_clock` each write also stores its time and user (`author.py`).
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        reader: Reader,
+        caches: dict[Resource, WatchCache],
+        author_clock: Clock | None = None,
+    ) -> None:
+        self._author_clock = author_clock
         self._store = store
         self._reader = reader
         self._caches = caches
@@ -145,8 +159,8 @@ class Writer:
         puts = [guard.put for guard in guards if guard.put is not None]
         keys = list(dict.fromkeys([key, *[guard.compare.key for guard in guards]]))
         try:
-            answer = await self._store.txn(
-                compares, [op, *plan.also, *puts], [Range(each) for each in keys]
+            answer = await self._transact(
+                request, compares, [op, *plan.also, *puts], [Range(each) for each in keys]
             )
         except LeaseNotFoundError as error:
             raise ServiceUnavailableError(str(error), retry_after_s=1) from error
@@ -165,6 +179,19 @@ class Writer:
             if guard.lost is not None and not _holds(guard.compare, states[guard.compare.key]):
                 raise guard.lost()
         return states[key]
+
+    async def _transact(
+        self, request: ApiRequest, compares: list[Compare], success: list[Op], failure: list[Op]
+    ) -> TxnResult:
+        if self._author_clock is not None and request.resource.kind is not LEASE:
+            author = stamp(request, self._author_clock.now())
+            try:
+                return await self._store.txn(compares, [author, *success], failure)
+            except InsufficientStorageError:
+                # A store without room takes no put, and must go on taking deletions.
+                if any(isinstance(op, Put) for op in success):
+                    raise
+        return await self._store.txn(compares, success, failure)
 
     async def _settle(self, key: bytes, plan: Plan) -> Outcome | None:
         """Look whether a write went through whose answer was lost.

@@ -31,6 +31,7 @@ from wherry.apiserver.metrics import Metrics, address_of
 from wherry.apiserver.rest.accept import check_plain
 from wherry.apiserver.rest.audit import describe, log_reply
 from wherry.apiserver.rest.documents import HEALTH, PUBLIC, Documents
+from wherry.apiserver.rest.history import OwnRoutes, target_of, without_time
 from wherry.apiserver.rest.info import PROXY, READS, STREAMS, Paths, request_info, request_of
 from wherry.apiserver.rest.objects import Objects
 from wherry.apiserver.rest.query import list_options
@@ -83,6 +84,7 @@ class RestHandler:
         filters: Filters | None = None,
         admit_connect: Callable[[ApiRequest, str], Awaitable[None]] | None = None,
         aggregator: Aggregator | None = None,
+        own: OwnRoutes | None = None,
     ) -> None:
         """Put the parts of the REST API together.
 
@@ -100,11 +102,13 @@ class RestHandler:
             filters: With audit and flow control; by default without.
             admit_connect: Admission of exec, attach, port-forward and proxy.
             aggregator: Forwards requests for the APIs of APIServices.
+            own: Answers `/history` and `/raft`; by default with 404.
         """
         self._gate = gate
         self._filters = filters or Filters(gate)
         self._admit_connect = admit_connect
         self._aggregator = aggregator
+        self._own = own or OwnRoutes(gate, metrics)
         self._documents = documents
         self._objects = Objects(verbs, clock, metrics, watch_s)
         self._streams = PodStreams(verbs, dialer, metrics)
@@ -135,6 +139,7 @@ class RestHandler:
 
     async def _answer(self, http: Request, record: Record) -> Reply:
         began = self._clock.monotonic()
+        http.target = without_time(http.target)
         path, _, raw_query = http.target.partition("?")
         parts = self._paths.split(path)
         request = seat = None
@@ -142,19 +147,24 @@ class RestHandler:
         reply: Reply
         try:
             query = Query(raw_query)
+            target = target_of(http.method, parts, query)
             request = self._parse(http, path, parts, query)
             asked = request.attributes if request else request_info(http.method, parts, query)
             record.asked = selected(asked, query.text("fieldSelector")) if raw_query else asked
+            record.asked = target.asked if target else record.asked
             user = await self._user(http) or self._anonymous(parts, record.asked)
             seat = await self._filters.enter(record, user, http.header_lines, request)
             served = request is not None
-            if not (http.method in READS and parts[0] in PUBLIC):
+            if not (http.method in READS and parts[0] in PUBLIC) and not (target and target.open):
                 self._filters.authorize(record, record.asked)
             if request is not None:
                 if request.subresource in STREAMS:
                     # A WebSocket begins with GET, and a role that only reads must not run commands.
                     self._filters.authorize(record, replace(asked, verb="create"))
                 reply = await self._perform(request, http, query)
+            elif target is not None:
+                async with _allotted(query):
+                    reply = await self._own.answer(parts, target, http, query, record.acts_as)
             elif self._paths.route(path, parts) is not None:
                 raise not_allowed()
             else:

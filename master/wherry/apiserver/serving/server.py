@@ -9,7 +9,7 @@ then the caches end.
 import asyncio
 import logging
 import re
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, WherryError
+from wherry.api.history import Raft
 from wherry.apiserver.access.authentication.tokens import TokenIssuer
 from wherry.apiserver.access.gate import Gate
 from wherry.apiserver.access.reviews import Reviews
@@ -28,12 +29,15 @@ from wherry.apiserver.aggregation.front_proxy import FrontProxyFlags
 from wherry.apiserver.audit.log import AuditLog
 from wherry.apiserver.filters import Filters
 from wherry.apiserver.flowcontrol.control import FlowControl
+from wherry.apiserver.history.past import Past
+from wherry.apiserver.history.recorder import Recorder
 from wherry.apiserver.metrics import Levels, Metrics
 from wherry.apiserver.registry.registry import Registry
 from wherry.apiserver.registry.versions import Versions
 from wherry.apiserver.rest.cors import Cors
 from wherry.apiserver.rest.documents import Documents
 from wherry.apiserver.rest.handler import RestHandler
+from wherry.apiserver.rest.history import OwnRoutes
 from wherry.apiserver.rest.info import is_long_running
 from wherry.apiserver.serving.in_process import InProcessApi
 from wherry.apiserver.tunnel.agent import Dialer, TlsDialer
@@ -136,6 +140,8 @@ class ApiServer:
         audit: Gets every request of both listeners.
         warning: Why writes fail, for `/readyz`; None if they do not.
         intercept: Wraps the verbs that the REST listener performs, after authorization.
+        recorder: Keeps the history; it is run beside the registry.
+        raft: Asks the members of the store, if that is Wherry's.
     """
 
     def __init__(
@@ -153,7 +159,10 @@ class ApiServer:
         audit: AuditLog | None = None,
         warning: Callable[[], str | None] = lambda: None,
         intercept: Callable[[Verbs], Verbs] = lambda verbs: verbs,
+        recorder: Recorder | None = None,
+        raft: Callable[[], Awaitable[Raft]] | None = None,
     ) -> None:
+        self._recorder = recorder
         self._clock = clock
         self._config = config
         self._store = store
@@ -195,6 +204,7 @@ class ApiServer:
             filters=filters,
             admit_connect=registry.admit_connect,
             aggregator=self._aggregator,
+            own=OwnRoutes(gate, metrics, Past(recorder, registry) if recorder else None, raft),
             rng=rng,
         )
         self._tls = _optional_client(config.tls, config.tls_min_version)
@@ -273,6 +283,8 @@ class ApiServer:
             ]
             if self._flows is not None:
                 tasks.append(background.create_task(self._flows.run()))
+            if self._recorder is not None:
+                tasks.append(background.create_task(self._record(self._recorder)))
             if self._bootstrap is not None:
                 tasks.append(background.create_task(self._bootstrap(self._was_ready)))
             try:
@@ -285,6 +297,10 @@ class ApiServer:
             finally:
                 for task in tasks:
                     task.cancel()
+
+    async def _record(self, recorder: Recorder) -> None:
+        await self._registry.synced.wait()  # the caches go first
+        await recorder.run()
 
     async def _forget_deleted(self) -> None:
         """Free the memory held for deleted kinds; at intervals, because requests may outlast a kind."""

@@ -14,6 +14,7 @@ from wherry.store.kv import Put, Store
 from wherry.store.memory import MemoryStore
 from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
+from wherry.store.rpc.survey import Survey
 
 _MEMORY = "memory://"
 _ETCD = "etcd://"
@@ -26,6 +27,8 @@ class Opened:
 
     store: Store
     reload: CertificateReload | None = None
+    survey: Survey | None = None
+    """Of the members, if the store is Wherry's."""
 
     async def prepare(self) -> None:
         """Move a store in memory past revision 1, before the caches are filled.
@@ -73,10 +76,13 @@ def open_store(endpoints: Sequence[str], tls: TlsFiles, *, clock: Clock, rng: Ra
             _host(endpoint)
     remote = not all(endpoint.startswith("unix://") for endpoint in endpoints)
     if not remote:
-        return Opened(StoreClient(list(endpoints), Sockets(), rng))
+        return Opened(
+            StoreClient(list(endpoints), Sockets(), rng), None, Survey(endpoints, Sockets())
+        )
     context = client_context(tls)
-    store = StoreClient(list(endpoints), Sockets(client_tls=context), rng)
-    return Opened(store, CertificateReload(context, tls))
+    network = Sockets(client_tls=context)
+    store = StoreClient(list(endpoints), network, rng)
+    return Opened(store, CertificateReload(context, tls), Survey(endpoints, network))
 
 
 def socket_directory(endpoints: Sequence[str]) -> Path | None:

@@ -1,0 +1,7 @@
+"""The history: every change of an object, with its time and user, in an SQLite file on each master.
+
+    store --watch, every few seconds--> recorder --> database <-- past <-- rest/history.py
+
+`keys` decides what is recorded, `block` packs and encrypts versions, and `difference` names the
+fields that a change touched. No request on the present waits for any of this (ADR 127).
+"""

@@ -1,0 +1,397 @@
+"""The history's SQLite file; the only module that speaks SQL.
+
+    changes      a row for each change: time, key, and the place of its version in a block
+    blocks       the versions; a block goes with its last row
+    namespaces   since when each namespace has had its uid
+    state        one row: how far the recorder has come, and its gaps
+
+Times are microseconds, and each row has its own. The state at time T is each key's last row up to
+T, unless that is a deletion. So dropping the past before T keeps one row for each living object.
+
+Every call runs in the file's own thread, so a disk that hangs stalls nothing else. Python's sqlite3
+gives up the interpreter at each row, and gets it back from a busy event loop only after 5 ms.
+Statements therefore insert many rows at once, and return many as one JSON array.
+"""
+
+import asyncio
+import fcntl
+import os
+import shutil
+import sqlite3
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from enum import IntEnum
+from itertools import chain
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from wherry.apiserver.history.block import Block, DamagedError
+from wherry.apiserver.history.keys import NAMESPACES
+
+T = TypeVar("T")
+FILE_NAME: Final = "history.db"
+_FORMAT: Final = 1
+_SCHEMA: Final = f"""
+PRAGMA auto_vacuum = FULL;
+BEGIN IMMEDIATE;
+CREATE TABLE IF NOT EXISTS changes(time INTEGER PRIMARY KEY, key TEXT, type, revision, block, slot);
+CREATE INDEX IF NOT EXISTS by_key ON changes(key);
+CREATE INDEX IF NOT EXISTS by_block ON changes(block);
+CREATE TABLE IF NOT EXISTS blocks(id INTEGER PRIMARY KEY, resource, provider, data);
+CREATE INDEX IF NOT EXISTS by_provider ON blocks(resource, provider);
+CREATE TABLE IF NOT EXISTS namespaces(name TEXT PRIMARY KEY, uid, time) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS state(id INTEGER PRIMARY KEY, json);
+CREATE TRIGGER IF NOT EXISTS last_row AFTER DELETE ON changes
+  WHEN NOT EXISTS (SELECT 1 FROM changes WHERE block = +old.block)
+  BEGIN DELETE FROM blocks WHERE id = old.block; END;
+PRAGMA user_version = {_FORMAT};
+COMMIT;
+"""  # noqa: S608
+_ROWS: Final = "SELECT json_group_array(json_array(time, key, type, revision, block, slot)) FROM"
+_PASSING: Final = {
+    *(sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_NOMEM, sqlite3.SQLITE_PERM),
+    *(sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY),
+}
+"""Errors of the machine. All others say that the content is wrong."""
+_SPARE_BYTES: Final = 256 << 20
+"""Free space that the history leaves to the store."""
+_LOCK_S: Final = 0.05
+
+
+class DiskError(Exception):
+    """The file cannot be used now; the message says why."""
+
+
+class TooSmallError(Exception):
+    """The current objects alone exceed the bound."""
+
+
+class Type(IntEnum):
+    """What a row says; `FOUND` is added to it if the recorder did not see the write."""
+
+    ADDED = 0
+    MODIFIED = 1
+    DELETED = 2
+
+
+FOUND: Final = 4
+
+
+class Row(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """One change."""
+
+    time: int
+    key: str
+    type: int
+    revision: int
+    block: int
+    slot: int
+
+    @property
+    def deleted(self) -> bool:
+        """Whether the object is gone."""
+        return self.type & ~FOUND == Type.DELETED
+
+
+class State(msgspec.Struct, frozen=True):
+    """How far the recorder has come.
+
+    Attributes:
+        since, until: The times that can be read; 0 before the first objects are complete.
+        last: The latest time that a row or `until` has had.
+        revision: The store's at `until`.
+        author: What the store had as the last author then; another store has another.
+        gaps: Since, until and reason.
+        interrupted: The reason of a gap that begins at `until` and has not ended.
+        foreign: Its reason is another store, whose revisions say nothing about the recorded ones.
+    """
+
+    since: int = 0
+    until: int = 0
+    last: int = 0
+    revision: int = 0
+    author: bytes = b""
+    gaps: tuple[tuple[int, int, str], ...] = ()
+    interrupted: str = ""
+    foreign: bool = False
+
+
+class Batch(msgspec.Struct):
+    """What one transaction appends: the fields of rows, blocks, and name, uid, time of namespaces."""
+
+    rows: list[tuple[int, str, int, int, int, int]] = []
+    blocks: list[Block] = []
+    namespaces: list[tuple[str, str, int]] = []
+
+
+class Tables:
+    """The statements, inside one transaction."""
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._execute = connection.execute
+
+    def _one(self, query: str, *values: object) -> Any:
+        found = self._execute(query, values).fetchone()
+        return found and found[0]
+
+    def _rows(self, query: str, *values: object) -> list[Row]:
+        return msgspec.json.decode(self._one(f"{_ROWS} ({query})", *values), type=list[Row])
+
+    def state(self) -> State:
+        """Return the recorder's state."""
+        return msgspec.json.decode(self._one("SELECT json FROM state") or "{}", type=State)
+
+    def at(self, time: int, first: str, end: str, limit: int = -1, floor: int = 0) -> list[Row]:
+        """Return the objects in [first, end) that lived at `time`, by their rows from `floor` on."""
+        query = (
+            "SELECT own.* FROM (SELECT max(time) AS last FROM changes INDEXED BY by_key"
+            "  WHERE key >= ? AND key < ? AND time BETWEEN ? AND ? GROUP BY key ORDER BY key)"
+            " CROSS JOIN changes own ON own.time = last WHERE type & 3 != 2 LIMIT ?"
+        )
+        return sorted(self._rows(query, first, end, floor, time, limit), key=lambda row: row.key)
+
+    def of_key(self, key: str, after: int, until: int, limit: int) -> list[Row]:
+        """Return one key's rows in (after, until], the oldest first."""
+        query = (
+            "SELECT * FROM changes WHERE key = ? AND time > ? AND time <= ? ORDER BY time LIMIT ?"
+        )
+        return self._rows(query, key, after, until, limit)
+
+    def between(self, after: int, until: int, part: str, limit: int) -> list[Row]:
+        """Return the rows in (after, until] whose key contains `part`, the oldest first."""
+        query = (
+            "SELECT * FROM changes WHERE time > ? AND time <= ? AND instr(key, ?) "
+            "ORDER BY time LIMIT ?"
+        )
+        return self._rows(query, after, until, part, limit)
+
+    def before(self, rows: Iterable[Row]) -> list[Row]:
+        """Return the previous row of the same key, for each of these that has one."""
+        previous = (
+            "SELECT (SELECT max(time) FROM changes WHERE key = own.key AND time < own.time) "
+            "FROM json_each(?) JOIN changes own ON own.time = value"
+        )
+        times = msgspec.json.encode([row.time for row in rows]).decode()
+        return self._rows(f"SELECT * FROM changes WHERE time IN ({previous})", times)  # noqa: S608
+
+    def block(self, number: int) -> Block:
+        """Return a block."""
+        found = self._execute("SELECT * FROM blocks WHERE id = ?", (number,)).fetchone()
+        return Block(*msgspec.convert(found, tuple[int, str, str, bytes]))
+
+    def namespace(self, name: str) -> tuple[str, int]:
+        """Return the last uid of a namespace and its first time; "" if it was never seen."""
+        found = self._execute("SELECT uid, time FROM namespaces WHERE name = ?", (name,)).fetchone()
+        return msgspec.convert(found or ("", 0), tuple[str, int])
+
+    def providers(self) -> list[tuple[str, str, int]]:
+        """Return how many blocks there are of each resource and provider."""
+        query = "SELECT resource, provider, count(*) FROM blocks GROUP BY resource, provider"
+        return msgspec.convert(self._execute(query).fetchall(), list[tuple[str, str, int]])
+
+    def rewrite(self, resource: str, provider: str, change: Callable[[Block], Block]) -> bool:
+        """Replace some blocks of a resource and provider; return whether there were any."""
+        query = "SELECT id FROM blocks WHERE resource = ? AND provider = ? LIMIT 100"
+        found = self._execute(query, (resource, provider)).fetchall()
+        for (number,) in found:
+            self._execute("REPLACE INTO blocks VALUES (?, ?, ?, ?)", change(self.block(number)))
+        return bool(found)
+
+    def append(self, batch: Batch, state: State, *, oldest: int, most_bytes: int) -> State:
+        """Add a batch, and drop what is before `oldest` or does not fit; return the new state.
+
+        Raises:
+            TooSmallError: nothing more can be dropped.
+        """
+        self._insert("changes", batch.rows)
+        self._insert("blocks", batch.blocks)
+        for namespace in batch.namespaces:
+            if self.namespace(namespace[0])[0] != namespace[1]:
+                self._execute("REPLACE INTO namespaces VALUES (?, ?, ?)", namespace)
+        if state.since and state.since < oldest:
+            state = self._drop(state, min(oldest, state.until))
+        while self._size() > most_bytes:
+            if state.since >= state.until:
+                raise TooSmallError
+            span = "FROM changes WHERE time > ? AND time <= ?"
+            count = self._one(f"SELECT count(*) {span}", state.since, state.until)
+            query = f"SELECT time {span} ORDER BY time LIMIT 1 OFFSET ?"
+            horizon = self._one(query, state.since, state.until, max(count // 16, 64))
+            state = self._drop(state, horizon or state.until)
+        self._execute("REPLACE INTO state VALUES (1, ?)", (msgspec.json.encode(state),))
+        return state
+
+    def _insert(self, table: str, rows: Sequence[tuple[Any, ...]]) -> None:
+        done = 0
+        for size in (128, 16, 4, 1):  # few sizes, so that the statements stay prepared
+            while len(rows) - done >= size:
+                marks = ",".join([f"({','.join('?' * len(rows[0]))})"] * size)
+                values = [*chain.from_iterable(rows[done : done + size])]
+                self._execute(f"INSERT INTO {table} VALUES {marks}", values)  # noqa: S608
+                done += size
+
+    def _size(self) -> int:
+        used = self._one("PRAGMA page_count") - self._one("PRAGMA freelist_count")
+        return int((used + 1) * self._one("PRAGMA page_size"))
+
+    def _drop(self, state: State, horizon: int) -> State:
+        """Keep of the time up to `horizon` only the last versions of the objects that lived then."""
+        horizon = next((end for start, end, _ in state.gaps if start < horizon < end), horizon)
+        span = {"since": state.since, "horizon": horizon}
+        self._execute(
+            "DELETE FROM changes WHERE time IN (SELECT old.time FROM"
+            " (SELECT key, max(time) AS time FROM changes NOT INDEXED"
+            "  WHERE time > :since AND time <= :horizon GROUP BY key) new"
+            " CROSS JOIN changes old ON old.key = new.key AND old.time < new.time)",
+            span,
+        )
+        self._execute(
+            "DELETE FROM changes WHERE time > :since AND time <= :horizon AND type & 3 = 2", span
+        )
+        self._execute(
+            "DELETE FROM namespaces WHERE NOT EXISTS (SELECT 1 FROM changes WHERE key = ? || name)",
+            (NAMESPACES,),
+        )
+        return replace(state, since=horizon, gaps=tuple(g for g in state.gaps if g[0] >= horizon))
+
+
+class Database:
+    """The file in `directory`; without one the history is in memory, and there is no thread.
+
+    Every call raises `DiskError` or `DamagedError`. A file that was deleted is made anew.
+    """
+
+    def __init__(self, directory: Path | None) -> None:
+        self._path = directory / FILE_NAME if directory else None
+        self._thread = ThreadPoolExecutor(1, "history") if directory else None
+        self._connection: sqlite3.Connection | None = None
+        self._inode = 0
+
+    async def read(self, work: Callable[[Tables], T]) -> T:
+        """Return the result of `work` on one state of the file."""
+        return await self._run(lambda: self._transact("BEGIN", work))
+
+    async def write(self, work: Callable[[Tables], T]) -> T:
+        """Perform `work` whole or not at all."""
+
+        def checked() -> T:
+            self._connect()
+            if self._path and shutil.disk_usage(self._path.parent).free < _SPARE_BYTES:
+                raise DiskError(f"less than {_SPARE_BYTES >> 20} MiB are free for {self._path}")
+            return self._transact("BEGIN IMMEDIATE", work)
+
+        return await self._run(checked)
+
+    async def discard(self) -> None:
+        """Delete everything."""
+
+        def delete() -> None:
+            self._disconnect()
+            if self._path:
+                self._path.with_name(f"{FILE_NAME}-journal").unlink(missing_ok=True)
+                self._path.unlink(missing_ok=True)
+
+        await self._run(delete)
+
+    @asynccontextmanager
+    async def turn(self) -> AsyncIterator[None]:
+        """Be the only recorder meanwhile: the processes of `--workers` share the file."""
+        if self._path is None:
+            yield
+            return
+        directory = self._path.parent
+
+        def opened() -> int:
+            directory.mkdir(0o700, parents=True, exist_ok=True)
+            return os.open(directory, os.O_RDONLY)
+
+        descriptor = await self._run(opened)
+        try:
+            while not _try_lock(descriptor):  # noqa: ASYNC110  # another process has it
+                await asyncio.sleep(_LOCK_S)
+            yield
+        finally:
+            os.close(descriptor)
+
+    def close(self) -> None:
+        """Close the file after the work that has begun."""
+        if self._thread is None:
+            self._disconnect()
+        else:
+            self._thread.submit(self._disconnect)
+            self._thread.shutdown(wait=False)
+
+    async def _run(self, work: Callable[[], T]) -> T:
+        with _mapped(self._path):
+            if self._thread is None:
+                return work()
+            return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+
+    def _transact(self, begin: str, work: Callable[[Tables], T]) -> T:
+        with self._connect() as connection:
+            connection.execute(begin)
+            return work(Tables(connection))
+
+    def _connect(self) -> sqlite3.Connection:
+        path = self._path
+        if path and not (path.exists() and path.stat().st_ino == self._inode):
+            self._disconnect()
+            path.parent.mkdir(0o700, parents=True, exist_ok=True)
+            if not path.exists():  # closing any descriptor of the file would drop SQLite's locks
+                path.touch(0o600)
+            self._inode = path.stat().st_ino
+        if self._connection is None:
+            connection = sqlite3.connect(path or ":memory:", isolation_level=None)
+            try:
+                _prepare(connection)
+            except BaseException:
+                connection.close()
+                raise
+            self._connection = connection
+        return self._connection
+
+    def _disconnect(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+
+def _prepare(connection: sqlite3.Connection) -> None:
+    # Deleted bytes are overwritten, or values in clear would outlive their encryption.
+    for setting in ("secure_delete = ON", "synchronous = NORMAL", "temp_store = MEMORY"):
+        connection.execute(f"PRAGMA {setting}")
+    [(found,)] = connection.execute("PRAGMA user_version")
+    if not found:
+        connection.executescript(_SCHEMA)
+    elif found != _FORMAT:
+        raise DamagedError(f"the file has format {found}, and this release reads {_FORMAT}")
+
+
+def _try_lock(descriptor: int) -> bool:
+    with suppress(BlockingIOError):
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        return True
+    return False
+
+
+@contextmanager
+def _mapped(path: Path | None) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise DiskError(f"{error.filename or path}: {error.strerror}") from error
+    except (sqlite3.Error, ValueError, TypeError) as error:  # the last two: a row of another shape
+        if getattr(error, "sqlite_errorcode", 0) & 0xFF in _PASSING:
+            raise DiskError(f"{path}: {error}") from error
+        raise DamagedError(str(error)) from error
+
+
+def providers_in(path: Path) -> list[tuple[str, str, int]]:
+    """Return `Tables.providers` of a file that a server may be using, or raise as `Database` does."""
+    uri = f"{path.absolute().as_uri()}?mode=rw"
+    with _mapped(path), closing(sqlite3.connect(uri, uri=True)) as connection:
+        return Tables(connection).providers() if path.stat().st_size else []

@@ -1,0 +1,68 @@
+"""The bounds of the history, which `wherry up` passes on to `wherry apiserver`."""
+
+from dataclasses import dataclass
+from typing import Annotated, Final
+
+import click
+
+from wherry.api.duration import parse_duration
+from wherry.api.errors import InvalidQuantityError
+from wherry.api.quantity import parse_quantity
+from wherry.process.flags import Flag
+
+IN_MEMORY: Final = "memory://"
+_HOURS: Final = 168
+_MIB: Final = 256
+_LEAST_S: Final = 60
+_LEAST_BYTES: Final = 1 << 20
+
+
+def _seconds(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
+    try:
+        seconds = parse_duration(text)
+    except ValueError as error:
+        raise click.BadParameter(f"{text!r}: expected something like 168h or 30m") from error
+    if seconds < 0 or 0 < seconds < _LEAST_S:
+        raise click.BadParameter(f"{text!r}: expected at least 1m, or 0 for no history")
+    return int(seconds)
+
+
+def _bytes(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
+    try:
+        size = parse_quantity(text)
+    except InvalidQuantityError as error:
+        raise click.BadParameter(f"{text!r}: expected something like 256Mi or 2Gi") from error
+    if size < 0 or 0 < size < _LEAST_BYTES:
+        raise click.BadParameter(f"{text!r}: expected at least 1Mi, or 0 for no history")
+    return int(size)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HistoryFlags:
+    """The oldest changes are dropped when either bound is reached."""
+
+    history_max_age: Annotated[
+        int,
+        "How long a master keeps the changes of objects, for 'wherry history'. 0: no history.",
+        Flag(type=str, default=f"{_HOURS}h", metavar="DURATION", callback=_seconds),
+    ]
+    history_max_bytes: Annotated[
+        int,
+        "Size of that history, beyond which the oldest changes are dropped. 0: no history.",
+        Flag(type=str, default=f"{_MIB}Mi", metavar="SIZE", callback=_bytes),
+    ]
+
+    @property
+    def enabled(self) -> bool:
+        """Whether anything is kept."""
+        return bool(self.history_max_age and self.history_max_bytes)
+
+    def arguments(self) -> tuple[str, ...]:
+        """Return the flags again."""
+        return (
+            f"--history-max-age={self.history_max_age}s",
+            f"--history-max-bytes={self.history_max_bytes}",
+        )
+
+
+DEFAULT_BOUNDS: Final = HistoryFlags(history_max_age=_HOURS * 3600, history_max_bytes=_MIB << 20)

@@ -1,0 +1,65 @@
+"""Decides which keys of the store are recorded, and what is left out of a Secret. Pure."""
+
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+import orjson
+
+from wherry.api import kinds
+from wherry.kinds.catalogue import BUILT_IN, KINDS
+
+NAMESPACES: Final = BUILT_IN[kinds.NAMESPACE].storage_prefix
+SECRETS: Final = BUILT_IN[kinds.SECRET].storage_prefix
+ROOTS: Final = (NAMESPACES, BUILT_IN[kinds.NETWORK_CONFIG].storage_prefix, "/registry/")
+"""Below these is every recorded key. A namespace must be found before the objects in it."""
+_ROWS: Final = {BUILT_IN[kind].storage_prefix: kind for kind in KINDS}
+_PACKED_COPIES: Final = ("objectset.rio.cattle.io/applied", "banzaicloud.com/last-applied")
+"""Annotations with a compressed copy of their object."""
+
+
+class Place(NamedTuple):
+    """The resource and the namespace of the keys in one directory of the store."""
+
+    prefix: str
+    group: str
+    plural: str
+    namespace: str
+
+
+def place_of(key: bytes) -> Place | None:
+    """Return where a key's object belongs; None if the key is not recorded."""
+    return _place(key[: key.rfind(b"/") + 1])
+
+
+@lru_cache(maxsize=8192)
+def _place(directory: bytes) -> Place | None:
+    path = directory.decode(errors="replace")
+    parent, _, last = path[:-1].rpartition("/")
+    for prefix, namespace in ((path, ""), (f"{parent}/", last)):
+        if kind := _ROWS.get(prefix):
+            fits = kind.namespaced == bool(namespace) and kind != kinds.LEASE
+            return Place(prefix, kind.group, kind.plural, namespace) if fits else None
+    match path.split("/"):
+        case ["", "registry", group, plural, *rest, ""] if "." in group and len(rest) < 2:
+            return Place(f"/registry/{group}/{plural}/", group, plural, "".join(rest))
+    return None
+
+
+def without_data(secret: bytes) -> bytes:
+    """Return a stored Secret with empty values; b"" if the bytes are no Secret.
+
+    `kubectl apply`, kapp and others keep a copy of the whole object in an annotation, so every
+    annotation that holds a JSON object is emptied too.
+    """
+    try:
+        obj = orjson.loads(secret)
+        for field in ("data", "stringData"):
+            if field in obj:
+                obj[field] = dict.fromkeys(obj[field], "")
+        annotations = obj["metadata"].get("annotations") or {}
+        for name, text in annotations.items():
+            if text.lstrip().startswith("{") or name in _PACKED_COPIES or "last-applied" in name:
+                annotations[name] = ""
+    except (ValueError, TypeError, LookupError, AttributeError):
+        return b""
+    return orjson.dumps(obj)

@@ -1,0 +1,410 @@
+"""Reads the history: objects at a time, one object's changes, and the changes of a span.
+
+Roles are those of today, and whoever gets a namespace's name next must not read its predecessor.
+So a request in a namespace sees only rows from the time at which that namespace was first recorded
+with the uid that it has now (its *floor*). Requests across namespaces need a right in all of them,
+and see everything.
+
+Callers authorize; only `timeline`, which crosses kinds, asks about each.
+"""
+
+import asyncio
+import base64
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from itertools import pairwise
+from typing import Any, Final, TypeVar
+
+import msgspec
+import orjson
+
+from wherry.api import kinds
+from wherry.api.errors import (
+    BadRequestError,
+    ExpiredError,
+    InternalError,
+    MethodNotAllowedError,
+    ServiceUnavailableError,
+)
+from wherry.api.history import Change, Changes, ChangeType, Gap, Span
+from wherry.api.times import format_time
+from wherry.apiserver import refusal
+from wherry.apiserver.cache.selection import Selection
+from wherry.apiserver.cache.storage import HEAD, Entry, with_revision
+from wherry.apiserver.history.block import DamagedError, Version, unpack
+from wherry.apiserver.history.database import FOUND, DiskError, Row, State, Tables
+from wherry.apiserver.history.difference import changed_fields
+from wherry.apiserver.history.keys import Place, place_of
+from wherry.apiserver.history.recorder import Recorder
+from wherry.apiserver.registry.author import author_of
+from wherry.apiserver.registry.custom.selection import custom_terms, matches
+from wherry.apiserver.registry.registry import Registry
+from wherry.apiserver.verbs import ApiRequest, ListOptions, Page
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.resource import Resource
+from wherry.store.kv import prefix_end
+
+T = TypeVar("T")
+_CATCH_UP_S: Final = 3.0
+_AHEAD_US: Final = 60_000_000
+"""By so much a client's clock may be ahead; it gets the present."""
+_MOST_OBJECTS: Final = 5000
+_MOST_CHANGES: Final = 500
+_PAGE_BYTES: Final = 8 << 20
+_STEP_ROWS: Final = 500
+_MOST_STEPS: Final = 40
+_NEVER: Final = 2**63 - 1
+_LATEST: Final = 253_402_300_799_000_000  # the end of the year 9999
+_TYPES: Final[Sequence[ChangeType]] = ("ADDED", "MODIFIED", "DELETED")
+_NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
+
+
+@dataclass(frozen=True, slots=True)
+class Window:
+    """The changes that a request asks for, in microseconds; 0 is no bound."""
+
+    since: int = 0
+    until: int = 0
+    limit: int = 0
+    continue_token: str = ""
+
+
+class _Versions:
+    """Unpacks the versions of rows, each block once, in the database's thread."""
+
+    def __init__(self, recorder: Recorder, tables: Tables) -> None:
+        self._encryption = recorder.encryption
+        self._tables = tables
+        self._blocks: dict[int, list[Version]] = {}
+        self._bytes = 0
+
+    @property
+    def full(self) -> bool:
+        return self._bytes >= _PAGE_BYTES
+
+    def __getitem__(self, row: Row) -> Version:
+        if row.block not in self._blocks:
+            versions = unpack(self._encryption, self._tables.block(row.block))
+            self._blocks[row.block] = versions
+            self._bytes += sum(len(value) for value, _ in versions)
+        if not 0 <= row.slot < len(self._blocks[row.block]) or row.type & 3 == 3:
+            raise DamagedError(f"a row of {row.key} names no version")
+        return self._blocks[row.block][row.slot]
+
+
+@dataclass(frozen=True, slots=True)
+class _Step:
+    """A row with its version, and the value before it (empty if there is none to be seen)."""
+
+    row: Row
+    place: Place
+    version: Version
+    before: bytes
+
+
+class Past:
+    """Every method raises `StatusError`."""
+
+    def __init__(self, recorder: Recorder, registry: Registry) -> None:
+        self.recorder = recorder
+        self.registry = registry
+
+    async def span(self) -> Span:
+        """Return the times that can be read."""
+        state = await self.read(Tables.state)
+        if not state.since:
+            state = await self._recorded_until(_NEVER)
+        now, problem = self.recorder.now(), self.recorder.problem
+        if not problem and (state.interrupted or not state.since):
+            problem = "the master is reading the current objects"
+        until = (state.until or now) if problem else max(now, state.until)
+        gaps = tuple(Gap(start / 1e6, end / 1e6, why) for start, end, why in state.gaps)
+        return Span((state.since or now) / 1e6, until / 1e6, gaps, problem, max(now, until) / 1e6)
+
+    async def at(self, time: int) -> "Moment":
+        """Return the cluster at a time."""
+        now = self.recorder.now()
+        if time > now + _AHEAD_US:
+            raise BadRequestError(f"{_shown(time)} is in the future: it is {_shown(now)}")
+        state = await self._recorded_until(time)
+        if min(time, now) > state.until:
+            why = self.recorder.problem or "the master is catching up"
+            so_far = f"ends at {_shown(state.until)}" if state.until else "is empty"
+            raise ServiceUnavailableError(f"the history {so_far}: {why}")
+        return Moment(self, min(time, state.until))
+
+    async def changes(self, request: ApiRequest, window: Window) -> Changes:
+        """Return the changes of the objects that had the request's name."""
+        resource = request.resource
+        stored = BUILT_IN[resource.stored_as] if resource.stored_as else resource
+        check_recorded(stored)
+        key = stored.key(request.namespace, request.name).decode()
+        after, until, limit = await self._bounds(window)
+        uid = self.uid_of(request.namespace)
+
+        def read(tables: Tables) -> tuple[list[_Step], int]:
+            floor = floor_of(tables, request.namespace, uid)
+            rows = tables.of_key(key, max(after, floor), until, limit)
+            steps, end = self._steps(tables, rows, lambda _: floor)
+            return steps, end or (rows[-1].time if len(rows) == limit else 0)
+
+        steps, end = await self.read(read)
+        return await _page(steps, end, with_objects=True)
+
+    async def timeline(
+        self, namespace: str, window: Window, may_list: Callable[[Place], bool]
+    ) -> Changes:
+        """Return the changes in one namespace or in all, of the places that the user may list."""
+        after, until, limit = await self._bounds(window)
+        part = f"/{namespace}/" if namespace else "/"
+        uids: dict[Place, str | None] = {}  # of the allowed places; None: in every namespace
+        steps: list[_Step] = []
+
+        def scan(after: int, tables: Tables) -> list[Row]:
+            return tables.between(max(after, tables.state().since), until, part, limit)
+
+        def read(rows: list[Row], tables: Tables) -> tuple[list[_Step], int]:
+            floors = {
+                place: 0 if uid is None else floor_of(tables, place.namespace, uid)
+                for place, uid in uids.items()
+            }
+            state = tables.state()  # rows may have gone since the scan
+            kept = [row for row in rows if state.since < row.time <= state.last]
+            return self._steps(tables, kept, floors.__getitem__)
+
+        for _ in range(_MOST_STEPS):
+            rows = await self.read(partial(scan, after))
+            for place in {place_of(row.key.encode()) for row in rows} - uids.keys():
+                if place is None or namespace not in ("", place.namespace):
+                    continue
+                if not namespace and may_list(place._replace(namespace="")):
+                    uids[place] = None
+                elif may_list(place):
+                    uids[place] = self.uid_of(place.namespace)
+            after = rows[-1].time if len(rows) == limit else 0
+            if allowed := [row for row in rows if place_of(row.key.encode()) in uids]:
+                steps, end = await self.read(partial(read, allowed))
+                after = end or after
+            if steps or not after:
+                break
+        return await _page(steps, after, with_objects=False)
+
+    def _steps(
+        self, tables: Tables, rows: Sequence[Row], floor: Callable[[Place], int]
+    ) -> tuple[list[_Step], int]:
+        """Return the visible rows with their versions, and the last time if not all have fitted."""
+        versions, steps = _Versions(self.recorder, tables), []
+        ordered = sorted({*rows, *tables.before(rows)}, key=lambda row: (row.key, row.time))
+        earlier = {new: old for old, new in pairwise(ordered) if old.key == new.key}
+        for row in rows:
+            place = place_of(row.key.encode())
+            if place is None or row.time < floor(place):
+                continue
+            old = earlier.get(row)
+            before = versions[old][0] if old and old.time >= floor(place) else b""
+            steps.append(_Step(row, place, versions[row], before))
+            if versions.full:
+                return steps, row.time
+        return steps, 0
+
+    async def _bounds(self, window: Window) -> tuple[int, int, int]:
+        """Return the time after which a page begins, its last time, and its most rows."""
+        after = (
+            _parse_token(window.continue_token)[0] if window.continue_token else window.since - 1
+        )
+        until = window.until or _NEVER
+        await self._recorded_until(until)
+        return after, until, min(window.limit or _MOST_CHANGES, _MOST_CHANGES)
+
+    async def _recorded_until(self, time: int) -> State:
+        state = await self.read(Tables.state)
+        if time > state.until:
+            await self.recorder.catch_up(_CATCH_UP_S)
+            state = await self.read(Tables.state)
+        return state
+
+    def uid_of(self, namespace: str) -> str:
+        """Return the uid of a namespace as authorization knows it now; "" if there is none."""
+        entry = self.registry.caches[_NAMESPACE].get(_NAMESPACE.key("", namespace))
+        return entry.index.metadata.uid if entry else ""
+
+    async def read(self, work: Callable[[Tables], T]) -> T:
+        """Return the result of `work` on the database."""
+        try:
+            return await self.recorder.database.read(work)
+        except DamagedError as error:
+            self.recorder.report(error)
+            why = f"the history is damaged, and begins anew: {error}"
+            raise ServiceUnavailableError(why, retry_after_s=1) from error
+        except DiskError as error:
+            raise ServiceUnavailableError(f"cannot read the history: {error}") from error
+
+
+class Moment:
+    """`get` and `list` of `Verbs` at one time, and the clock of that time."""
+
+    def __init__(self, past: Past, time: int) -> None:
+        self._past = past
+        self._time = time
+
+    def now(self) -> float:
+        """Return the time."""
+        return self._time / 1e6
+
+    monotonic = now
+
+    async def get(self, request: ApiRequest, _revision: str = "") -> bytes:
+        """See `Verbs.get`."""
+        check_recorded(request.resource)
+        key = request.key.decode()
+        page = await self._list(request, ListOptions(), self._time, key, key + "\1")
+        if not page.items:
+            raise refusal.not_found(request.resource, request.name)
+        return page.items[0]
+
+    async def list(self, request: ApiRequest, options: ListOptions) -> Page:
+        """See `Verbs.list`. A page is bounded without a limit too, and may be short."""
+        check_recorded(request.resource)
+        prefix = request.resource.prefix(request.namespace)
+        time, rest = (
+            _parse_token(options.continue_token) if options.continue_token else (_NEVER, "")
+        )
+        first, end = prefix.decode() + rest, prefix_end(prefix).decode()
+        return await self._list(request, options, min(time, self._time), first, end)
+
+    async def _list(
+        self, request: ApiRequest, options: ListOptions, time: int, first: str, end: str
+    ) -> Page:
+        resource, registry = request.resource, self._past.registry
+        codec = registry.caches[resource].codec
+        terms = custom_terms(resource, options.fields) if resource.custom else ()
+        selection = Selection(codec, "", options.labels, "" if terms else options.fields)
+        limit = min(options.limit or _MOST_OBJECTS, _MOST_OBJECTS)
+        prefix = resource.prefix(request.namespace).decode()
+        pinned, name = selection.trigger or ("", "")
+        if pinned == "metadata.name" and (request.namespace or not resource.kind.namespaced):
+            first, end = max(first, prefix + name), min(end, f"{prefix}{name}\1")
+        entries: list[Entry] = []
+        size = 0
+        while first and len(entries) <= limit and size < _PAGE_BYTES:
+            found, first = await self._step(request.namespace, time, first, end)
+            for row, value in found:
+                with suppress(InternalError):  # written with etcdctl; the cache leaves it out too
+                    entry = codec.entry(row.key.encode(), value, row.revision)
+                    if resource.owns(entry.key) and selection.matches(entry):
+                        entries.append(entry)
+                        size += len(value)
+        more, entries = first or len(entries) > limit, entries[:limit]
+        items = [entry.object for entry in entries]
+        if resource.custom is not None:
+            items = await registry.converter.shown(resource.custom, items)
+            items = [raw for raw in items if matches(terms, raw)] if terms else items
+        # The token names only an object of this page: a role may allow no other name.
+        token = _token(time, entries[-1].key.decode()[len(prefix) :] + "\1") if more else ""
+        return Page(items, max((entry.revision for entry in entries), default=0), token)
+
+    async def _step(
+        self, namespace: str, time: int, first: str, end: str
+    ) -> tuple[Sequence[tuple[Row, bytes]], str]:
+        """Return some objects from the key `first` on, and the key to go on with ("": none)."""
+        uid = self._past.uid_of(namespace)
+
+        def read(tables: Tables) -> tuple[Sequence[tuple[Row, bytes]], str]:
+            _check_time(tables.state(), time)
+            floor, versions = (
+                floor_of(tables, namespace, uid),
+                _Versions(self._past.recorder, tables),
+            )
+            found: list[tuple[Row, bytes]] = []
+            rows = tables.at(time, first, end, _STEP_ROWS + 1, floor)
+            for row in rows:
+                if len(found) == _STEP_ROWS or versions.full:
+                    return found, row.key
+                found.append((row, versions[row][0]))
+            return found, ""
+
+        return await self._past.read(read)
+
+
+def check_recorded(resource: Resource) -> None:
+    """Refuse a resource whose objects the history leaves out."""
+    if place_of(resource.prefix("any")) is None:
+        raise MethodNotAllowedError(f"{resource.kind.qualified} are not recorded in the history")
+
+
+def floor_of(tables: Tables, namespace: str, uid: str) -> int:
+    """Return the first time that a request in a namespace may see; `uid` is the namespace's now."""
+    if not namespace:
+        return 0
+    recorded, time = tables.namespace(namespace)
+    return time if uid in ("", recorded) else _NEVER
+
+
+def _check_time(state: State, time: int) -> None:
+    if time < state.since or not state.since:
+        begins = f"it begins at {_shown(state.since)}" if state.since else "it begins anew"
+        raise ExpiredError(f"the history does not reach back to {_shown(time)}: {begins}")
+    for start, end, why in state.gaps:
+        if start < time < end:
+            raise ExpiredError(
+                f"the history has a gap from {_shown(start)} to {_shown(end)}: {why}"
+            )
+
+
+def _shown(time: int) -> str:
+    return format_time(time / 1e6)
+
+
+def _token(time: int, key: str = "") -> str:
+    return base64.urlsafe_b64encode(msgspec.json.encode((time, key))).decode().rstrip("=")
+
+
+def _parse_token(text: str) -> tuple[int, str]:
+    try:
+        time, key = msgspec.json.decode(base64.urlsafe_b64decode(text + "=="), type=tuple[int, str])
+    except ValueError as error:
+        raise BadRequestError(f"invalid continue token: {error}") from error
+    return min(max(time, 0), _LATEST), key
+
+
+async def _page(steps: Iterable[_Step], end: int, *, with_objects: bool) -> Changes:
+    items: list[Change] = []
+    for index, step in enumerate(steps):
+        if change := _change(step, with_object=with_objects):
+            items.append(change)
+        if index % 20 == 19:
+            await asyncio.sleep(0)
+    return Changes(items, _token(end) if end else "")
+
+
+def _change(step: _Step, *, with_object: bool) -> Change | None:
+    """Describe a step; None if it has no object, as the deletion of one that must not be seen."""
+    row, (value, stamp) = step.row, step.version
+    shown = step.before if row.deleted else value
+    if not shown.startswith(HEAD):
+        return None
+    author = author_of(stamp)
+    try:
+        obj: dict[str, Any] = orjson.loads(shown)
+        owners = obj["metadata"].get("ownerReferences", ())
+        modified = step.before.startswith(HEAD) and not row.deleted
+        return Change(
+            _TYPES[row.type & 3],
+            row.time / 1e6,
+            row.revision,
+            obj["apiVersion"],
+            obj["kind"],
+            step.place.plural,
+            row.key.rpartition("/")[2],
+            step.place.namespace,
+            uid=obj["metadata"].get("uid", ""),
+            owner=next((each["uid"] for each in owners if each.get("controller")), ""),
+            found=bool(row.type & FOUND),
+            fields=changed_fields(orjson.loads(step.before), obj) if modified else (),
+            object=msgspec.Raw(with_revision(shown, row.revision) if with_object else b"null"),
+            **msgspec.structs.asdict(author),
+        )
+    except (ValueError, TypeError, LookupError, AttributeError):  # written with etcdctl
+        return None

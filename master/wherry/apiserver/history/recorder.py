@@ -1,0 +1,343 @@
+"""Copies the store's changes into the history, in rounds.
+
+The store keeps old revisions for five minutes or more, so the recorder needs no buffer and no part
+in a write: every few seconds, and before a read, it watches from the revision in the file up to
+the current one. A restart, or a disk that was full for a minute, therefore loses nothing.
+
+If those revisions are compacted, or the store is another one, a *gap* begins. The recorder then
+compares all objects with their last recorded versions, and records the differences as "found". An
+empty file begins the same way.
+
+A change gets its author's time, but never one before the previous change or the previous round,
+and none in the future: what could be read once must not change, and masters' clocks differ.
+"""
+
+import asyncio
+import logging
+from collections.abc import Iterable, Sequence
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import Any, Final, cast
+
+import msgspec
+from msgspec.structs import replace
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError, WherryError
+from wherry.apiserver.cache.storage import Index
+from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.history.block import (
+    BLOCK_BYTES,
+    DamagedError,
+    Version,
+    encrypt_again,
+    is_stale,
+    pack,
+)
+from wherry.apiserver.history.database import (
+    FOUND,
+    Batch,
+    Database,
+    DiskError,
+    State,
+    Tables,
+    TooSmallError,
+    Type,
+)
+from wherry.apiserver.history.flags import HistoryFlags
+from wherry.apiserver.history.keys import NAMESPACES, ROOTS, SECRETS, place_of, without_data
+from wherry.apiserver.registry.author import AUTHOR_KEY, stamped_at
+from wherry.store.kv import (
+    CompactedError,
+    Event,
+    FutureRevisionError,
+    KeyValue,
+    Range,
+    Store,
+    prefix_end,
+)
+from wherry.store.paging import pages
+
+log = logging.getLogger(__name__)
+
+ROUND_S: Final = 5.0
+_LONGEST_PAUSE_S: Final = 3600.0
+_SILENT_S: Final = 30.0
+"""A watch waits for ever for a store that is away."""
+_STEP_BYTES: Final = 8 << 20
+_SET_BACK_US: Final = 60_000_000
+_MOST_GAPS: Final = 100
+_ALL: Final = b"\0"
+_COMPACTED: Final = "the store had compacted the changes before this master could record them"
+_FOREIGN: Final = "the store was restored or replaced"
+_ADDED, _MODIFIED, _DELETED = map(int, Type)
+_decode_index = msgspec.json.Decoder(Index).decode
+
+
+class _Packer:
+    """Collects changes into a `Batch`; `last` is the time of the latest, `taken` that in the file."""
+
+    def __init__(self, encryption: Encryption, last: int) -> None:
+        self._encryption = encryption
+        self.last = self.taken = last
+        self.size_bytes = 0
+        self._batch = Batch()
+        self._open: dict[str, list[Any]] = {}  # by resource: the block's id, size and versions
+
+    def add(self, kv: KeyValue, change: int, time: int, author: bytes = b"") -> None:
+        """Add a change, unless its key is not recorded."""
+        if (place := place_of(kv.key)) is None:
+            return
+        resource, value, key = place.prefix, kv.value, kv.key.decode(errors="replace")
+        if value and resource == SECRETS:
+            value = without_data(value)
+        self.last = time = max(time, self.last + 1)
+        if value and resource == NAMESPACES:
+            with suppress(ValueError):
+                meta = _decode_index(value).metadata
+                self._batch.namespaces.append((key.removeprefix(NAMESPACES), meta.uid, time))
+        block = self._open.get(resource)
+        if block is None:
+            block = self._open[resource] = [time, 0, []]
+        versions: list[Version] = block[2]
+        self._batch.rows.append((time, key, change, kv.mod_revision, block[0], len(versions)))
+        versions.append((value, author))
+        size = len(value) + len(key) + len(author)
+        self.size_bytes += size
+        block[1] += size
+        if block[1] >= BLOCK_BYTES:
+            self._close(resource)
+
+    def add_events(self, events: Iterable[Event], until: int, revision: int) -> None:
+        """Add the events up to `revision`; a revision's author stands before its other events."""
+        author, authored, time = b"", 0, 0
+        for event in events:
+            kv = event.kv
+            if kv.mod_revision > revision:
+                return
+            if kv.key == AUTHOR_KEY:
+                author, authored, time = kv.value, kv.mod_revision, min(stamped_at(kv.value), until)
+                continue
+            change = _DELETED if event.deleted else _ADDED if kv.version == 1 else _MODIFIED
+            self.add(kv, change, time, author if kv.mod_revision == authored else b"")
+
+    def take(self) -> Batch:
+        """Return what was added, and begin anew."""
+        for resource in [*self._open]:
+            self._close(resource)
+        batch, self._batch, self.size_bytes, self.taken = self._batch, Batch(), 0, self.last
+        return batch
+
+    def _close(self, resource: str) -> None:
+        number, _, versions = self._open.pop(resource)
+        self._batch.blocks.append(pack(self._encryption, number, resource, versions))
+
+
+class Recorder:
+    """`run()` records until cancelled, whatever happens to the file.
+
+    Attributes:
+        problem: Why the last round failed, with the remedy; "" if it did not.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        database: Database,
+        encryption: Encryption,
+        flags: HistoryFlags,
+        clock: Clock,
+    ) -> None:
+        self.database = database
+        self.encryption = encryption
+        self.problem = ""
+        self._store = store
+        self._flags = flags
+        self._clock = clock
+        self._damage = ""
+        self._encrypted = False
+        self._wanted = asyncio.Event()
+        self._next_round = asyncio.Event()
+
+    def now(self) -> int:
+        """Return the time in microseconds."""
+        return int(self._clock.now() * 1e6)
+
+    async def catch_up(self, timeout_s: float) -> None:
+        """Wait for a round that begins after this call, or until the time is over."""
+        self._wanted.set()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._next_round.wait()
+
+    def report(self, damage: DamagedError) -> None:
+        """Have the history begin anew, because a read has found it damaged."""
+        self._damage = str(damage)
+        self._wanted.set()
+
+    async def run(self) -> None:
+        """Do a round every few seconds, and whenever a reader asks for one."""
+        pause_s = ROUND_S
+        try:
+            while True:
+                self._wanted.clear()
+                done, self._next_round = self._next_round, asyncio.Event()
+                fits = await self._try_round()
+                done.set()
+                if fits:
+                    pause_s = ROUND_S
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(ROUND_S):
+                            await self._wanted.wait()
+                else:  # each attempt reads the whole store
+                    self._next_round.set()
+                    pause_s = min(4 * pause_s, _LONGEST_PAUSE_S)
+                    await asyncio.sleep(pause_s)
+                    self._next_round = asyncio.Event()
+        finally:
+            self.database.close()
+
+    async def _try_round(self) -> bool:
+        """Do a round and note its problem; return False if the objects exceed the bound."""
+        problem, fits = "", True
+        try:
+            async with self.database.turn():
+                try:
+                    await self._round()
+                except DamagedError as error:
+                    log.warning("the history is discarded and begins anew: %s", error)
+                    self._damage = ""
+                    await self.database.discard()
+                    await self._round()
+        except TooSmallError:
+            problem, fits = "the current objects alone exceed --history-max-bytes: raise it", False
+            with suppress(DiskError):
+                await self.database.discard()
+        except (DiskError, DamagedError) as error:
+            problem = f"{error}; recording resumes when the disk has room and works"
+        except (WherryError, TimeoutError) as error:
+            problem = f"cannot read the store: {str(error) or 'no answer'}"
+        if problem and not self.problem:
+            log.warning("the history is not recorded: %s", problem)
+        elif self.problem and not problem:
+            log.info("the history is recorded again")
+        self.problem = problem
+        return fits
+
+    async def _round(self) -> None:
+        if self._damage:
+            raise DamagedError(self._damage)
+        state = await self.database.read(Tables.state)
+        if state.last > self.now() + _SET_BACK_US:
+            raise DamagedError("the clock was set back")
+        await self._encrypt_again()
+        if state.since and not state.interrupted:
+            try:
+                if await self._author(state.revision) == state.author:
+                    return await self._follow(state)
+                reason = _FOREIGN
+            except FutureRevisionError:
+                reason = _FOREIGN
+            except CompactedError:
+                reason = _COMPACTED
+            except ConfigError:
+                reason = "changes were encrypted with a key that is no longer configured"
+            state = await self.database.read(Tables.state)
+            state = replace(state, interrupted=reason, foreign=reason == _FOREIGN)
+            log.warning("the history has a gap: %s", reason)
+        return await self._compare(state)
+
+    async def _encrypt_again(self) -> None:
+        """Bring old blocks in line with the encryption configuration, once after a start."""
+        if self._encrypted:
+            return
+        change = partial(encrypt_again, self.encryption)
+        for resource, provider, _ in await self.database.read(Tables.providers):
+            stale = is_stale(self.encryption, resource, provider)
+            while stale:
+                step = partial(Tables.rewrite, resource=resource, provider=provider, change=change)
+                stale = await self.database.write(step)
+        self._encrypted = True
+
+    async def _author(self, revision: int) -> bytes:
+        found = await self._store.range(Range(AUTHOR_KEY, revision=revision))
+        return found.kvs[0].value if found.kvs else b""
+
+    async def _current(self) -> tuple[int, bytes, int]:
+        """Return the store's revision and last author, and a time at which it had them."""
+        found = await self._store.range(Range(AUTHOR_KEY))
+        return found.revision, found.kvs[0].value if found.kvs else b"", self.now()
+
+    async def _follow(self, state: State) -> None:
+        """Record the changes up to now."""
+        revision, author, now = await self._current()
+        packer = _Packer(self.encryption, state.last)
+        if revision > state.revision:
+            loop = asyncio.get_running_loop()
+            watch = self._store.watch(_ALL, _ALL, revision=state.revision)
+            async with aclosing(cast("Any", watch)), asyncio.timeout(_SILENT_S) as patience:
+                async for batch in watch:
+                    packer.add_events(batch.events, now, revision)
+                    if batch.revision >= revision:
+                        break
+                    if packer.size_bytes >= _STEP_BYTES:
+                        so_far = await self._author(batch.revision)
+                        state = replace(state, until=packer.last, author=so_far)
+                        state = await self._append(packer, replace(state, revision=batch.revision))
+                    if batch.events:
+                        patience.reschedule(loop.time() + _SILENT_S)
+                    await asyncio.sleep(0)
+        packer.last = max(packer.last, now)
+        await self._append(
+            packer, replace(state, until=packer.last, revision=revision, author=author)
+        )
+
+    async def _compare(self, state: State) -> None:
+        """Record how the store's objects differ from their last versions, and end the gap."""
+        revision, author, now = await self._current()
+        if not state.since and state.last:  # half of a first comparison
+            await self.database.discard()
+            state = State()
+        packer = _Packer(self.encryption, state.last)
+        packer.last = max(state.last, now)
+        for root in ROOTS:
+            first, end = root, prefix_end(root.encode()).decode()
+            async for page in pages(self._store.range, root.encode(), end.encode(), revision):
+                upto = page.kvs[-1].key.decode(errors="replace") + "\1" if page.more else end
+                await self._compare_page(packer, page.kvs, first, upto, foreign=state.foreign)
+                first = upto
+                if packer.size_bytes >= _STEP_BYTES // 4:
+                    state = await self._append(packer, state)
+            if root == NAMESPACES:  # the last root has them again
+                state = await self._append(packer, state)
+        gaps = (*state.gaps, (state.until, packer.last, state.interrupted)) if state.since else ()
+        if len(gaps) > _MOST_GAPS:
+            gaps = ((gaps[0][0], *gaps[1][1:]), *gaps[2:])
+        since = state.since or packer.last
+        await self._append(packer, State(since, packer.last, packer.last, revision, author, gaps))
+
+    async def _compare_page(
+        self, packer: _Packer, kvs: Sequence[KeyValue], first: str, end: str, *, foreign: bool
+    ) -> None:
+        rows = await self.database.read(lambda tables: tables.at(packer.last, first, end))
+        living = {row.key: row.revision for row in rows}
+        for kv in kvs:
+            known = living.pop(kv.key.decode(errors="replace"), None)
+            if foreign or known != kv.mod_revision:
+                packer.add(kv, FOUND | (_ADDED if known is None else _MODIFIED), 0)
+        for key, last_revision in living.items():
+            packer.add(KeyValue(key.encode(), b"", 0, last_revision, 0), FOUND | _DELETED, 0)
+
+    async def _append(self, packer: _Packer, state: State) -> State:
+        before, batch, after = packer.taken, packer.take(), replace(state, last=packer.last)
+        age_us = self._flags.history_max_age * 1_000_000
+        oldest = self.now() - age_us
+        oldest -= oldest % (age_us // 500)  # drop in steps, not in every round
+
+        def append(tables: Tables) -> State:
+            if tables.state().last != before:
+                raise DamagedError("the file was deleted")
+            most_bytes = self._flags.history_max_bytes
+            return tables.append(batch, after, oldest=oldest, most_bytes=most_bytes)
+
+        return await self.database.write(append)

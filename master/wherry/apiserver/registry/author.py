@@ -1,0 +1,62 @@
+"""Time and user of a write, which its transaction stores beside the object. Pure.
+
+A revision has neither, and only the API server that took the request knows them. It puts them
+under one key, so every master's history finds them in the same revision as the object:
+
+    /wherry/author   1795143600123456 ["alice","","kubectl-set",""]
+
+Releases without history ignore the key, and their own writes have no author.
+"""
+
+from functools import lru_cache
+from typing import Final
+
+import msgspec
+
+from wherry.apiserver.verbs import ANONYMOUS, ApiRequest
+from wherry.store.kv import Put
+
+AUTHOR_KEY: Final = b"/wherry/author"
+_ITSELF: Final = "system:apiserver"
+_LONGEST: Final = 253
+
+
+class Author(msgspec.Struct, frozen=True, array_like=True):
+    """See `wherry.api.history.Change`."""
+
+    user: str = ""
+    impersonated: str = ""
+    manager: str = ""
+    subresource: str = ""
+
+
+def stamp(request: ApiRequest, now: float) -> Put:
+    """Return the operation that stores the author of a request."""
+    acts_as = request.user
+    name = _ITSELF if acts_as is ANONYMOUS and not request.authenticated else acts_as.name
+    who = _encoded(request.authenticated or name, name, request.field_manager, request.subresource)
+    return Put(AUTHOR_KEY, b"%d %b" % (now * 1e6, who))
+
+
+@lru_cache(maxsize=256)
+def _encoded(user: str, acts_as: str, manager: str, subresource: str) -> bytes:
+    texts = (user, "" if acts_as == user else acts_as, manager, subresource)
+    return msgspec.json.encode(
+        [text[:_LONGEST].encode(errors="replace").decode() for text in texts]
+    )
+
+
+def stamped_at(value: bytes) -> int:
+    """Return the time of a stored author in microseconds, 0 if it has none."""
+    try:
+        return int(value[: value.index(b" ")])
+    except ValueError:
+        return 0
+
+
+def author_of(value: bytes) -> Author:
+    """Return a stored author; an empty one if the value is something else."""
+    try:
+        return msgspec.json.decode(value.partition(b" ")[2], type=Author)
+    except ValueError:
+        return Author()

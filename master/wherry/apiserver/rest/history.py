@@ -1,0 +1,173 @@
+"""The routes that only Wherry has; `wherry.client.history` is their client.
+
+    GET                                  answer                  needs
+    /history                             the recorded span       any authenticated user
+    /history/changes?namespace=NS        changes of all kinds    the same; shows what it may list
+    /history/changes/PATH-OF-AN-OBJECT   that object's changes   `list` of its kind
+    /history/at/TIME/PATH                what PATH was then      `list` of its kind
+    /raft                                the store's members     `get` of this nonResourceURL
+
+Below `/history/at/TIME`, discovery answers as it does today, so that kubectl works there.
+"""
+
+import re
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Final, NamedTuple, cast
+
+import msgspec
+from msgspec.structs import replace
+
+from wherry.api.errors import (
+    BadRequestError,
+    MethodNotAllowedError,
+    NotFoundError,
+    ServiceUnavailableError,
+    UnavailableError,
+)
+from wherry.api.history import HISTORY, RAFT, Raft
+from wherry.api.times import parse_time
+from wherry.apiserver.access.gate import Gate, selected
+from wherry.apiserver.history.keys import Place
+from wherry.apiserver.history.past import Past, Window
+from wherry.apiserver.metrics import Metrics
+from wherry.apiserver.registry.versions import Versions
+from wherry.apiserver.rest.info import READS, parse, request_info
+from wherry.apiserver.rest.objects import Objects
+from wherry.apiserver.verbs import ApiRequest, Attributes, User, Verbs
+from wherry.http.message import NO_CACHE, Query, Reply, Request, Response
+
+_ROOTS: Final = (HISTORY[1:], RAFT[1:])
+_DISCOVERY: Final = re.compile(
+    r"/history/at/[^/?]+(?=/(?:api(?:/[^/?]+)?|apis(?:/[^/?]+){0,2}|version|openapi/[^?]+)/?(?:\?|$))"
+)
+_LATEST_S: Final = 253_402_300_799  # the end of the year 9999
+_NO_QUERY: Final = Query("")
+
+
+class Target(NamedTuple):
+    """A path of these routes: the path in it, and the question for authorization."""
+
+    inner: Sequence[str]
+    asked: Attributes
+    open: bool = False
+    """Every authenticated user may ask."""
+
+
+def without_time(target: str) -> str:
+    """Return today's target for one of discovery in the past, and any other as it is."""
+    found = _DISCOVERY.match(target)
+    return target[found.end() :] if found else target
+
+
+def target_of(method: str, parts: Sequence[str], query: Query) -> Target | None:
+    """Return what a request asks, None if it is for other routes; 403 comes before 404 and 405."""
+    if parts[0] not in _ROOTS:
+        return None
+    itself = request_info(method, parts, query)
+    match parts:
+        case ["history"] | ["history", "changes"]:
+            return Target((), itself, open=True)
+        case ["history", "at", _, *inner] if inner:
+            fields = query.text("fieldSelector")
+        case ["history", "changes", *inner]:
+            fields = ""
+        case _:
+            return Target((), itself)
+    asked = request_info("GET", inner, _NO_QUERY)
+    if asked.path:
+        return Target((), itself)
+    # A list of Namespaces lies in none of them.
+    namespace = "" if (asked.group, asked.resource) == ("", "namespaces") else asked.namespace
+    listing = replace(asked, verb="list", namespace=namespace, subresource="")
+    return Target(inner, selected(listing, fields))
+
+
+class OwnRoutes:
+    """Answers authorized requests; `past` and `raft` are None where the server has none."""
+
+    def __init__(
+        self,
+        gate: Gate,
+        metrics: Metrics,
+        past: Past | None = None,
+        raft: Callable[[], Awaitable[Raft]] | None = None,
+    ) -> None:
+        self._gate = gate
+        self._metrics = metrics
+        self._past = past
+        self._raft = raft
+
+    async def answer(
+        self, parts: Sequence[str], target: Target, http: Request, query: Query, user: User
+    ) -> Reply:
+        """Return the answer; raises `StatusError`."""
+        if http.method not in READS or query.flag("watch"):
+            raise MethodNotAllowedError("the history and the store's state can only be read")
+        if parts[0] == _ROOTS[1]:
+            return _json(await self._members(parts))
+        if (past := self._past) is None:
+            raise NotFoundError("this API server keeps no history: see --history-max-age")
+        if len(parts) == 1:
+            return _json(await past.span())
+        if target.open:
+            allowed = partial(self._may_list, user)
+            return _json(await past.timeline(query.text("namespace"), _window(query), allowed))
+        request = _request(past, target, user)
+        if parts[1] == "changes":
+            if not request.name:
+                raise BadRequestError(f"name an object, or ask {HISTORY}/changes?namespace=NAME")
+            return _json(await past.changes(request, _window(query)))
+        moment = await past.at(_microseconds(parts[2]))
+        verbs = Versions(cast("Verbs", moment), clock=moment)
+        return await Objects(verbs, moment, self._metrics, lambda: None).perform(
+            request, http, query
+        )
+
+    async def _members(self, parts: Sequence[str]) -> Raft:
+        if self._raft is None or len(parts) > 1:
+            raise NotFoundError(f"only an API server on Wherry's own store has {RAFT}")
+        try:
+            return await self._raft()
+        except UnavailableError as error:
+            raise ServiceUnavailableError(str(error), retry_after_s=1) from error
+
+    def _may_list(self, user: User, place: Place) -> bool:
+        asked = Attributes("list", place.group, "", place.plural, namespace=place.namespace)
+        return self._gate.decide(user, asked).allowed
+
+
+def _request(past: Past, target: Target, user: User) -> ApiRequest:
+    route = parse(target.inner, past.registry.catalogue)
+    if target.inner[1:2] == ["metrics.k8s.io"] or (route and (route.subresource or route.watch)):
+        raise MethodNotAllowedError(
+            "logs, metrics and subresources are not recorded in the history"
+        )
+    if route is None:
+        raise NotFoundError("the server could not find the requested resource")
+    if "list" not in route.resource.verbs:
+        raise MethodNotAllowedError(
+            f"{route.resource.kind.qualified} are not recorded in the history"
+        )
+    verb = "get" if route.name else "list"
+    return ApiRequest(verb, route.resource, route.namespace, route.name, user=user)
+
+
+def _window(query: Query) -> Window:
+    since, until = (_microseconds(query.text(name) or "0") for name in ("since", "until"))
+    return Window(since, until, max(query.number("limit") or 0, 0), query.text("continue"))
+
+
+def _microseconds(text: str) -> int:
+    """Parse epoch seconds or an RFC 3339 time."""
+    try:
+        seconds = parse_time(text) if ":" in text else float(text)
+    except (ValueError, OverflowError):
+        seconds = -1.0
+    if not 0 <= seconds <= _LATEST_S:
+        raise BadRequestError(f"invalid time {text[:64]!r}: expected epoch seconds or RFC 3339")
+    return round(seconds * 1e6)
+
+
+def _json(document: object) -> Response:
+    return Response(body=msgspec.json.encode(document), headers=[NO_CACHE])

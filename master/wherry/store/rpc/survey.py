@@ -1,0 +1,76 @@
+"""Asks every member of the store for its place in Raft, once and all at the same time.
+
+No answer needs a quorum or a leader, and a member that is dead or frozen costs `_ANSWER_S` at most.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from wherry.api.errors import UnavailableError
+from wherry.api.history import Member, Raft
+from wherry.client.endpoints import expand
+from wherry.store.members.membership import MemberInfo
+from wherry.store.rpc import messages
+from wherry.store.rpc.channel import Endpoints
+from wherry.store.rpc.net import Network
+
+_ANSWER_S: Final = 0.75
+_Answer = tuple[messages.Member, Sequence[MemberInfo]]
+
+
+class Survey:
+    """`endpoints` are those of a `StoreClient`; the connections are kept between calls."""
+
+    def __init__(self, endpoints: Sequence[str], network: Network) -> None:
+        self._given = endpoints
+        self._endpoints = Endpoints(endpoints, network)
+
+    async def ask(self) -> Raft:
+        """Return all members; raises `UnavailableError` if none answers."""
+        answers = await asyncio.gather(*map(self._ask, expand(self._given)))
+        if not any(answers):
+            raise UnavailableError("no member of the store answers")
+        return summary([each for each in answers if each])
+
+    def close(self) -> None:
+        """End the connections."""
+        self._endpoints.close()
+
+    async def _ask(self, endpoint: str) -> _Answer | None:
+        deadline = asyncio.get_running_loop().time() + _ANSWER_S
+        channel = None
+        try:
+            async with asyncio.timeout_at(deadline):
+                channel = await self._endpoints.channel(endpoint)
+                status = await channel.ask(messages.Status, deadline)
+                listed = await channel.ask(
+                    partial(messages.ListMembers, serializable=True), deadline
+                )
+        except (OSError, TimeoutError, UnavailableError):
+            if channel is not None:  # its machine may come back without this connection
+                channel.close()
+            return None
+        if isinstance(status, messages.Member) and isinstance(listed, messages.Members):
+            return status, listed.members
+        return None
+
+
+def summary(answers: Sequence[_Answer]) -> Raft:
+    """Combine the answers; the member that has applied most knows best who belongs."""
+    by_name = {status.name: status for status, _ in answers}
+    term = max(status.term for status in by_name.values())
+    index = max(status.index for status in by_name.values())
+    leading = (s.name for s in by_name.values() if s.leader == s.name and s.term == term)
+    _, listed = max(answers, key=lambda answer: answer[0].applied)
+
+    def member(info: MemberInfo) -> Member:
+        own = by_name.get(info.name)
+        if own is None:
+            problem = "does not answer" if info.name else "has never started"
+            return Member(info.key, info.peer, info.learner, problem)
+        numbers = (own.term, own.index, own.applied, max(0, index - own.applied))
+        return Member(info.name, info.peer, info.learner, "", own.leader, *numbers)
+
+    return Raft(next(leading, ""), term, tuple(sorted(map(member, listed), key=lambda m: m.name)))
