@@ -21,7 +21,7 @@ pytestmark = pytest.mark.integration
 WITH_CONFIG = sorted(
     set(SUBCOMMANDS)
     - {"image", "init", "join", "kubeconfig", "secrets-encrypt", "why", "token"}
-    - {"dashboard", "cluster"}
+    - {"dashboard", "history", "cluster"}
     - {"backup", "restore", "status", "envtest", "install", "uninstall", "logs", "stack"}
 )
 CLIENTS = {

@@ -44,6 +44,7 @@ SUBCOMMANDS: Final = {
     "backup": ("wherry.cli.backup", "Save the store and all keys of a master to one file."),
     "restore": ("wherry.cli.restore", "Make this machine a master again, from a backup."),
     "why": ("wherry.cli.why", "Say why an object is as it is, and what would help."),
+    "history": ("wherry.cli.history", "Show who changed an object, when, and what."),
     "dashboard": ("wherry.cli.dashboard", "Show the cluster in a browser, now and in the past."),
     "stack": ("wherry.cli.stack", "Run Compose files: deploy, ls, ps, rm, convert."),
     "cluster": ("wherry.cli.cluster", "Link clusters, to share exported Services: link, unlink."),

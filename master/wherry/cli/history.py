@@ -1,0 +1,132 @@
+"""`wherry history`: prints who changed an object, and what."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Final, Literal
+
+import click
+import msgspec
+
+from wherry.api.discovery import AGGREGATED, PATHS, find_kind, parse_served
+from wherry.api.errors import ConfigError, NotFoundError
+from wherry.api.history import Change, Span, parse_moment
+from wherry.api.kinds import Kind
+from wherry.client import history
+from wherry.client.kubeconfig import load
+from wherry.client.rest import RestApi
+from wherry.explain.ask import parse_object
+from wherry.explain.changes import diff, format_moment, gap_line, headline
+from wherry.process.flags import Flag, with_flags
+
+_COLORS: Final = {"+": "green", "-": "red", "@": "cyan"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Flags:
+    """The flags of `wherry history`."""
+
+    namespace: Annotated[
+        str, "Its namespace.  [default: the context's]", Flag("-n", "--namespace")
+    ] = ""
+    since: Annotated[
+        str, "Only changes from then on: 10m, 03:00 or 2026-11-20T03:00:00Z.", Flag(metavar="TIME")
+    ] = ""
+    until: Annotated[str, "Only changes up to then.", Flag(metavar="TIME")] = ""
+    status: Annotated[bool, "Also show writes of the status.", Flag("--status/--no-status")] = True
+    output: Annotated[
+        Literal["diff", "short", "json"],
+        "short: one line for each change, with its fields. json: one object for each.",
+        Flag("-o", "--output"),
+    ] = "diff"
+    kubeconfig: Annotated[
+        Path | None,
+        click.Path(exists=True, dir_okay=False, path_type=Path),
+        "As kubectl's.  [default: $KUBECONFIG, ~/.kube/config]",
+    ] = None
+    context: Annotated[str, "Context of the kubeconfig.  [default: the current one]"] = ""
+
+
+@click.command("history", context_settings={"show_default": True})
+@click.argument("object_", metavar="TYPE/NAME", nargs=-1, required=True)
+@with_flags(Flags)
+def command(flags: Flags) -> None:
+    """Show who changed an object, when, and what; the object may be deleted.
+
+    Such as `wherry history deployment/web --no-status` or `pod/web-1 --since 1h`.
+    """
+    word, name = parse_object(click.get_current_context().params["object_"])
+    _moment("--since", flags.since, 0.0, 0.0)
+    _moment("--until", flags.until, 0.0, 0.0)
+    asyncio.run(_run(flags, word, name))
+
+
+def _moment(flag: str, text: str, now: float, default: float) -> float:
+    try:
+        return parse_moment(text, now) if text else default
+    except ValueError as error:
+        raise ConfigError(f"{flag}: {error}") from error
+
+
+async def _run(flags: Flags, word: str, name: str) -> None:
+    config = load(flags.kubeconfig, flags.context)
+    async with RestApi(config) as api:
+        span = await history.required_span(api)
+        documents = [await api.request("GET", p, headers={"Accept": AGGREGATED}) for p in PATHS]
+        kind = find_kind(word, (each for raw in documents for each in parse_served(raw)))
+        namespace = (flags.namespace or config.namespace) if kind.namespaced else ""
+        if span.problem:
+            ends = format_moment(span.until, None)
+            _say(f"Warning: the history ends at {ends}: {span.problem}", err=True)
+        if not await _print(_changes(api, kind, name, namespace), span, flags):
+            place = f' in the namespace "{namespace}"' if namespace else ""
+            begins = format_moment(span.since, None)
+            raise NotFoundError(
+                f'{kind.qualified} "{name}"{place} is not in the history, which begins at {begins}'
+            )
+
+
+async def _changes(api: RestApi, kind: Kind, name: str, namespace: str) -> AsyncIterator[Change]:
+    token = ""
+    while True:
+        page = await history.changes(api, kind, name, namespace, continue_token=token)
+        for change in page.items:
+            yield change
+        if not (token := page.continue_token):
+            return
+
+
+async def _print(changes: AsyncIterator[Change], span: Span, flags: Flags) -> bool:
+    """Print the changes that the flags ask for, and the gaps; return whether there is an object."""
+    since = _moment("--since", flags.since, span.now, 0.0)
+    until = _moment("--until", flags.until, span.now, float("inf"))
+    gaps = [gap for gap in span.gaps if gap.until > since and gap.since < until]
+    before = None
+    async for change in changes:
+        while gaps and gaps[0].since < change.time:
+            _say(gap_line(gaps.pop(0), None), err=flags.output == "json", fg="yellow")
+        if since <= change.time <= until and (flags.status or change.subresource != "status"):
+            _print_change(before, change, flags.output)
+        before = change
+    for gap in gaps:
+        _say(gap_line(gap, None), err=flags.output == "json", fg="yellow")
+    return before is not None
+
+
+def _print_change(before: Change | None, change: Change, output: str) -> None:
+    if output == "json":
+        click.echo(msgspec.json.encode(change))
+    elif output == "short":
+        _say(": ".join(filter(None, (headline(change, None), ", ".join(change.fields)))))
+    else:
+        _say(headline(change, None), bold=True)
+        for line in diff(before, change):
+            _say(f"  {line}", fg=_COLORS.get(line[0]))
+        click.echo()
+
+
+def _say(text: str, *, err: bool = False, fg: str | None = None, bold: bool | None = None) -> None:
+    """Print a line; control characters, with which a name could erase others, are escaped."""
+    printable = "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
+    click.secho(printable, err=err, fg=fg, bold=bold)

@@ -1,0 +1,95 @@
+"""Formats an object's changes for `wherry history`: who, when, and a diff of its YAML. Pure."""
+
+import difflib
+from collections.abc import Iterator, Sequence
+from datetime import datetime, tzinfo
+from typing import Any, Final
+
+import orjson
+
+from wherry.api import yaml_text
+from wherry.api.history import Change, Gap
+
+_VERBS: Final = {"ADDED": "created", "MODIFIED": "changed", "DELETED": "deleted"}
+_FOUND: Final = {"ADDED": "first seen", "MODIFIED": "found changed", "DELETED": "found deleted"}
+_HIDDEN: Final = ("managedFields", "resourceVersion", "generation")
+_LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+_CONTEXT_LINES: Final = 2
+
+
+def format_moment(time: float, zone: tzinfo | None) -> str:
+    """Return a time that `--at` takes; it is rounded up, so the change before it has happened."""
+    up = (round(time * 1e6) + 999) // 1000 / 1000
+    return datetime.fromtimestamp(up, zone).astimezone(zone).isoformat(timespec="milliseconds")
+
+
+def headline(change: Change, zone: tzinfo | None) -> str:
+    """Return the time, the verb and the user of a change."""
+    when = format_moment(change.time, zone)
+    if change.found:
+        return f"{when}  {_FOUND[change.type]}"
+    verb = _VERBS[change.type]
+    if change.subresource and change.type == "MODIFIED":
+        verb = f"{change.subresource} {verb}"
+    who = change.user or "an unknown user"
+    who += f" as {change.impersonated}" if change.impersonated else ""
+    return f"{when}  {verb} by {who}" + (f" ({change.manager})" if change.manager else "")
+
+
+def gap_line(gap: Gap, zone: tzinfo | None) -> str:
+    """Return the line that stands for a gap."""
+    until = format_moment(gap.until, zone)
+    return f"{format_moment(gap.since, zone)}  nothing is recorded until {until}: {gap.reason}"
+
+
+def diff(before: Change | None, change: Change) -> list[str]:
+    """Return the lines that a change has made different, with some around them.
+
+    Each hunk begins with the path to it, for indented lines say little by themselves. The first
+    version is shown whole.
+    """
+    if change.type == "DELETED":
+        return []
+    new = _lines(change)
+    if before is None or before.type == "DELETED" or before.uid != change.uid:
+        return [f"+{line}" for line in new]
+    lines = list(_hunks(_lines(before), new))
+    if not lines and (change.api_version, change.kind) == ("v1", "Secret") and not change.found:
+        return [" (the values of a Secret are not recorded)"]
+    return lines
+
+
+def _lines(change: Change) -> list[str]:
+    obj: dict[str, Any] = orjson.loads(bytes(change.object))
+    meta = obj["metadata"]
+    for name in _HIDDEN:
+        meta.pop(name, None)
+    meta.get("annotations", {}).pop(_LAST_APPLIED, None)
+    ordered = orjson.loads(orjson.dumps(obj, option=orjson.OPT_SORT_KEYS))  # as kubectl prints it
+    return yaml_text.encode_all([ordered], allow_unicode=True).removesuffix("\n").split("\n")
+
+
+def _hunks(old: Sequence[str], new: Sequence[str]) -> Iterator[str]:
+    for group in difflib.SequenceMatcher(None, old, new).get_grouped_opcodes(_CONTEXT_LINES):
+        yield f"@@ {_path(new, group[0][3])}".rstrip()
+        for tag, old_first, old_end, first, end in group:
+            if tag == "equal":
+                yield from (f" {line}" for line in new[first:end])
+            else:
+                yield from (f"-{line}" for line in old[old_first:old_end])
+                yield from (f"+{line}" for line in new[first:end])
+
+
+def _path(lines: Sequence[str], index: int) -> str:
+    """Return the keys under which a line of YAML stands, as `spec.template`."""
+    keys: list[str] = []
+    depth = _depth(lines[index]) if index < len(lines) else 0
+    for line in reversed(lines[:index]):
+        if line.endswith(":") and _depth(line) < depth:
+            depth = _depth(line)
+            keys.append(line.lstrip(" -").removesuffix(":"))
+    return ".".join(reversed(keys))
+
+
+def _depth(line: str) -> int:
+    return len(line) - len(line.lstrip(" -"))

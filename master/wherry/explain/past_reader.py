@@ -1,0 +1,67 @@
+"""`Reader` on the recorded past, for `wherry why --at`."""
+
+import asyncio
+from collections.abc import Sequence
+
+from wherry.api.clock import Clock
+from wherry.api.errors import ConfigError, ForbiddenError, MethodNotAllowedError
+from wherry.api.history import parse_moment
+from wherry.api.kinds import Kind
+from wherry.client import history
+from wherry.client.kubeconfig import ClientConfig
+from wherry.client.rest import RestApi
+from wherry.client.rest_transport import UntrustedError
+from wherry.explain.rest_reader import TIMEOUT_S, RestReader
+
+
+class PastReader(RestReader):
+    """Reads a cluster as it was at `at`, in epoch seconds.
+
+    What is not recorded (Leases, metrics) raises `ForbiddenError`, so that explanations treat it
+    as unknown and not as absent: "the scheduler has no Lease" would be a false cause.
+    """
+
+    def __init__(self, config: ClientConfig, clock: Clock, at: float) -> None:
+        super().__init__(history.past(config, at), clock)
+        self._at = at
+
+    @property
+    def now(self) -> float:
+        """Return the time that is read."""
+        return self._at
+
+    def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
+        """See `Reader.get`."""
+        try:
+            return super().get(kind, name, namespace)
+        except MethodNotAllowedError as error:
+            raise ForbiddenError(str(error)) from error
+
+    def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
+        """See `Reader.list`."""
+        try:
+            return super().list(kind, namespace, fields)
+        except MethodNotAllowedError as error:
+            raise ForbiddenError(str(error)) from error
+
+
+def reader_at(config: ClientConfig, clock: Clock, when: str | None) -> RestReader:
+    """Return a reader of the time `when` (see `parse_moment`), or with None of the present.
+
+    Raises:
+        ConfigError: `when` is no time, or the server keeps no history.
+    """
+    if when is None:
+        return RestReader(config, clock)
+
+    async def resolved() -> float:
+        async with RestApi(config, timeout_s=TIMEOUT_S, connect_s=TIMEOUT_S) as api:
+            return parse_moment(when, (await history.required_span(api)).now)
+
+    try:
+        parse_moment(when, clock.now())
+        return PastReader(config, clock, asyncio.run(resolved()))
+    except ValueError as error:
+        raise ConfigError(f"--at: {error}") from error
+    except UntrustedError as error:
+        raise ConfigError(str(error)) from error
