@@ -1,23 +1,85 @@
 """`wherry why`: reads the flags, asks, prints."""
 
+import json
 from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import click
 
 from wherry.api.discovery import find_kind
+from wherry.api.errors import ConfigError
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import load
-from wherry.explain.answer import format_json, format_text
+from wherry.control.explanation import Json, Ref
+from wherry.explain.answer import format_text, to_json
 from wherry.explain.ask import ask, parse_object
+from wherry.explain.packet.path import Request, follow
+from wherry.explain.packet.text import format_path, parse_target, path_json
 from wherry.explain.reader import CachedReader
 from wherry.explain.rest_reader import RestReader
+from wherry.explain.survey import format_survey, survey, survey_json
+
+
+@dataclass(frozen=True, slots=True)
+class _Flags:
+    object_: tuple[str, ...]
+    namespace: str
+    all_namespaces: bool
+    source: str
+    target: str
+    to_namespace: str
+    protocol: str | None
+    method: str | None
+    path: str | None
+    header: tuple[str, ...]
+    verbose: bool
+    output: str
+    kubeconfig: Path | None
+    context: str
 
 
 @click.command("why", context_settings={"show_default": True})
-@click.argument("object_", metavar="TYPE/NAME", nargs=-1, required=True)
+@click.argument("object_", metavar="[TYPE/NAME]", nargs=-1)
 @click.option("-n", "--namespace", default="", help="Its namespace.  [default: the context's]")
-@click.option("-v", "--verbose", is_flag=True, help="Also show every node, pod, score and event.")
+@click.option("-A", "--all-namespaces", is_flag=True, help="List what is wrong in every namespace.")
+@click.option(
+    "--from",
+    "source",
+    default="",
+    metavar="TYPE/NAME",
+    help="Follow a connection from this pod, or from a pod of this workload.",
+)
+@click.option(
+    "--to",
+    "target",
+    default="",
+    metavar="TARGET[:PORT]",
+    help="Its target: svc/NAME, pod/NAME, a host name or an address.",
+)
+@click.option(
+    "--to-namespace", default="", help="The target's namespace.  [default: that of --from]"
+)
+@click.option(
+    "--protocol",
+    type=click.Choice(["TCP", "UDP", "SCTP"], case_sensitive=False),
+    help="Of the connection.  [default: the port's, or TCP]",
+)
+@click.option("--method", help="Of the HTTP request, for a mesh.  [default: GET]")
+@click.option("--path", help="Of the HTTP request, for a mesh.  [default: /]")
+@click.option(
+    "--header",
+    multiple=True,
+    metavar="NAME:VALUE",
+    help="Of the HTTP request, for a mesh; may be repeated.",
+)
+@click.option(
+    "-v",
+    "--verbose",
+    is_flag=True,
+    help="Also show every node, pod, score, event, rule and remedy.",
+)
 @click.option(
     "-o",
     "--output",
@@ -34,25 +96,69 @@ from wherry.explain.rest_reader import RestReader
 @click.option(
     "--context", default="", help="Context of the kubeconfig.  [default: the current one]"
 )
-def command(
-    object_: tuple[str, ...],
-    namespace: str,
-    verbose: bool,
-    output: str,
-    kubeconfig: Path | None,
-    context: str,
-) -> None:
+def command(**given: Any) -> None:
     """Say why an object is as it is, what would help, and who acts next.
 
-    Such as `wherry why pod/web`, `deployment/web`, `service/web` or `job/backup`.
+    Such as `wherry why pod/web`, `deployment/web`, `service/web` or `job/backup`. Without an
+    argument, list everything that is wrong. With `--from pod/A --to svc/B:80`, follow a connection.
     """
-    word, name = parse_object(object_)
-    config = load(kubeconfig, context)
+    flags = _Flags(**given)
+    _check(flags)
+    config = load(flags.kubeconfig, flags.context)
+    namespace = flags.namespace or config.namespace
     with closing(RestReader(config, SystemClock())) as server:
-        kind = find_kind(word, server.served())
-        reader = CachedReader(server, thorough=verbose or output == "json")
-        answer = ask(kind, name, namespace or config.namespace, reader)
-    if output == "json":
-        click.echo(format_json(answer), nl=False)
-    else:
-        click.echo(format_text(answer, verbose=verbose), nl=False)
+        answer = _object if flags.object_ else _connection if flags.source else _everything
+        text, document = answer(flags, namespace, server)
+    click.echo(json.dumps(document, indent=2) + "\n" if flags.output == "json" else text, nl=False)
+
+
+def _check(flags: _Flags) -> None:
+    if bool(flags.source) != bool(flags.target):
+        raise ConfigError("--from and --to need each other")
+    if sum(map(bool, (flags.object_, flags.source, flags.all_namespaces))) > 1:
+        raise ConfigError("give only one of TYPE/NAME, --from and --all-namespaces")
+    if not flags.source and any(
+        (flags.to_namespace, flags.protocol, flags.method, flags.path, flags.header)
+    ):
+        raise ConfigError("--to-namespace, --protocol, --method, --path and --header need --from")
+    if flags.object_:
+        parse_object(flags.object_)
+
+
+def _object(flags: _Flags, namespace: str, server: RestReader) -> tuple[str, Json]:
+    word, name = parse_object(flags.object_)
+    reader = CachedReader(server, thorough=flags.verbose or flags.output == "json")
+    answer = ask(find_kind(word, server.served()), name, namespace, reader)
+    return format_text(answer, verbose=flags.verbose), to_json(answer)
+
+
+def _everything(flags: _Flags, namespace: str, server: RestReader) -> tuple[str, Json]:
+    namespace = "" if flags.all_namespaces else namespace
+    found = survey(CachedReader(server), namespace)
+    return format_survey(found, namespace, verbose=flags.verbose), survey_json(found)
+
+
+def _connection(flags: _Flags, namespace: str, server: RestReader) -> tuple[str, Json]:
+    word, name = parse_object((flags.source,))
+    source = Ref(find_kind(word, server.served()), name, namespace)
+    word, name, port = parse_target(flags.target)
+    if flags.to_namespace and not word:
+        raise ConfigError(
+            "--to-namespace is for svc/NAME and pod/NAME; a host name is NAME.NAMESPACE"
+        )
+    target = (
+        Ref(find_kind(word, server.served()), name, flags.to_namespace or namespace)
+        if word
+        else name
+    )
+    headers = tuple(map(_header, flags.header))
+    request = Request((flags.method or "GET").upper(), flags.path or "/", headers)
+    path = follow(CachedReader(server), source, target, port, flags.protocol or "", request)
+    return format_path(path, verbose=flags.verbose), path_json(path)
+
+
+def _header(text: str) -> tuple[str, str]:
+    name, colon, value = text.partition(":")
+    if not colon or not name.strip():
+        raise ConfigError(f"cannot read --header {text!r}: expected NAME:VALUE")
+    return name.strip().lower(), value.strip()

@@ -7,9 +7,13 @@ that no object can write to the terminal of whoever asks about it.
 import json
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from wherry.control.explanation import Json, Ref, State, worst
+from wherry.explain.views import Event
 from wherry.process.text_table import format_columns
+
+MOST_EVENTS: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +32,7 @@ class Answer:
     Attributes:
         about: The object.
         state: Never better than that of any of `because`.
-        reason: A word for programs, such as `ImagePullFailed`; `docs/why.md` lists them.
+        reason: A word for programs, such as `ImagePullFailed`; `docs/troubleshooting.md` lists them.
         cause: A sentence that begins with the object.
         helps: What the user can do, "" for nothing.
         next: Which component acts next, and on what it waits; "" where all is done.
@@ -54,6 +58,18 @@ class Answer:
     def subject(self) -> str:
         """Return the object as kubectl names it, such as `pod/web`."""
         return str(self.about)
+
+
+def deepest(answer: Answer) -> Answer:
+    """Return the answer at the end of the first chain of causes."""
+    others = (each for each in answer.because if each.about != answer.about)
+    return next(map(deepest, others), answer)
+
+
+def event_table(events: Sequence[Event]) -> tuple[Table, ...]:
+    """Show the newest events."""
+    rows = [(e.date, e.reason, e.count or 1, e.message) for e in events[-MOST_EVENTS:]]
+    return (Table("EVENTS", ("SEEN", "REASON", "COUNT", "MESSAGE"), rows),) if rows else ()
 
 
 def format_text(answer: Answer, *, verbose: bool = False) -> str:

@@ -1,16 +1,19 @@
 """From `pod/web` to an answer: finds the kind, reads the object, calls the kind's explainer. Pure."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError
+from wherry.api.errors import BadRequestError, ConfigError, ForbiddenError, NotFoundError
 from wherry.api.kinds import (
+    API_SERVICE,
     CRON_JOB,
     DAEMON_SET,
     DEPLOYMENT,
+    HORIZONTAL_POD_AUTOSCALER,
+    INGRESS,
     JOB,
     NAMESPACE,
     NODE,
@@ -26,7 +29,8 @@ from wherry.api.kinds import (
 )
 from wherry.api.objects import Meta, Node, ObjectMeta, Service, View
 from wherry.api.objects.storage import PersistentVolumeClaim
-from wherry.control.explanation import FINE
+from wherry.control.explanation import FINE, Json, Ref
+from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler
 from wherry.controllers.job.views import CronJob, Job
 from wherry.controllers.views import (
     DaemonSet,
@@ -39,6 +43,9 @@ from wherry.controllers.views import (
     StatefulSet,
 )
 from wherry.explain.answer import Answer
+from wherry.explain.autoscaler import explain_autoscaler
+from wherry.explain.claim import explain_claim
+from wherry.explain.cron import explain_cron_job
 from wherry.explain.deletion import dependents, held_by
 from wherry.explain.missing import missing
 from wherry.explain.other import (
@@ -46,17 +53,18 @@ from wherry.explain.other import (
     complaints,
     explain_any,
     explain_budget,
-    explain_claim,
     explain_namespace,
     explain_node,
     explain_quota,
 )
 from wherry.explain.pod import explain_pod
 from wherry.explain.reader import CachedReader
+from wherry.explain.references import GATEWAY, GRPC_ROUTE, HTTP_ROUTE, references
+from wherry.explain.route import explain_ingress, explain_route
 from wherry.explain.service import explain_service
 from wherry.explain.views import AnyObject, Pod
 from wherry.explain.workload import (
-    explain_cron_job,
+    WEBHOOK_KINDS,
     explain_daemon_set,
     explain_deployment,
     explain_job,
@@ -82,7 +90,14 @@ _KNOWN: Final[Mapping[Kind, tuple[type[View], Callable[[Any, CachedReader], Answ
     NODE: (Node, explain_node),
     RESOURCE_QUOTA: (ResourceQuota, explain_quota),
     NAMESPACE: (Namespace, explain_namespace),
+    HORIZONTAL_POD_AUTOSCALER: (HorizontalPodAutoscaler, explain_autoscaler),
+    INGRESS: (AnyObject, explain_ingress),
+    **{
+        kind: (AnyObject, partial(explain_route, kind))
+        for kind in (GATEWAY, HTTP_ROUTE, GRPC_ROUTE)
+    },
 }
+_CALLERS: Final = (INGRESS, HTTP_ROUTE, GRPC_ROUTE, API_SERVICE, *WEBHOOK_KINDS)
 _HAS_OWN_DELETION: Final = (POD, NAMESPACE)
 MOST_OWNERS: Final = 3
 """From a CronJob down to a pod; objects may also own each other in a circle."""
@@ -125,13 +140,52 @@ def ask(
         told = complaints(obj.conditions) if view is AnyObject else []
         return replace(held, cause="; ".join([held.cause, *told]))
     answer = explain(obj, reader)
-    skip = obj.metadata.deleting or (answer.state == FINE and not lint)
-    whole = None if skip else reader.json(kind, name, namespace)
-    if whole is None or not (lacking := missing(kind, whole, reader)):
+    if obj.metadata.deleting or (answer.state == FINE and not lint):
         return answer
-    cause = "names what does not exist" if answer.cause == UNREPORTED else answer.cause
-    reason = "BrokenReference" if answer.state == FINE else answer.reason
-    return replace(answer, reason=reason, cause=cause, because=(*answer.because, *lacking))
+    answer = _with_webhooks(answer, reader)
+    whole = reader.json(kind, name, namespace)
+    if whole is None:
+        return answer
+    known = set(_causes(answer))
+    lacking = [
+        each for each in missing(kind, whole, reader) if (each.about, each.reason) not in known
+    ]
+    if lacking:
+        cause = "names what does not exist" if answer.cause == UNREPORTED else answer.cause
+        reason = "BrokenReference" if answer.state == FINE else answer.reason
+        answer = replace(answer, reason=reason, cause=cause, because=(*answer.because, *lacking))
+    if kind in _CALLERS and (failing := _services(kind, whole, reader)):
+        cause = (
+            "calls a Service that does not answer" if answer.cause == UNREPORTED else answer.cause
+        )
+        reason = "BackendNotReady" if answer.state == FINE else answer.reason
+        answer = replace(answer, reason=reason, cause=cause, because=(*answer.because, *failing))
+    return answer
+
+
+def _causes(answer: Answer) -> Iterator[tuple[Ref, str]]:
+    for each in answer.because:
+        yield replace(each.about, uid=""), each.reason
+        yield from _causes(each)
+
+
+def _with_webhooks(answer: Answer, reader: CachedReader) -> Answer:
+    """Explain each webhook configuration that is blamed for a refusal."""
+    because = tuple(_with_webhooks(each, reader) for each in answer.because)
+    if (ref := answer.culprit) is not None and ref.kind in WEBHOOK_KINDS:
+        because += ask(ref.kind, ref.name, "", reader).because
+    return replace(answer, because=because)
+
+
+def _services(kind: Kind, whole: Json, reader: CachedReader) -> list[Answer]:
+    """Explain the Services that an object sends requests to, and that do not answer."""
+    found = []
+    named = {(r.name, r.namespace): None for r in references(kind, whole) if r.kind == SERVICE}
+    for name, namespace in named:
+        with suppress(ForbiddenError, BadRequestError):
+            if service := reader.one(SERVICE, Service, name, namespace):
+                found.append(explain_service(service, reader))
+    return [each for each in found if each.state != FINE and each.reason != "NoExternalAddress"]
 
 
 def _held(kind: Kind, meta: ObjectMeta, reader: CachedReader, depth: int) -> Answer:

@@ -8,6 +8,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
+from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, WAITING, State
 from wherry.explain.views import ContainerStatus, Event, Pod, Terminated
 
@@ -29,6 +30,8 @@ _EXIT_HELPS: Final = {
     139: "the program crashed with a segmentation fault; look at its last output",
 }
 _KILLED: Final = 137
+_LOOP_RESTARTS: Final = 3
+_LOOP_RUN_S: Final = 3600.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +75,26 @@ def trouble(
     return Trouble(
         "Starting", f"{name} runs and is not ready yet", "", _PROBED.format(node), WAITING
     )
+
+
+def restart_loop(pod: Pod, now: float, events: tuple[Event, ...] = ()) -> Trouble | None:
+    """Return the problem of a container that runs now, but keeps ending.
+
+    One that ended after 200 s counts as cured when it has run twice as long.
+    """
+    for status in pod.status.container_statuses:
+        last = status.last_state.terminated
+        if status.restart_count < _LOOP_RESTARTS or not (
+            last and last.started_at and last.finished_at
+        ):
+            continue
+        ended = parse_time(last.finished_at)
+        ran_s = ended - parse_time(last.started_at)
+        if ran_s < _LOOP_RUN_S and now - ended < 2 * ran_s:
+            how = f"{_ended(last, _limit(pod, status.name))} after {ran_s:.0f} s"
+            cause = f"container {status.name} {how} ({status.restart_count} restarts)"
+            return Trouble(_end_reason(status, events), cause, _after_end(pod, status, events))
+    return None
 
 
 _PROBED: Final = "the agent on node {} goes on probing it; the pod gets traffic once it is ready"

@@ -19,7 +19,7 @@ from wherry.api.objects import Meta, ObjectMeta
 from wherry.control.explanation import BROKEN, WAITING, Ref
 from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
-from wherry.explain.views import Managed
+from wherry.explain.views import Managed, Pod
 
 _FOREGROUND: Final = "foregroundDeletion"
 _BUILT_IN: Final = {
@@ -56,6 +56,8 @@ def held_by(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Answer:
     since = f"is being deleted since {meta.deletion_timestamp}, and held by"
     if not foreign:
         left = [f"{k.kind.lower()}/{m.name}" for k, m in dependents(kind, meta, reader)]
+        if kind == PERSISTENT_VOLUME_CLAIM:
+            left += [f"pod/{pod.metadata.name}" for pod in users_of(meta, reader)]
         more = ", ..." if len(left) > MOST_NAMED else ""
         there = f"; still there: {', '.join(left[:MOST_NAMED])}{more}" if left else ""
         cause = f"{since} its finalizer {known[0]}{there}"
@@ -75,6 +77,18 @@ def held_by(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Answer:
         f"--type=merge -p '{patch}'",
         f"the object goes as soon as its controller has removed {name}",
     )
+
+
+def users_of(claim: ObjectMeta, reader: CachedReader) -> Sequence[Pod]:
+    """Return the pods that name a claim; none where they may not be listed."""
+    try:
+        return reader.by(POD, Pod, claim.namespace, _claims).get(claim.name, ())
+    except ForbiddenError:
+        return ()
+
+
+def _claims(pod: Pod) -> set[str]:
+    return {volume.claim_name(pod.metadata) for volume in pod.spec.volumes} - {""}
 
 
 def _set_by(kind: Kind, meta: ObjectMeta, finalizer: str, reader: CachedReader) -> str:

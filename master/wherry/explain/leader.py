@@ -6,6 +6,8 @@ from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import LEASE
 from wherry.api.objects import Lease
 from wherry.api.times import parse_time
+from wherry.control.explanation import BROKEN, Ref
+from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
 
 SCHEDULER: Final = "kube-scheduler"
@@ -27,3 +29,12 @@ def absent(name: str, reader: CachedReader) -> str:
         f"nothing, because no {'controller manager' if name == CONTROLLERS else 'scheduler'} runs: the Lease kube-system/{name} was renewed last "
         f"at {renewed}. Look at its log on the masters"
     )
+
+
+def explain_absent(name: str, reader: CachedReader) -> Answer | None:
+    """Return the problem of a component that has no leader."""
+    if not absent(name, reader):
+        return None
+    cause = f"has expired: no {name} runs"
+    helps = "look at its log on the masters, and at wherry status"
+    return Answer(Ref(LEASE, name, "kube-system"), BROKEN, "NoLeader", cause, helps)

@@ -1,36 +1,33 @@
-"""Explains nodes, namespaces, claims, and objects of any other kind. Pure."""
+"""Explains nodes, namespaces, budgets, quotas, and objects of any other kind. Pure."""
 
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import (
     KINDS,
     NAMESPACE,
     NODE,
-    PERSISTENT_VOLUME_CLAIM,
     POD_DISRUPTION_BUDGET,
     RESOURCE_QUOTA,
-    STORAGE_CLASS,
     Kind,
 )
 from wherry.api.objects import Condition, Meta, Node
-from wherry.api.objects.storage import PersistentVolumeClaim, StorageClass
 from wherry.api.quantity import parse_quantity
 from wherry.control.explanation import BROKEN, FINE, WAITING, Ref
 from wherry.controllers.views import DisruptionBudget, Namespace, ResourceQuota
-from wherry.explain.answer import Answer, Table
+from wherry.explain.answer import Answer, Table, event_table
 from wherry.explain.deletion import held_by
-from wherry.explain.pod import event_table
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import AnyObject
 
 UNREPORTED: Final = "exists, and no component reports anything about it"
 _GOOD_WHEN_FALSE: Final = (
+    "Conflicted",
     "Degraded",
     "Failed",
     "Failure",
+    "Invalid",
     "Limited",
     "Pressure",
     "Remaining",
@@ -211,56 +208,5 @@ def explain_quota(quota: ResourceQuota, _sight: CachedReader) -> Answer:
         "QuotaUsedUp" if full else "Ready",
         cause,
         helps,
-        details=details,
-    )
-
-
-def explain_claim(claim: PersistentVolumeClaim, reader: CachedReader) -> Answer:
-    """Say why a PersistentVolumeClaim is not bound."""
-    meta, spec = claim.metadata, claim.spec
-    about = Ref.of(PERSISTENT_VOLUME_CLAIM, meta)
-    events = tuple(reader.events(meta))
-    details = event_table(events)
-    if meta.deleting:
-        return held_by(PERSISTENT_VOLUME_CLAIM, meta, reader)
-    if claim.status.phase == "Bound":
-        return Answer(
-            about, FINE, "Bound", f"is bound to volume {spec.volume_name}", details=details
-        )
-    if claim.status.phase == "Lost":
-        return Answer(
-            about, BROKEN, "VolumeLost", f"has lost its volume {spec.volume_name}", details=details
-        )
-    name = spec.storage_class_name
-    found = None
-    if name:
-        try:
-            found = reader.one(STORAGE_CLASS, StorageClass, name)
-        except ForbiddenError:
-            name = None
-    if name and found is None:
-        return Answer(
-            about,
-            BROKEN,
-            "StorageClassNotFound",
-            f"waits for a volume: there is no StorageClass {name}",
-            "name one that exists (kubectl get storageclass), or create it",
-            details=details,
-        )
-    if events:
-        return Answer(
-            about,
-            WAITING,
-            "ClaimPending",
-            f"waits for a volume: {events[-1].message}",
-            details=details,
-        )
-    by = f"provisioner {found.provisioner}" if found is not None else "a PersistentVolume that fits"
-    return Answer(
-        about,
-        WAITING,
-        "ClaimPending",
-        f"waits for {by}, and no controller has said anything about it",
-        "see whether the controller manager runs (kubectl get componentstatuses)",
         details=details,
     )

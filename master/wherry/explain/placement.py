@@ -8,17 +8,19 @@ from msgspec.structs import replace
 from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import (
     DEPLOYMENT,
+    LEASE,
     NAMESPACE,
     NODE,
     POD,
     REPLICA_SET,
     SERVICE,
 )
-from wherry.api.objects import Meta, Service
+from wherry.api.objects import Meta, Node, Service
 from wherry.api.objects.storage import SELECTED_NODE
 from wherry.control.explanation import BROKEN, WAITING, Ref
 from wherry.explain import leader
 from wherry.explain.answer import Answer, Table
+from wherry.explain.other import explain_node
 from wherry.explain.profile import Responsible, responsible
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Pod
@@ -33,6 +35,7 @@ from wherry.scheduler.plugins import volume_binding, volume_restrictions
 from wherry.scheduler.plugins.default import DEFAULT_PROFILE
 from wherry.scheduler.queue import LONGEST_PARKED_S, MOST_BACKOFF_S
 
+_NOT_READY: Final = ("node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready")
 MOST_REASONS: Final = 3
 """So many reasons are told at once; `-v` shows all."""
 
@@ -77,27 +80,37 @@ def _read(pod: Pod, reader: CachedReader) -> tuple[PodInfo, Cache]:
     spec = replace(pod.spec, node_name="")
     status = views.PodStatus(resource_claim_statuses=pod.status.resource_claim_statuses)
     info = PodInfo.of(views.Pod(metadata=pod.metadata, spec=spec, status=status))
+    # Pods that wait share one cache: with 10,000 pods it takes most of a second to fill.
+    without = pod.metadata.uid if pod.spec.node_name or pod.status.nominated_node_name else ""
+    priority = pod.spec.priority or 0
+    cache = reader.once(("scheduler", without, priority), lambda: _cache(without, priority, reader))
+    if info.claims or spec.resource_claims:
+        reader.once(("claimable", without, priority), lambda: _add_claimable(cache, reader))
+    for service in reader.all(SERVICE, Service, pod.metadata.namespace):
+        cache.set_service(service)
+    return info, cache
+
+
+def _cache(without: str, priority: int, reader: CachedReader) -> Cache:
     cache = Cache()
-    namespace = pod.metadata.namespace
     for node in reader.all(NODE, views.Node):
         cache.set_node(node)
     for each in reader.all(NAMESPACE, views.Object):
         cache.set_namespace(each.metadata.name, each.metadata.labels)
-    if info.claims or spec.resource_claims:
-        for kind, objects in cache.claimable.caches.items():
-            for obj in reader.all(kind, objects.view):
-                objects.set(obj.metadata.key, obj)
-    for service in reader.all(SERVICE, Service, namespace):
-        cache.set_service(service)
-    priority = pod.spec.priority or 0
     for other in reader.all(POD, views.Pod):
-        if other.metadata.uid != pod.metadata.uid and not other.finished:
+        if not (without and other.metadata.uid == without) and not other.finished:
             # Pods that wait for the end of their victims count for those that matter no more.
             kept = other.status.nominated_node_name
             kept = kept if (other.spec.priority or 0) >= priority else ""
             if other.spec.node_name or kept:
                 cache.set_pod(PodInfo.of(other), other.spec.node_name or kept)
-    return info, cache
+    return cache
+
+
+def _add_claimable(cache: Cache, reader: CachedReader) -> None:
+    for kind, objects in cache.claimable.caches.items():
+        for obj in reader.all(kind, objects.view):
+            objects.set(obj.metadata.key, obj)
 
 
 def _as_told(pod: Pod, error: ForbiddenError) -> Answer:
@@ -142,11 +155,12 @@ def _among_nodes(
         return Answer(
             about,
             BROKEN if absent else WAITING,
-            "Scheduling",
+            "NoLeader" if absent else "Scheduling",
             cause,
             "",
             absent or soon,
             details=details,
+            culprit=Ref(LEASE, who.lease, "kube-system") if absent else None,
         )
     if kept:
         cause = f"waits until node {kept} has room: the scheduler evicts less important pods there"
@@ -165,7 +179,29 @@ def _among_nodes(
     ]
     if changes:
         details = (*details, Table("CHANGES", ("CHANGE", "NODE", "COMMAND"), changes))
-    return Answer(about, BROKEN, "Unschedulable", cause, helps, absent or again, details=details)
+    because = _silent_nodes(found, reader)
+    return Answer(
+        about,
+        BROKEN,
+        "Unschedulable",
+        cause,
+        "" if because else helps,
+        absent or again,
+        because,
+        details,
+    )
+
+
+def _silent_nodes(
+    found: Mapping[str, Sequence[Obstacle]], reader: CachedReader
+) -> tuple[Answer, ...]:
+    """Explain a node that would take the pod if it were ready."""
+    for name, each in found.items():
+        if each and all(any(taint in o.what for taint in _NOT_READY) for o in each):
+            node = reader.one(NODE, Node, name)
+            if node is not None and (answer := explain_node(node, reader)).state == BROKEN:
+                return (answer,)
+    return ()
 
 
 def _provisioning(info: PodInfo, cache: Cache) -> str:
@@ -255,7 +291,7 @@ _CLAIMS: Final = (
         'persistentvolumeclaim "',
         "create the PersistentVolumeClaim, or correct claimName in the pod's volumes",
     ),
-    (volume_binding.UNBOUND, "ask why the claim is not bound: wherry why pvc/NAME"),
+    (volume_binding.UNBOUND, "wait until its claims are bound (kubectl get pvc)"),
     (
         volume_binding.NO_VOLUME,
         "create a PersistentVolume of the claim's class, size and access modes",

@@ -8,18 +8,24 @@ from wherry.api.kinds import NODE, POD, STATEFUL_SET
 from wherry.api.objects import Node
 from wherry.api.times import parse_time
 from wherry.control.explanation import BROKEN, FINE, WAITING, Ref
-from wherry.explain.answer import Answer, Table
-from wherry.explain.container import Trouble, trouble
+from wherry.explain.answer import Answer, event_table
+from wherry.explain.claim import broken_claims
+from wherry.explain.container import Trouble, restart_loop, trouble
 from wherry.explain.deletion import held_by
 from wherry.explain.placement import explain_waiting, placed_now
 from wherry.explain.reader import CachedReader
 from wherry.explain.views import Event, Pod
 
-MOST_EVENTS: Final = 10
+_STARTING_S: Final = 60.0
+"""So long a readiness probe may fail without a fault."""
 
 
 def explain_pod(pod: Pod, reader: CachedReader) -> Answer:
     """Explain a pod's state."""
+    return reader.once(("pod", pod.metadata.key), lambda: _explain(pod, reader))
+
+
+def _explain(pod: Pod, reader: CachedReader) -> Answer:
     events = tuple(reader.events(pod.metadata))
     if pod.metadata.deleting:
         answer = _deleting(pod, reader)
@@ -29,22 +35,19 @@ def explain_pod(pod: Pod, reader: CachedReader) -> Answer:
         answer = explain_waiting(pod, reader)
     else:
         answer = _on_node(pod, events, reader)
+    begun = pod.finished or pod.metadata.deleting or pod.status.phase == "Running"
+    if not begun and (claims := broken_claims(pod, reader)):
+        answer = replace(answer, helps="", because=(*answer.because, *claims))
     details = answer.details
     if pod.spec.node_name and reader.thorough:
         details = (*details, *placed_now(pod, reader))
     return replace(answer, details=(*details, *event_table(events)))
 
 
-def event_table(events: tuple[Event, ...]) -> tuple[Table, ...]:
-    """Show the newest events."""
-    rows = [(e.date, e.reason, e.count or 1, e.message) for e in events[-MOST_EVENTS:]]
-    return (Table("EVENTS", ("SEEN", "REASON", "COUNT", "MESSAGE"), rows),) if rows else ()
-
-
 def silent_node(name: str, reader: CachedReader) -> str:
     """Return since when a node does not answer, or that it is gone; "" if it is well or unknown."""
     try:
-        node = reader.one(NODE, Node, name)
+        node = reader.once(("node", name), lambda: reader.one(NODE, Node, name))
     except ForbiddenError:
         return ""
     if node is None:
@@ -133,10 +136,23 @@ def _on_node(pod: Pod, events: tuple[Event, ...], reader: CachedReader) -> Answe
             f"ends, after 5 minutes by default; {then}",
             culprit=Ref(NODE, node),
         )
+    if pod.ready and (loop := restart_loop(pod, reader.now, events)):
+        return Answer(
+            about, BROKEN, loop.reason, f"is ready on node {node}, but {loop.cause}", loop.helps
+        )
     if pod.ready:
         return Answer(about, FINE, "Ready", f"runs on node {node} and is ready")
     found = _first_trouble(pod, events)
     if found is not None:
+        young = (
+            pod.status.start_time and reader.now - parse_time(pod.status.start_time) < _STARTING_S
+        )
+        if (
+            young
+            and found.reason == "ProbeFailed"
+            and not any(s.restart_count for s in pod.status.container_statuses)
+        ):
+            found = replace(found, state=WAITING)
         return Answer(
             about,
             found.state,

@@ -135,6 +135,13 @@ class CachedReader:
         raw = self._get(kind, name, namespace)
         return None if raw is None else msgspec.json.decode(raw, type=view)
 
+    def permitted(self, kind: Kind, view: type[V], name: str, namespace: str = "") -> V | None:
+        """Return an object, None if there is none or the user may not read it."""
+        try:
+            return self.one(kind, view, name, namespace)
+        except ForbiddenError:
+            return None
+
     def json(self, kind: Kind, name: str, namespace: str = "") -> dict[str, Any] | None:
         """Return an object with all its fields, None if there is none."""
         raw = self._get(kind, name, namespace)

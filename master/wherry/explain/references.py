@@ -20,6 +20,7 @@ CLUSTER_ISSUER: Final = Kind(
 )
 GATEWAY: Final = Kind(_GATEWAY_API, "v1", "Gateway", "gateways")
 HTTP_ROUTE: Final = Kind(_GATEWAY_API, "v1", "HTTPRoute", "httproutes")
+GRPC_ROUTE: Final = Kind(_GATEWAY_API, "v1", "GRPCRoute", "grpcroutes")
 GATEWAY_CLASS: Final = Kind(_GATEWAY_API, "v1", "GatewayClass", "gatewayclasses", namespaced=False)
 MIDDLEWARE: Final = Kind("traefik.io", "v1alpha1", "Middleware", "middlewares")
 SNAPSHOT: Final = Kind("snapshot.storage.k8s.io", "v1", "VolumeSnapshot", "volumesnapshots")

@@ -1,21 +1,47 @@
 """Why a Service leads nowhere. Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from difflib import get_close_matches
-from typing import Final
+from typing import Any, Final
 
-from wherry.api.kinds import ENDPOINT_SLICE, POD, SERVICE
+from wherry.api.errors import ForbiddenError
+from wherry.api.kinds import (
+    DAEMON_SET,
+    DEPLOYMENT,
+    ENDPOINT_SLICE,
+    POD,
+    SERVICE,
+    STATEFUL_SET,
+    Kind,
+)
 from wherry.api.load_balancer import condition_of
-from wherry.api.objects import EndpointSlice, Service
+from wherry.api.objects import EndpointSlice, Service, ServicePort, View
 from wherry.api.objects.service import SERVICE_NAME_LABEL
 from wherry.control.explanation import BROKEN, FINE, WAITING, Ref
+from wherry.controllers.views import DaemonSet, Deployment, StatefulSet
 from wherry.explain.answer import Answer, Table
+from wherry.explain.packet import policy
 from wherry.explain.reader import CachedReader
-from wherry.explain.views import Pod
-from wherry.explain.workload import causes
+from wherry.explain.views import Pod, Workload
+from wherry.explain.workload import (
+    causes,
+    explain_daemon_set,
+    explain_deployment,
+    explain_stateful_set,
+)
+from wherry.proxy.policy.isolation import INGRESS
 
-_DNS: Final = "kube-system/kube-dns"
+_WITHOUT_PODS: Final = {
+    "kube-system/kube-dns": "is answered by the DNS server of each node, and needs no endpoints",
+    "default/kubernetes": "has no endpoints: API servers do not publish a loopback address",
+}
+_WORKLOADS: Final[tuple[tuple[Kind, type[View], Callable[[Any, CachedReader], Answer]], ...]] = (
+    (DEPLOYMENT, Deployment, explain_deployment),
+    (STATEFUL_SET, StatefulSet, explain_stateful_set),
+    (DAEMON_SET, DaemonSet, explain_daemon_set),
+)
 
 
 def explain_service(service: Service, reader: CachedReader) -> Answer:
@@ -26,11 +52,7 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
         return Answer(
             about, FINE, "ExternalName", f"is an alias: DNS answers with {spec.external_name}"
         )
-    slices = [
-        each
-        for each in reader.all(ENDPOINT_SLICE, EndpointSlice, meta.namespace)
-        if each.metadata.labels.get(SERVICE_NAME_LABEL) == meta.name
-    ]
+    slices = slices_of(service, reader)
     rows = [
         (
             address,
@@ -43,23 +65,29 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
     ]
     details = (Table("ENDPOINTS", ("ADDRESS", "READY", "POD"), rows),) if rows else ()
     ready = sum(row[1] == "yes" for row in rows)
-    if ready:
-        ports = {f"{port.port}" for each in slices for port in each.ports if port.port}
-        to = f", port {', '.join(sorted(ports))}" if ports else ""
-        waits = _waits_for_address(service)
-        if waits:
-            cause = f"works inside the cluster, and {waits}"
-            return Answer(about, BROKEN, "NoExternalAddress", cause, _NODE_PORT, details=details)
-        return Answer(
-            about,
-            FINE,
-            "Ready",
-            f"leads to {ready} ready endpoint{'s' * (ready > 1)}{to}",
-            details=details,
-        )
-    if meta.key == _DNS:
-        cause = "is answered by the DNS server of each node, and needs no endpoints"
-        return Answer(about, FINE, "Ready", cause, details=details)
+    answer = _with_endpoints(service, ready, reader) if ready else _leads_nowhere(service, reader)
+    return replace(answer, details=details)
+
+
+def _with_endpoints(service: Service, ready: int, reader: CachedReader) -> Answer:
+    about = Ref.of(SERVICE, service.metadata)
+    with suppress(ForbiddenError):
+        if dead_end := _dead_end(service, reader):
+            return dead_end
+    if waits := _waits_for_address(service):
+        cause = f"works inside the cluster, and {waits}"
+        return Answer(about, BROKEN, "NoExternalAddress", cause, _NODE_PORT)
+    ports = {
+        f"{port.port}" for each in slices_of(service, reader) for port in each.ports if port.port
+    }
+    to = f", port {', '.join(sorted(ports))}" if ports else ""
+    return Answer(about, FINE, "Ready", f"leads to {ready} ready endpoint{'s' * (ready > 1)}{to}")
+
+
+def _leads_nowhere(service: Service, reader: CachedReader) -> Answer:
+    about, spec = Ref.of(SERVICE, service.metadata), service.spec
+    if service.metadata.key in _WITHOUT_PODS:
+        return Answer(about, FINE, "Ready", _WITHOUT_PODS[service.metadata.key])
     if not spec.selector:
         return Answer(
             about,
@@ -68,7 +96,7 @@ def explain_service(service: Service, reader: CachedReader) -> Answer:
             "has no selector and no endpoints",
             "give it a selector, or write Endpoints or an EndpointSlice for it by hand",
         )
-    answer = _without_endpoints(service, spec.selector, reader, details)
+    answer = _without_endpoints(service, spec.selector, reader)
     if waits := _waits_for_address(service):
         answer = replace(
             answer,
@@ -102,13 +130,16 @@ def _target(ref: object) -> str:
 
 
 def _without_endpoints(
-    service: Service, selector: Mapping[str, str], reader: CachedReader, details: tuple[Table, ...]
+    service: Service, selector: Mapping[str, str], reader: CachedReader
 ) -> Answer:
     meta = service.metadata
     about = Ref.of(SERVICE, meta)
-    wanted = ",".join(f"{key}={value}" for key, value in selector.items())
+    wanted = _listed(selector)
     there = [pod for pod in reader.all(POD, Pod, meta.namespace) if not pod.finished]
     pods = [pod for pod in there if selector.items() <= pod.metadata.labels.items()]
+    for owner in () if pods else _workloads(meta.namespace, selector, reader):
+        cause = f"has no endpoints, because {owner.subject} has no pods"
+        return Answer(about, WAITING, "NoEndpoints", cause, because=(owner,))
     if not pods:
         near = _nearest(selector, there)
         hint = f", but {near}" if near else ""
@@ -121,7 +152,6 @@ def _without_endpoints(
             "let spec.selector name the labels that the pods have (kubectl get pods --show-labels), "
             "or create the pods",
             "the EndpointSlice controller adds pods as soon as they match and are ready",
-            details=details,
         )
     ready = [pod for pod in pods if pod.ready]
     if ready:
@@ -136,7 +166,6 @@ def _without_endpoints(
                 f"has no endpoints, because no container has a port of the name {missing[0]} "
                 "(targetPort)",
                 "correct targetPort, or name the port in the pod template",
-                details=details,
             )
         return Answer(
             about,
@@ -144,7 +173,6 @@ def _without_endpoints(
             "NoEndpoints",
             f"has no endpoints yet, and {len(ready)} pods are ready",
             next="the EndpointSlice controller adds them",
-            details=details,
         )
     return Answer(
         about,
@@ -154,7 +182,6 @@ def _without_endpoints(
         f"{'is' if len(pods) > 1 else 'is not'} ready",
         next="the EndpointSlice controller adds pods as soon as they are ready",
         because=causes(pods, reader),
-        details=details,
     )
 
 
@@ -162,11 +189,129 @@ def _nearest(selector: Mapping[str, str], pods: Sequence[Pod]) -> str:
     """Name a pod whose labels are nearly those of the selector: a misspelling, mostly."""
     for key, value in selector.items():
         others = selector.items() - {(key, value)}
-        alike = {
-            pod.metadata.labels[key]: pod.metadata.name
-            for pod in pods
-            if others <= pod.metadata.labels.items() and key in pod.metadata.labels
-        }
-        for close in get_close_matches(value, alike, 1):
+        rest = [pod.metadata for pod in pods if others <= pod.metadata.labels.items()]
+        alike = {meta.labels[key]: meta.name for meta in rest if key in meta.labels}
+        within = [each for each in alike if each and (each in value or value in each)]
+        for close in get_close_matches(value, alike, 1) or within[:1]:
             return f"pod/{alike[close]} has {key}={close}"
+        for meta in rest[:1] if others else ():
+            return f"pod/{meta.name} has all but {key}={value}"
     return ""
+
+
+def _workloads(
+    namespace: str, selector: Mapping[str, str], reader: CachedReader
+) -> Iterator[Answer]:
+    """Explain the workloads whose pods the selector would match."""
+    for kind, view, explain in _WORKLOADS:
+        with suppress(ForbiddenError):
+            for each in reader.all(kind, Workload, namespace):
+                if selector.items() <= each.spec.template.metadata.labels.items():
+                    whole = reader.one(kind, view, each.metadata.name, namespace)
+                    yield explain(whole, reader)
+
+
+def slices_of(service: Service, reader: CachedReader) -> Sequence[EndpointSlice]:
+    """Return the EndpointSlices of a Service."""
+    meta = service.metadata
+    return reader.by(ENDPOINT_SLICE, EndpointSlice, meta.namespace, _service).get(meta.name, ())
+
+
+def _service(one: EndpointSlice) -> tuple[str]:
+    return (one.metadata.labels.get(SERVICE_NAME_LABEL, ""),)
+
+
+def _name(pod: Pod) -> tuple[str]:
+    return (pod.metadata.name,)
+
+
+def backends(service: Service, reader: CachedReader) -> Iterator[tuple[ServicePort, Pod, int]]:
+    """Yield each port of a Service with each ready pod behind it, and the port there."""
+    pods = reader.by(POD, Pod, service.metadata.namespace, _name)
+    for port in service.spec.ports:
+        for one in slices_of(service, reader):
+            numbers = [p.port for p in one.ports if p.port and (p.name or "") == port.name]
+            names = (
+                e.target_ref.name
+                for e in one.endpoints
+                if e.target_ref and e.conditions.ready is not False
+            )
+            yield from (
+                (port, pod, n) for name in names for pod in pods.get(name, ()) for n in numbers
+            )
+
+
+def lacks_port(pod: Pod, port: int, protocol: str, reader: CachedReader) -> bool:
+    """Tell whether a pod has other ports than this one.
+
+    A program may listen on a port that is not declared. A pod whose first container declares none is
+    therefore believed, and so is a probe of that port.
+    """
+    if any((p.container_port, p.protocol) == (port, protocol) for p in pod.ports):
+        return False
+    if not pod.spec.containers or not pod.spec.containers[0].ports:
+        return False
+    whole = reader.json(POD, pod.metadata.name, pod.metadata.namespace) or {
+        "spec": {"containers": []}
+    }
+    return protocol != "TCP" or not any(
+        container.get(probe, {}).get(how, {}).get("port") == port
+        for container in whole["spec"]["containers"]
+        for probe in ("readinessProbe", "livenessProbe", "startupProbe")
+        for how in ("httpGet", "tcpSocket", "grpc")
+    )
+
+
+def declared(pod: Pod) -> str:
+    """Return a pod's ports as `8080/TCP, 9090/TCP`."""
+    return ", ".join(f"{p.container_port}/{p.protocol}" for p in pod.ports)
+
+
+def _dead_end(service: Service, reader: CachedReader) -> Answer | None:
+    """Explain why the ready endpoints of a Service do not answer; None if nothing shows that."""
+    about, found = Ref.of(SERVICE, service.metadata), list(backends(service, reader))
+    for port, pod, number in found if service.spec.cluster_ip != "None" else ():
+        if lacks_port(pod, number, port.protocol, reader):
+            return _wrong_port(service, port, pod, number, reader)
+    isolating: list[policy.Isolating] = []
+    for port, pod, number in found:
+        isolating = policy.isolating(pod, INGRESS, reader)
+        if not isolating or any(each.opens(port.protocol, number) for each in isolating):
+            return None
+    if not isolating:
+        return None
+    ports = ", ".join(dict.fromkeys(f"{number}/{port.protocol}" for port, _, number in found))
+    names = ", ".join(str(each.ref) for each in isolating)
+    return Answer(
+        about,
+        BROKEN,
+        "NetworkPolicyDenies",
+        f"has ready endpoints, but no pod can reach them: they are isolated by {names}, and no rule allows ingress to {ports}",
+        "add an ingress rule for the clients; a policy sees the pod's port, not the Service's",
+        culprit=isolating[0].ref,
+    )
+
+
+def _wrong_port(
+    service: Service, port: ServicePort, pod: Pod, number: int, reader: CachedReader
+) -> Answer:
+    meta, selector = service.metadata, service.spec.selector or {}
+    cause = (
+        f"sends port {port.port} to targetPort {number}/{port.protocol}, which no container of "
+        f"pod/{pod.metadata.name} declares: it has {declared(pod)}"
+    )
+    helps = "correct targetPort, or declare the port in the container if the program listens there"
+    for other in reader.all(POD, Pod, meta.namespace) if selector else ():
+        theirs = {key: other.metadata.labels.get(key) for key in selector}
+        if (
+            meta.name in theirs.values()
+            and theirs != selector
+            and any(p.container_port == number for p in other.ports)
+        ):
+            helps = f"correct the selector ({_listed(selector)}): pod/{other.metadata.name} has that port, and {_listed(theirs)}"
+            break
+    return Answer(Ref.of(SERVICE, meta), BROKEN, "PortNotDeclared", cause, helps)
+
+
+def _listed(labels: Mapping[str, str | None]) -> str:
+    return ",".join(f"{key}={value}" for key, value in labels.items() if value is not None)

@@ -16,12 +16,14 @@ from wherry.api.errors import ForbiddenError, NotFoundError
 from wherry.api.kinds import Kind
 from wherry.api.objects import Meta
 from wherry.control.explanation import BROKEN, FINE, Json, Ref
+from wherry.explain import leader
 from wherry.explain.answer import Answer, plain, ref_json, sentence, to_json
 from wherry.explain.ask import ask
+from wherry.explain.pod import silent_node
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import GATEWAY, HTTP_ROUTE
 from wherry.explain.views import Pod
-from wherry.explain.workload import sort_of
+from wherry.explain.workload import sort_of, unwell
 
 _WORKLOADS: Final = (
     k.DEPLOYMENT,
@@ -75,6 +77,25 @@ def survey(reader: CachedReader, namespace: str = "") -> Survey:
         ForbiddenError: the user may list none of the kinds there.
     """
     kinds = [kind for kind in _KINDS if kind.namespaced or kind == k.NODE or not namespace]
+    read, refused = _list_all(kinds, namespace, reader)
+    found = _Found(reader)
+    for name in (leader.SCHEDULER, leader.CONTROLLERS):
+        if absent := leader.explain_absent(name, reader):
+            found.note(absent)
+    for pods in _alike(reader.all(k.POD, Pod, namespace), reader) if k.POD in read else ():
+        found.explain([Ref.of(k.POD, pod.metadata) for pod in pods])
+    for kind in filter(read.__contains__, kinds):
+        for each in reader.all(kind, Meta, namespace):
+            owner = each.metadata.controller
+            if not (owner and owner.kind in (k.DEPLOYMENT.kind, k.CRON_JOB.kind)):
+                found.explain([Ref.of(kind, each.metadata)])
+    return Survey(found.problems(), refused)
+
+
+def _list_all(
+    kinds: Sequence[Kind], namespace: str, reader: CachedReader
+) -> tuple[list[Kind], tuple[Kind, ...]]:
+    """Fill the cache; return the kinds that were read, and those that are forbidden."""
     refused: dict[Kind, ForbiddenError] = {}
     read: list[Kind] = []
     for kind in (k.POD, *kinds, *_CONSULTED):
@@ -87,25 +108,19 @@ def survey(reader: CachedReader, namespace: str = "") -> Survey:
             pass  # the cluster does not serve the kind
     if k.POD in refused and not any(kind.namespaced for kind in read):
         raise refused[k.POD]
-    found = _Found(reader)
-    for pods in _alike(reader.all(k.POD, Pod, namespace)) if k.POD in read else ():
-        found.explain([Ref.of(k.POD, pod.metadata) for pod in pods])
-    for kind in filter(read.__contains__, kinds):
-        for each in reader.all(kind, Meta, namespace):
-            owner = each.metadata.controller
-            if not (owner and owner.kind in (k.DEPLOYMENT.kind, k.CRON_JOB.kind)):
-                found.explain([Ref.of(kind, each.metadata)])
-    return Survey(found.problems(), tuple(refused))
+    return read, tuple(refused)
 
 
-def _alike(pods: Sequence[Pod]) -> list[list[Pod]]:
+def _alike(pods: Sequence[Pod], reader: CachedReader) -> list[list[Pod]]:
     """Group the pods that are not well. One that has ended is its controller's to report."""
     groups = defaultdict(list)
     for pod in sorted(pods, key=lambda pod: (len(pod.metadata.name), pod.metadata.name)):
         meta, owner = pod.metadata, pod.metadata.controller
         over = pod.status.phase == "Succeeded" or (pod.finished and owner is not None)
-        if meta.deleting or not (pod.ready or over):
-            groups[owner.uid if owner else meta.key, sort_of(pod)].append(pod)
+        if meta.deleting or (not over and unwell(pod, reader)):
+            node = pod.spec.node_name
+            away = node if node and silent_node(node, reader) else ""
+            groups[owner.uid if owner else meta.key, sort_of(pod), away].append(pod)
     return list(groups.values())
 
 
@@ -134,12 +149,17 @@ class _Found:
             if first.kind == k.POD:
                 self._of_pod.update(dict.fromkeys(alike, keys))
 
+    def note(self, answer: Answer) -> None:
+        """Note a cause that may affect nothing yet."""
+        list(self._keys(answer))
+
     def _keys(self, answer: Answer) -> Iterator[Hashable]:
         if answer.state == FINE:
             return
-        if answer.about in self._of_pod:
-            yield from self._of_pod[answer.about]
-            return
+        for ref in (answer.about, answer.culprit):
+            if ref in self._of_pod:
+                yield from self._of_pod[ref]
+                return
         below = [key for cause in answer.because for key in self._keys(cause)]
         yield from below
         if not below or answer.reason in _OWN_CAUSES:
@@ -172,7 +192,7 @@ def format_survey(found: Survey, namespace: str, *, verbose: bool = False) -> st
         answer, where = problem.answer, problem.answer.about.namespace
         where = f"{where}: " if where and where != namespace else ""
         text = sentence(f"{where}{answer.subject} {answer.cause}")
-        lines.append(f"{answer.state:<7}  {text}{_affected(problem.affected)}")
+        lines.append(f"{answer.state:<7}  {text}{_affected(problem, namespace)}")
         if verbose and answer.helps:
             lines.append(f"{'':<7}  What helps: {sentence(answer.helps)}")
     if not lines:
@@ -183,12 +203,18 @@ def format_survey(found: Survey, namespace: str, *, verbose: bool = False) -> st
     return "\n".join(lines) + "\n"
 
 
-def _affected(refs: Sequence[Ref]) -> str:
+def _affected(problem: Problem, namespace: str) -> str:
+    refs, about = problem.affected, problem.answer.about
+    here = ("", about.namespace or namespace)
     pods = sum(ref.kind == k.POD for ref in refs)
-    named = [plain(str(ref)) for ref in refs if ref.kind != k.POD or pods == 1]
+    named = [
+        plain(f"{ref}" if ref.namespace in here else f"{ref} in {ref.namespace}")
+        for ref in refs
+        if ref.kind != k.POD or pods == 1
+    ]
     if len(named) > _BRIEF:
         named[_BRIEF:] = [f"{len(named) - _BRIEF} more"]
-    named += [f"{pods} pods"] * (pods > 1)
+    named += [f"{pods}{' other' * (about.kind == k.POD)} pods"] * (pods > 1)
     return f" Affects {', '.join(named)}." if named else ""
 
 

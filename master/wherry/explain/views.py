@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 
 from wherry.api.objects import Condition, ObjectMeta, ObjectReference, View
-from wherry.api.objects.pod import PodResourceClaim
+from wherry.api.objects.pod import ContainerPort, PodIP, PodResourceClaim
 from wherry.scheduler.views import PodSpec
 
 
@@ -30,6 +30,7 @@ class Terminated(View, frozen=True):
     signal: int = 0
     reason: str = ""
     message: str = ""
+    started_at: str | None = None
     finished_at: str | None = None
 
 
@@ -63,6 +64,7 @@ class PodStatus(View, frozen=True):
     init_container_statuses: list[ContainerStatus] = []
     nominated_node_name: str = ""
     start_time: str | None = None
+    pod_ips: tuple[PodIP, ...] = msgspec.field(name="podIPs", default=())
     resource_claim_statuses: tuple[PodResourceClaim, ...] = ()
 
 
@@ -79,9 +81,41 @@ class Pod(View, frozen=True):
         return any(c.type == "Ready" and c.status == "True" for c in self.status.conditions)
 
     @property
+    def ports(self) -> list[ContainerPort]:
+        """Return the ports that its containers declare."""
+        return [p for c in (*self.spec.containers, *self.spec.init_containers) for p in c.ports]
+
+    @property
     def finished(self) -> bool:
         """Tell whether the pod has run to its end."""
         return self.status.phase in ("Succeeded", "Failed")
+
+
+class _Template(View, frozen=True):
+    metadata: ObjectMeta = ObjectMeta()
+
+
+class _WorkloadSpec(View, frozen=True):
+    replicas: int | None = None
+    template: _Template = _Template()
+
+
+class Workload(View, frozen=True):
+    """A Deployment, StatefulSet or DaemonSet, with the labels of its pods."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    spec: _WorkloadSpec = _WorkloadSpec()
+
+
+class _Webhook(View, frozen=True):
+    name: str = ""
+
+
+class Webhooks(View, frozen=True):
+    """A mutating or validating webhook configuration."""
+
+    metadata: ObjectMeta = ObjectMeta()
+    webhooks: list[_Webhook] = []
 
 
 class Event(View, frozen=True):

@@ -6,25 +6,30 @@ is explained.
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from wherry.api.conditions import find
+from wherry.api.errors import ForbiddenError
 from wherry.api.kinds import (
-    CRON_JOB,
     DAEMON_SET,
     DEPLOYMENT,
     JOB,
+    MUTATING_WEBHOOK_CONFIGURATION,
     POD,
     REPLICA_SET,
+    RESOURCE_QUOTA,
     STATEFUL_SET,
+    VALIDATING_WEBHOOK_CONFIGURATION,
     Kind,
 )
 from wherry.api.objects import Condition, ObjectMeta
 from wherry.control.explanation import BROKEN, FINE, WAITING, Ref, State
 from wherry.controllers.deployment import rollback
 from wherry.controllers.deployment.revision import ROLLED_BACK, find_new, revision_of
-from wherry.controllers.job.views import CronJob, Job
+from wherry.controllers.job.views import Job
 from wherry.controllers.views import (
     DaemonSet,
     Deployment,
@@ -33,14 +38,16 @@ from wherry.controllers.views import (
     StatefulSet,
 )
 from wherry.explain import leader
-from wherry.explain.answer import Answer, Table
+from wherry.explain.answer import Answer, Table, event_table
+from wherry.explain.container import restart_loop
 from wherry.explain.controller import next_step
-from wherry.explain.pod import event_table, explain_pod
+from wherry.explain.pod import explain_pod
 from wherry.explain.reader import CachedReader
-from wherry.explain.views import Pod
+from wherry.explain.views import Pod, Webhooks
 
 MOST_CAUSES: Final = 2
 """So many pods are explained, each with another cause."""
+WEBHOOK_KINDS: Final = (MUTATING_WEBHOOK_CONFIGURATION, VALIDATING_WEBHOOK_CONFIGURATION)
 _REVISION: Final = "controller-revision-hash"
 _DEADLINE: Final = "reports a failed rollout {} if nothing changes"
 
@@ -51,6 +58,22 @@ def pods_of(owner: ObjectMeta, reader: CachedReader) -> list[Pod]:
     return sorted(mine, key=lambda pod: (len(pod.metadata.name), pod.metadata.name))
 
 
+def replica_sets_of(owner: ObjectMeta, reader: CachedReader) -> Sequence[ReplicaSet]:
+    """Return the ReplicaSets that a Deployment controls."""
+    return reader.by(REPLICA_SET, ReplicaSet, owner.namespace, _controller).get(owner.uid, ())
+
+
+def jobs_of(owner: ObjectMeta, reader: CachedReader) -> list[Job]:
+    """Return the Jobs that a CronJob controls, the newest last."""
+    found = reader.by(JOB, Job, owner.namespace, _controller).get(owner.uid, ())
+    return sorted(found, key=lambda job: (job.metadata.creation_timestamp or "", job.metadata.name))
+
+
+def unwell(pod: Pod, reader: CachedReader) -> bool:
+    """Tell whether a pod is not ready, is being deleted, or keeps restarting."""
+    return not pod.ready or pod.metadata.deleting or restart_loop(pod, reader.now) is not None
+
+
 def _controller(obj: Pod | ReplicaSet | Job) -> list[str]:
     return [owner.uid] if (owner := obj.metadata.controller) else []
 
@@ -59,7 +82,7 @@ def causes(pods: Sequence[Pod], reader: CachedReader) -> tuple[Answer, ...]:
     """Explain the pods that are not ready, one for each sort of trouble."""
     alike: dict[object, Pod] = {}
     for pod in pods:
-        if not pod.ready or pod.metadata.deleting:
+        if unwell(pod, reader):
             alike.setdefault(sort_of(pod), pod)
     return tuple(explain_pod(pod, reader) for pod in list(alike.values())[:MOST_CAUSES])
 
@@ -68,7 +91,15 @@ def sort_of(pod: Pod) -> object:
     """Return a value that is equal for pods of one template which fail alike."""
     statuses = [*pod.status.init_container_statuses, *pod.status.container_statuses]
     waiting = tuple(s.state.waiting.reason if s.state.waiting else "" for s in statuses)
-    return pod.metadata.deleting, bool(pod.spec.node_name), pod.status.phase, waiting
+    ends = tuple(end.reason for s in statuses if (end := s.last_state.terminated))
+    return (
+        pod.metadata.deleting,
+        bool(pod.spec.node_name),
+        pod.status.phase,
+        pod.ready,
+        waiting,
+        ends,
+    )
 
 
 def _counted(pods: Sequence[Pod]) -> tuple[Table, ...]:
@@ -84,7 +115,7 @@ def _counted(pods: Sequence[Pod]) -> tuple[Table, ...]:
     return (Table("PODS", ("POD", "PHASE", "READY", "NODE"), rows),) if rows else ()
 
 
-def _answer(
+def answer_for(
     kind: Kind,
     meta: ObjectMeta,
     reader: CachedReader,
@@ -114,13 +145,13 @@ def _answer(
     )
 
 
-def _refused(conditions: Sequence[Condition]) -> str:
+def _replica_failure(conditions: Sequence[Condition]) -> str:
     """Return why the API server refuses to create pods, "" if it does not."""
     failure = find(conditions, "ReplicaFailure")
     return failure.message if failure is not None and failure.status == "True" else ""
 
 
-def _refusal(
+def refused(
     kind: Kind,
     meta: ObjectMeta,
     reader: CachedReader,
@@ -129,29 +160,41 @@ def _refusal(
     refusal: str,
 ) -> Answer:
     """Explain a controller whose pods the API server refuses to create."""
-    answer = _answer(
-        kind, meta, reader, pods, BROKEN, "FailedCreate", cause, _allow(refusal, meta.namespace)
-    )
+    helps, culprit = _allow(refusal, meta.namespace, reader)
+    answer = answer_for(kind, meta, reader, pods, BROKEN, "FailedCreate", cause, helps)
     tries = f"the {kind.kind} controller tries again by itself, less and less often"
-    return replace(answer, next=leader.absent(leader.CONTROLLERS, reader) or tries)
+    return replace(answer, next=leader.absent(leader.CONTROLLERS, reader) or tries, culprit=culprit)
 
 
-def _allow(refusal: str, namespace: str) -> str:
-    """Return the remedy for a refusal of the API server."""
-    quota = re.search(r"exceeded quota: ([^,]+)", refusal)
-    if quota:
-        return (
+def _allow(refusal: str, namespace: str, reader: CachedReader) -> tuple[str, Ref | None]:
+    """Return the remedy for a refusal of the API server, and the object that refuses."""
+    if quota := re.search(r"exceeded quota: ([^,]+)", refusal):
+        helps = (
             f"delete what is not needed, request less, or raise the quota: kubectl edit "
             f"resourcequota -n {namespace} {quota[1]}"
         )
-    return "change the pod template so that it keeps to the rule that the message names"
+        return helps, Ref(RESOURCE_QUOTA, quota[1], namespace)
+    if re.search(r"failed quota: \S+ must specify", refusal):
+        return "give every container these resources, or create a LimitRange with defaults", None
+    if hook := re.search(r'failed calling webhook "([^"]+)"', refusal):
+        return "repair the webhook's server, or delete its configuration", _webhook(hook[1], reader)
+    if "error looking up service account" in refusal:
+        return "", None  # `missing.py` names it, with the remedy
+    return "change the pod template so that it keeps to the rule that the message names", None
+
+
+def _webhook(name: str, reader: CachedReader) -> Ref | None:
+    for kind in WEBHOOK_KINDS:
+        with suppress(ForbiddenError):
+            for each in reader.all(kind, Webhooks):
+                if any(hook.name == name for hook in each.webhooks):
+                    return Ref.of(kind, each.metadata)
+    return None
 
 
 def explain_deployment(d: Deployment, reader: CachedReader) -> Answer:
     """Say how far a rollout is, why it does not proceed, and why it was or is not rolled back."""
-    sets = reader.by(REPLICA_SET, ReplicaSet, d.metadata.namespace, _controller).get(
-        d.metadata.uid, ()
-    )
+    sets = replica_sets_of(d.metadata, reader)
     answer = _rollout(d, sets, reader)
     if why := d.metadata.annotations.get(ROLLED_BACK):
         return replace(answer, cause=f"{answer.cause}. {why}")
@@ -175,48 +218,32 @@ def _rollout(d: Deployment, sets: Sequence[ReplicaSet], reader: CachedReader) ->
     later = f"rolls back to revision {revision_of(to)} {{}} if nothing changes" if to else _DEADLINE
     new = find_new(d, sets)
     fresh = pods_of(new.metadata, reader) if new is not None else []
-    stale = [pod for rs in sets if rs is not new for pod in pods_of(rs.metadata, reader)]
+    stale = [
+        pod
+        for rs in sets
+        if rs is not new
+        for pod in pods_of(rs.metadata, reader)
+        if not pod.finished
+    ]
     pods = [*fresh, *stale]
+    tell = partial(answer_for, DEPLOYMENT, meta, reader, pods)
     available = f"{status.available_replicas} of {wanted} pods are available"
-    refused = _refused(status.conditions)
+    refusal = _replica_failure(status.conditions)
     if d.spec.paused:
         helps = f"kubectl rollout resume -n {namespace} deployment/{meta.name}"
-        return _answer(
-            DEPLOYMENT, meta, reader, pods, WAITING, "Paused", f"is paused; {available}", helps
-        )
-    if refused:
-        cause = f"cannot create pods: {refused}"
+        return tell(WAITING, "Paused", f"is paused; {available}", helps)
+    if refusal:
+        cause = f"cannot create pods: {refusal}"
         tries = "the ReplicaSet controller, which tries again by itself"
-        helps = _allow(refused, namespace)
-        return _answer(
-            DEPLOYMENT,
-            meta,
-            reader,
-            pods,
-            BROKEN,
-            "FailedCreate",
-            cause,
-            helps,
-            waits_for=tries,
-            later=later,
-        )
+        helps, culprit = _allow(refusal, namespace, reader)
+        answer = tell(BROKEN, "FailedCreate", cause, helps, waits_for=tries, later=later)
+        return replace(answer, culprit=culprit)
     if not wanted and not pods:
         helps = f"kubectl scale -n {namespace} deployment/{meta.name} --replicas=1"
-        return _answer(
-            DEPLOYMENT,
-            meta,
-            reader,
-            pods,
-            FINE,
-            "ScaledToZero",
-            "is scaled to 0, so it has no pods",
-            helps,
-        )
+        return tell(FINE, "ScaledToZero", "is scaled to 0, so it has no pods", helps)
     ready = sum(pod.ready for pod in fresh)
     if not stale and ready == wanted == status.available_replicas:
-        return _answer(
-            DEPLOYMENT, meta, reader, pods, FINE, "Ready", f"is as it should be: {available}"
-        )
+        return _complete(DEPLOYMENT, meta, reader, pods, available)
     late = find(status.conditions, "Progressing")
     stuck = late is not None and late.reason == "ProgressDeadlineExceeded"
     since = f" for more than {d.spec.progress_deadline_seconds} s" if stuck else ""
@@ -235,11 +262,7 @@ def _rollout(d: Deployment, sets: Sequence[ReplicaSet], reader: CachedReader) ->
         cause = f"has no progress{since}: {available}" if stuck else f"is not complete: {available}"
         if ready == wanted and d.spec.min_ready_seconds:
             cause += f"; pods have to be ready for {d.spec.min_ready_seconds} s (minReadySeconds)"
-    return _answer(
-        DEPLOYMENT,
-        meta,
-        reader,
-        pods,
+    return tell(
         BROKEN if stuck else WAITING,
         "ProgressDeadlineExceeded" if stuck else "Progressing",
         cause,
@@ -256,10 +279,10 @@ def explain_replicas(
     """Say why a ReplicaSet or ReplicationController has not all its pods."""
     wanted = 1 if rs.spec.replicas is None else rs.spec.replicas
     pods = pods_of(rs.metadata, reader)
-    refused = _refused(rs.status.conditions)
-    if refused:
-        cause = f"has {len(pods)} of {wanted} pods, because the API server refuses more: {refused}"
-        return _refusal(kind, rs.metadata, reader, pods, cause, refused)
+    refusal = _replica_failure(rs.status.conditions)
+    if refusal:
+        cause = f"has {len(pods)} of {wanted} pods, because the API server refuses more: {refusal}"
+        return refused(kind, rs.metadata, reader, pods, cause, refusal)
     return _by_pods(kind, rs.metadata, reader, pods, wanted)
 
 
@@ -273,14 +296,14 @@ def _by_pods(
 ) -> Answer:
     ready = sum(pod.ready and not pod.metadata.deleting for pod in pods)
     count = f"{ready} of {wanted} pods are ready"
-    if ready == wanted == len(pods) and not more:
-        return _answer(kind, meta, reader, pods, FINE, "Ready", f"is as it should be: {count}")
+    if ready == wanted == sum(not pod.finished for pod in pods) and not more:
+        return _complete(kind, meta, reader, pods, count)
     because = causes(pods, reader)
-    refusal = _last_refusal(meta, reader) if len(pods) < wanted and not because else ""
+    refusal = refusal_of(meta, reader) if len(pods) < wanted and not because else ""
     if refusal:
         cause = f"waits: {count}{more}, because the API server refuses more: {refusal}"
-        return _refusal(kind, meta, reader, pods, cause, refusal)
-    return _answer(
+        return refused(kind, meta, reader, pods, cause, refusal)
+    return answer_for(
         kind,
         meta,
         reader,
@@ -293,7 +316,16 @@ def _by_pods(
     )
 
 
-def _last_refusal(meta: ObjectMeta, reader: CachedReader) -> str:
+def _complete(
+    kind: Kind, meta: ObjectMeta, reader: CachedReader, pods: Sequence[Pod], count: str
+) -> Answer:
+    if because := causes([pod for pod in pods if pod.ready and not pod.metadata.deleting], reader):
+        cause = f"has pods that keep restarting: {count}"
+        return answer_for(kind, meta, reader, pods, BROKEN, "Restarting", cause, because=because)
+    return answer_for(kind, meta, reader, pods, FINE, "Ready", f"is as it should be: {count}")
+
+
+def refusal_of(meta: ObjectMeta, reader: CachedReader) -> str:
     """Return why a pod could not be created last, by the controller's event, "" if none failed."""
     events = reader.events(meta)
     failed = events and events[-1].reason == "FailedCreate"
@@ -334,12 +366,12 @@ def explain_daemon_set(ds: DaemonSet, reader: CachedReader) -> Answer:
     if not wanted and not pods:
         cause = "has no pods, because its template fits no node by labels and taints"
         helps = "compare nodeSelector, affinity and tolerations of its template: kubectl get nodes --show-labels"
-        return _answer(
+        return answer_for(
             DAEMON_SET,
             ds.metadata,
             reader,
             pods,
-            BROKEN,
+            WAITING,
             "NoMatchingNode",
             cause,
             helps,
@@ -353,46 +385,37 @@ def explain_job(job: Job, reader: CachedReader) -> Answer:
     meta, status, spec = job.metadata, job.status, job.spec
     pods = pods_of(meta, reader)
     counts = f"{status.succeeded} succeeded, {status.failed} failed, {status.active} active"
+    tell = partial(answer_for, JOB, meta, reader, pods)
     ended = job.ended
     failed = [pod for pod in pods if pod.status.phase == "Failed"]
     if ended is not None and ended.type == "Complete":
-        return _answer(JOB, meta, reader, pods, FINE, "Completed", f"is complete: {counts}")
+        return tell(FINE, "Completed", f"is complete: {counts}")
     if ended is not None:
         because = tuple(explain_pod(pod, reader) for pod in failed[-1:])
         cause = f"has failed: {ended.message or ended.reason} ({counts})"
         helps = "correct the cause and create the Job again: a Job that has failed stays so"
-        return _answer(JOB, meta, reader, pods, BROKEN, "JobFailed", cause, helps, because=because)
+        return tell(BROKEN, "JobFailed", cause, helps, because=because)
     if spec.suspend:
         helps = (
             f"kubectl patch job -n {meta.namespace} {meta.name} "
             '--type=merge -p \'{"spec":{"suspend":false}}\''
         )
-        return _answer(
-            JOB, meta, reader, pods, WAITING, "Suspended", f"is suspended: {counts}", helps
-        )
+        return tell(WAITING, "Suspended", f"is suspended: {counts}", helps)
     if not job.ours:
-        return _answer(
-            JOB,
-            meta,
-            reader,
-            pods,
-            FINE,
-            "Running",
-            f"is run by {spec.managed_by} (spec.managedBy)",
-        )
+        return tell(FINE, "Running", f"is run by {spec.managed_by} (spec.managedBy)")
     if not spec.parallelism:
-        return _answer(
-            JOB,
-            meta,
-            reader,
-            pods,
-            WAITING,
-            "Suspended",
-            "runs no pods, because spec.parallelism is 0",
-        )
+        return tell(WAITING, "Suspended", "runs no pods, because spec.parallelism is 0")
+    return _running(meta, pods, counts, reader)
+
+
+def _running(meta: ObjectMeta, pods: Sequence[Pod], counts: str, reader: CachedReader) -> Answer:
     active = [pod for pod in pods if not pod.finished]
+    failed = [pod for pod in pods if pod.status.phase == "Failed"]
+    if not active and (refusal := refusal_of(meta, reader)):
+        cause = f"has no pod, because the API server refuses it: {refusal}"
+        return refused(JOB, meta, reader, pods, cause, refusal)
     because = causes(active, reader) or tuple(explain_pod(pod, reader) for pod in failed[-1:])
-    return _answer(
+    return answer_for(
         JOB,
         meta,
         reader,
@@ -403,42 +426,4 @@ def explain_job(job: Job, reader: CachedReader) -> Answer:
         because=because,
         waits_for="its pods" if active else "",
         later="" if active else "starts the next pod {}",
-    )
-
-
-def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
-    """Say when a CronJob makes its next Job, and why not now."""
-    meta, spec = cron.metadata, cron.spec
-    last = cron.status.last_schedule_time
-    past = f"the last one was due at {last}" if last else "there was none yet"
-    about = Ref.of(CRON_JOB, meta)
-    if spec.suspend:
-        helps = (
-            f"kubectl patch cronjob -n {meta.namespace} {meta.name} "
-            '--type=merge -p \'{"spec":{"suspend":false}}\''
-        )
-        return Answer(
-            about, WAITING, "Suspended", f"is suspended, and makes no Jobs; {past}", helps
-        )
-    running = [ref.name for ref in cron.status.active]
-    jobs = [
-        job
-        for job in reader.all(JOB, Job, meta.namespace)
-        if job.metadata.name in running and running
-    ]
-    held = spec.concurrency_policy == "Forbid" and bool(jobs)
-    because = tuple(explain_job(job, reader) for job in jobs[:1]) if held else ()
-    cause = f"makes a Job at each time of its schedule, {spec.schedule}; {past}"
-    if held:
-        cause = f"makes no Job while the last one runs (concurrencyPolicy Forbid); {past}"
-    return _answer(
-        CRON_JOB,
-        meta,
-        reader,
-        (),
-        WAITING if held else FINE,
-        "JobStillActive" if held else "Scheduled",
-        cause,
-        because=because,
-        later="makes the next Job {}",
     )

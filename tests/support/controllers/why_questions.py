@@ -432,13 +432,14 @@ def build(cluster: Cluster, questions: tuple[Question, ...]) -> None:
     """Bring all situations about."""
     cluster.apply([_definition(kind) for kind in (GATEWAY_CLASS, GATEWAY, HTTP_ROUTE)])
     cluster.apply([made("Namespace", each.name) for each in questions])
-    cluster.advance(1)
+    for node in (obj for each in questions for obj in each.objects if obj["kind"] == "Node"):
+        cluster.apply(node)  # no agent answers for it, so it is unreachable after a minute
+        status = {"status": node["status"]}
+        cluster.patch(f"node/{node['metadata']['name']}", status, subresource="status")
+    cluster.advance(90)
     for each in questions:
-        if each.objects:
-            cluster.apply(each.objects, namespace=each.name)
-        for obj in (obj for obj in each.objects if "status" in obj):
-            what, status = f"{obj['kind']}/{obj['metadata']['name']}", {"status": obj["status"]}
-            cluster.patch(what, status, namespace=each.name, subresource="status")
+        if objects := [obj for obj in each.objects if obj["kind"] != "Node"]:
+            cluster.apply(objects, namespace=each.name)
     cluster.advance(630)
     for each in questions:
         if each.deleted:

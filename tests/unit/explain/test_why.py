@@ -481,7 +481,7 @@ def test_a_pod_that_waits_for_a_volume_or_a_device() -> None:
 
     mounting = pod(volumes=claims.mounts("c"))
     assert "create the PersistentVolumeClaim" in about(mounting)
-    assert "ask why the claim is not bound" in about(mounting, claims.claim("c"))
+    assert "there is no free PersistentVolume" in about(mounting, claims.claim("c"))
     chosen = {"annotations": {"volume.kubernetes.io/selected-node": "a"}}
     late = claims.claim("c", storageClassName="late", meta=chosen)
     assert "until its claim c has a volume for node a" in about(

@@ -108,7 +108,7 @@ def test_an_ingress_is_explained_as_far_as_the_user_may_read() -> None:
     objects = [*yaml.safe_load(THERE), made(INGRESS, ingress)]
     text = format_text(ask(INGRESS, "x", "a", CachedReader(MemoryReader(objects))))
     assert text.splitlines()[:7] == [
-        "ingress/x names what does not exist.",
+        "ingress/x is served by no controller: the cluster has no IngressClass.",
         "  service/webb does not exist in namespace a, and spec.rules[0].http.paths[0].backend.service.name names it: requests for it fail.",
         "  What helps: create it, or correct the name; there is service/web.",
         "  service/web has no port https, and spec.rules[0].http.paths[1].backend.service.name names it: requests for it fail.",

@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.network.packet_tracer import Packet, Tracer
+from wherry.explain.packet.tracer import Packet, Tracer
 from wherry.proxy.config import ProxyConfig
 from wherry.proxy.iptables.render import render
 from wherry.proxy.limits import ConntrackLimits

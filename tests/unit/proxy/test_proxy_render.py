@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from support.network.packet_tracer import Outcome, Packet, Tracer
 from support.search import sized
+from wherry.explain.packet.tracer import Outcome, Packet, Tracer
 from wherry.host.iptables import FakeIptables
 from wherry.host.ruleset import RuleSet, diff
 from wherry.proxy.config import Facts

@@ -1,18 +1,20 @@
-"""Walks packets through a rule set, as the kernel would: the oracle of the proxy's tests.
+"""Walks packets through a rule set, as the kernel would. Pure.
 
-It reads the text of the rules and knows nothing of how they were made. Instead of drawing
-random numbers it follows every branch: the result is all outcomes with their probability.
-It covers the first packet of a connection, in the order of netfilter's hooks:
+It reads the text of the rules and knows nothing of how they were made, so it is also the oracle of
+the proxy's tests. Instead of drawing random numbers it follows every branch: the result is all
+outcomes with their probability. It covers the first packet of a connection, in the order of
+netfilter's hooks:
 
     from another host or a pod:  nat PREROUTING -> route -> filter INPUT | FORWARD -> nat POSTROUTING
     from this host itself:       nat OUTPUT -> filter OUTPUT -> (if local) INPUT -> POSTROUTING
 """
 
-import shlex
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from ipaddress import IPv4Address, IPv4Network
+from functools import lru_cache
+from ipaddress import ip_address, ip_network
 
 from wherry.host.ruleset import Chain, RuleSet
 
@@ -40,14 +42,14 @@ class Outcome:
 
 
 @dataclass(frozen=True)
-class Step:
-    """A packet on its way with the probability of having come here; a verdict ends it."""
+class Way:
+    """A packet, the probability that it came here, and the rules that it matched; a verdict ends it."""
 
     packet: Packet
     chance: float
     verdict: str = ""
     masqueraded: bool = False
-    translated: bool = False
+    rules: tuple[str, ...] = ()
 
 
 class Tracer:
@@ -64,80 +66,81 @@ class Tracer:
     def trace(self, packet: Packet) -> Mapping[Outcome, float]:
         """Return every possible outcome and its probability."""
         outcomes: dict[Outcome, float] = defaultdict(float)
-        for step in self._hooks(packet):
-            end = step.packet
-            outcome = Outcome(step.verdict or "accept", end.destination, end.port, step.masqueraded)
-            outcomes[outcome] += step.chance
-        assert abs(sum(outcomes.values()) - 1) < 1e-6, outcomes
+        for way in self.ways(packet):
+            end = way.packet
+            outcome = Outcome(way.verdict or "accept", end.destination, end.port, way.masqueraded)
+            outcomes[outcome] += way.chance
+        if abs(sum(outcomes.values()) - 1) > 1e-6:
+            raise AssertionError(f"the probabilities do not add up: {outcomes}")
         return dict(outcomes)
 
-    def _hooks(self, packet: Packet) -> Iterator[Step]:
+    def ways(self, packet: Packet) -> Iterator[Way]:
+        """Yield each branch at its end."""
         own = packet.source in self._local
         first = Chain("nat", "OUTPUT" if own else "PREROUTING")
-        for step in self._walk(first, Step(packet, 1.0)):
-            local = step.packet.destination in self._local
+        for way in self._walk(first, Way(packet, 1.0)):
+            local = way.packet.destination in self._local
             filters = [Chain("filter", "OUTPUT")] if own else []
             if local:
                 filters.append(Chain("filter", "INPUT"))
             elif not own:
                 filters.append(Chain("filter", "FORWARD"))
-            for passed in self._through(filters, replace(step, verdict="")):
+            for passed in self._through(filters, replace(way, verdict="")):
                 if passed.verdict or local:
                     yield passed
                 else:
                     yield from self._walk(Chain("nat", "POSTROUTING"), passed)
 
-    def _through(self, chains: Sequence[Chain], step: Step) -> Iterator[Step]:
+    def _through(self, chains: Sequence[Chain], way: Way) -> Iterator[Way]:
         if not chains:
-            yield step
+            yield way
             return
-        for after in self._walk(chains[0], step):
+        for after in self._walk(chains[0], way):
             if after.verdict in ("drop", "reject"):
                 yield after
             else:
                 yield from self._through(chains[1:], replace(after, verdict=""))
 
-    def _walk(self, chain: Chain, step: Step, at: int = 0) -> Iterator[Step]:
-        """Follow a chain from rule `at`; steps without verdict have reached its end."""
-        rules = self._chains[chain]
-        if at == len(rules):
-            yield step
-            return
-        rule = _Rule(rules[at])
-        chance = rule.chance(step.packet, self._local)
-        if chance < 1:
-            yield from self._walk(chain, replace(step, chance=step.chance * (1 - chance)), at + 1)
-        if chance > 0:
-            taken = replace(step, chance=step.chance * chance)
-            yield from self._act(rule, chain, taken, at)
-
-    def _act(self, rule: "_Rule", chain: Chain, step: Step, at: int) -> Iterator[Step]:
-        match rule.target:
-            case "ACCEPT" | "DROP" | "REJECT":
-                yield replace(step, verdict=rule.target.lower())
-            case "RETURN":
-                yield step
-            case "MASQUERADE":
-                yield replace(step, verdict="accept", masqueraded=True)
-            case "DNAT":
-                address, _, port = rule.options["--to-destination"].partition(":")
-                sent = replace(step.packet, destination=address, port=int(port))
-                yield replace(step, packet=sent, verdict="accept", translated=True)
-            case "MARK":
-                value, _, mask = rule.options["--set-xmark"].partition("/")
-                mark = (step.packet.mark & ~int(mask, 16)) ^ int(value, 16)
-                marked = replace(step, packet=replace(step.packet, mark=mark))
-                yield from self._walk(chain, marked, at + 1)
-            case "":
-                yield from self._walk(chain, step, at + 1)
-            case name:
-                target = Chain(chain.table, name)
-                assert target in self._chains, f"jump to missing chain {name}"
-                for after in self._walk(target, step):
-                    if after.verdict:
+    def _walk(self, chain: Chain, first: Way) -> Iterator[Way]:
+        """Follow a chain; ways without verdict have reached its end."""
+        going = [first]
+        for text in self._chains[chain]:
+            rule, ways, going = _parse(text), going, []
+            for way in ways:
+                chance = rule.chance(way.packet, self._local)
+                if chance < 1:
+                    going.append(replace(way, chance=way.chance * (1 - chance)))
+                if chance == 0:
+                    continue
+                rules = (*way.rules, f"-t {chain.table} -A {chain.name} {text}")
+                taken = replace(way, chance=way.chance * chance, rules=rules)
+                for after in self._act(rule, chain.table, taken):
+                    if after.verdict or rule.target == "RETURN":
                         yield after
                     else:
-                        yield from self._walk(chain, after, at + 1)
+                        going.append(after)
+        yield from going
+
+    def _act(self, rule: "_Rule", table: str, way: Way) -> Iterator[Way]:
+        match rule.target:
+            case "ACCEPT" | "DROP" | "REJECT":
+                yield replace(way, verdict=rule.target.lower())
+            case "RETURN" | "":
+                yield way
+            case "MASQUERADE":
+                yield replace(way, verdict="accept", masqueraded=True)
+            case "DNAT":
+                address, _, port = rule.options["--to-destination"].rpartition(":")
+                sent = replace(way.packet, destination=address.strip("[]"), port=int(port))
+                yield replace(way, packet=sent, verdict="accept")
+            case "MARK":
+                value, _, mask = rule.options["--set-xmark"].partition("/")
+                mark = (way.packet.mark & ~int(mask, 16)) ^ int(value, 16)
+                yield replace(way, packet=replace(way.packet, mark=mark))
+            case name:
+                if Chain(table, name) not in self._chains:
+                    raise AssertionError(f"jump to missing chain {name}")
+                yield from self._walk(Chain(table, name), way)
 
 
 class _Rule:
@@ -148,7 +151,7 @@ class _Rule:
         self.negated: set[str] = set()
         self.target = ""
         negate = False
-        words = shlex.split(text)
+        words = [word.strip('"') for word in re.findall(r'"[^"]*"|\S+', text)]
         while words:
             word = words.pop(0)
             if word == "!":
@@ -181,14 +184,17 @@ class _Rule:
         return None if condition is None else condition(value, packet, local)
 
 
+_parse = lru_cache(1024)(_Rule)
+
+
 def _marked(value: str, packet: Packet, _local: frozenset[str]) -> bool:
     wanted, _, mask = value.partition("/")
     return packet.mark & int(mask, 16) == int(wanted, 16)
 
 
 _CONDITIONS: dict[str, Callable[[str, Packet, frozenset[str]], bool]] = {
-    "-s": lambda value, packet, _: IPv4Address(packet.source) in IPv4Network(value),
-    "-d": lambda value, packet, _: IPv4Address(packet.destination) in IPv4Network(value),
+    "-s": lambda value, packet, _: ip_address(packet.source) in ip_network(value),
+    "-d": lambda value, packet, _: ip_address(packet.destination) in ip_network(value),
     "-p": lambda value, packet, _: packet.protocol == value,
     "--dport": lambda value, packet, _: packet.port == int(value),
     "--dst-type": lambda _value, packet, local: packet.destination in local,

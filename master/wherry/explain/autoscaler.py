@@ -1,0 +1,106 @@
+"""Why a HorizontalPodAutoscaler does not scale. Pure.
+
+The controller's decision depends on metrics and on its memory, so its conditions are the source.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from wherry.api.conditions import find
+from wherry.api.kinds import HORIZONTAL_POD_AUTOSCALER
+from wherry.api.objects import Condition
+from wherry.control.explanation import BROKEN, FINE, WAITING, Ref, State
+from wherry.controllers.autoscaler.views import HorizontalPodAutoscaler
+from wherry.explain.answer import Answer, event_table
+from wherry.explain.other import condition_table
+from wherry.explain.reader import CachedReader
+
+_ADAPTER: Final = (
+    "install an adapter that serves this metric, or look at its log (kubectl get apiservices)"
+)
+_CAUSES: Final[tuple[tuple[str, State, str, str], ...]] = (
+    (
+        "missing request for",
+        BROKEN,
+        "MissingRequest",
+        "give every container of {target} a request for that resource, or scale by a metric of type ContainerResource or by averageValue",
+    ),
+    (
+        "ScalingDisabled",
+        WAITING,
+        "ScaledToZero",
+        "kubectl scale -n {namespace} {target} --replicas=1",
+    ),
+    (
+        "AmbiguousSelector",
+        BROKEN,
+        "AmbiguousSelector",
+        "delete all autoscalers of these pods but one, or let the workloads' selectors differ",
+    ),
+    (
+        "FailedGetScale",
+        BROKEN,
+        "FailedGetScale",
+        "let scaleTargetRef name apiVersion, kind and name of a workload that can be scaled",
+    ),
+    (
+        "ResourceMetric",
+        BROKEN,
+        "NoMetrics",
+        "see whether kubectl top pods -n {namespace} shows them; new pods have metrics after a minute",
+    ),
+    ("Metric", BROKEN, "NoMetrics", _ADAPTER),
+)
+"""State, reason and remedy for a condition whose reason or message has these words."""
+
+
+def explain_autoscaler(hpa: HorizontalPodAutoscaler, reader: CachedReader) -> Answer:
+    """Say what keeps an autoscaler from the number of replicas that the metrics ask for."""
+    conditions = msgspec.convert(hpa.status.get("conditions") or [], list[Condition])
+    details = (*condition_table(conditions), *event_table(tuple(reader.events(hpa.metadata))))
+    return replace(_by_conditions(hpa, conditions), details=details)
+
+
+def _by_conditions(hpa: HorizontalPodAutoscaler, conditions: list[Condition]) -> Answer:
+    about, spec = Ref.of(HORIZONTAL_POD_AUTOSCALER, hpa.metadata), hpa.spec
+    target = f"{spec.scale_target_ref.kind.lower()}/{spec.scale_target_ref.name}"
+    if not conditions:
+        return Answer(about, WAITING, "NotObserved", "has not been looked at by its controller yet")
+    for each in (find(conditions, "AbleToScale"), find(conditions, "ScalingActive")):
+        if each is not None and each.status == "False":
+            cause = f"is not as it should be: {each.type} is False: {each.message or each.reason}"
+            for words, state, reason, helps in _CAUSES:
+                if words in f"{each.reason} {each.message}":
+                    return Answer(
+                        about,
+                        state,
+                        reason,
+                        cause,
+                        helps.format(target=target, namespace=about.namespace),
+                    )
+            return Answer(about, BROKEN, "ConditionFailed", cause)
+    return _active(about, target, hpa.status.get("desiredReplicas", 0), conditions)
+
+
+def _active(about: Ref, target: str, replicas: int, conditions: list[Condition]) -> Answer:
+    keeps = f"keeps {target} at {replicas} replicas"
+    limited, able = find(conditions, "ScalingLimited"), find(conditions, "AbleToScale")
+    if limited is not None and limited.status == "True":
+        if limited.reason == "TooManyReplicas":
+            cause = f"{keeps}, its maxReplicas, although the metrics ask for more"
+            return Answer(about, WAITING, "TooManyReplicas", cause, "raise spec.maxReplicas")
+        if limited.reason == "TooFewReplicas":
+            return Answer(about, FINE, "Ready", f"{keeps}, its minReplicas")
+        return Answer(
+            about,
+            WAITING,
+            "ScalingLimited",
+            f"{keeps} for now: {limited.message}",
+            "change spec.behavior",
+        )
+    if able is not None and able.reason.endswith("Stabilized"):
+        helps = "wait, or shorten stabilizationWindowSeconds in spec.behavior"
+        return Answer(about, FINE, "Stabilized", f"{keeps} for now: {able.message}", helps)
+    return Answer(about, FINE, "Ready", f"{keeps}, as its metrics ask")

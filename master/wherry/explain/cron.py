@@ -1,0 +1,73 @@
+"""Why a CronJob's work is not done: it makes no Jobs, or they fail. Pure."""
+
+from dataclasses import replace
+from typing import Final
+
+from wherry.api.kinds import CRON_JOB
+from wherry.control.explanation import BROKEN, FINE, WAITING, Ref
+from wherry.control.framework import Emit
+from wherry.controllers.job.views import CronJob
+from wherry.explain.answer import Answer
+from wherry.explain.controller import decide
+from wherry.explain.reader import CachedReader
+from wherry.explain.workload import answer_for, explain_job, jobs_of, refusal_of, refused
+from wherry.kinds.cron import zone_in
+
+_WARNINGS: Final = {
+    "UnparseableSchedule": "correct spec.schedule",
+    "InvalidSchedule": "correct spec.schedule: its fields are minute, hour, day, month and weekday",
+    "UnknownTimeZone": "correct spec.timeZone",
+    "MissSchedule": "raise spec.startingDeadlineSeconds, or remove it",
+}
+"""The remedy for each warning with which the controller makes no Job."""
+
+
+def explain_cron_job(cron: CronJob, reader: CachedReader) -> Answer:
+    """Say when a CronJob makes its next Job, why not now, and how the last one fares."""
+    meta, spec = cron.metadata, cron.spec
+    last = cron.status.last_schedule_time
+    past = f"the last one was due at {last}" if last else "there was none yet"
+    if spec.suspend:
+        helps = (
+            f"kubectl patch cronjob -n {meta.namespace} {meta.name} "
+            '--type=merge -p \'{"spec":{"suspend":false}}\''
+        )
+        cause = f"is suspended, and makes no Jobs; {past}"
+        return Answer(Ref.of(CRON_JOB, meta), WAITING, "Suspended", cause, helps)
+    jobs = jobs_of(meta, reader)
+    active = [job for job in jobs if job.metadata.name in {ref.name for ref in cron.status.active}]
+    warnings = {
+        a.reason: a.message for a in decide(CRON_JOB, meta, reader).actions if isinstance(a, Emit)
+    }
+    if spec.concurrency_policy == "Forbid" and active:
+        cause = f"makes no Job while the last one runs (concurrencyPolicy Forbid); {past}"
+        late = warnings.keys() & {"JobAlreadyActive", "MissSchedule"}
+        helps = "end that Job; activeDeadlineSeconds in the jobTemplate bounds each" * bool(late)
+        return answer_for(
+            CRON_JOB,
+            meta,
+            reader,
+            (),
+            WAITING if late else FINE,
+            "JobStillActive",
+            cause,
+            helps,
+            because=(explain_job(active[0], reader),),
+            waits_for="the end of that Job",
+        )
+    for reason, helps in _WARNINGS.items():
+        if reason in warnings:
+            cause = f"makes no Job: {warnings[reason]}; {past}"
+            return answer_for(CRON_JOB, meta, reader, (), BROKEN, reason, cause, helps)
+    if refusal := refusal_of(meta, reader):
+        cause = f"makes no Job, because the API server refuses it: {refusal}"
+        return refused(CRON_JOB, meta, reader, (), cause, refusal)
+    zone = "" if zone_in(spec.schedule) else f" in {spec.time_zone or 'UTC'}"
+    cause = f"makes a Job at each time of its schedule, {spec.schedule}{zone}; {past}"
+    answer = answer_for(
+        CRON_JOB, meta, reader, (), FINE, "Scheduled", cause, later="makes the next Job {}"
+    )
+    newest = explain_job(jobs[-1], reader) if jobs else None
+    if newest is not None and newest.state == BROKEN:
+        return replace(answer, reason="JobFailed", because=(newest,))
+    return answer

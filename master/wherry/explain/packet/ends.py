@@ -1,0 +1,58 @@
+"""The two ends of a connection: a pod, or an address that no pod has. Pure."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+
+from wherry.api.errors import ForbiddenError
+from wherry.api.kinds import POD
+from wherry.control.explanation import Ref
+from wherry.explain.reader import CachedReader
+from wherry.explain.views import Pod
+
+
+@dataclass(frozen=True, slots=True)
+class End:
+    """An address, and the pod that has it."""
+
+    address: str
+    pod: Pod | None = None
+
+    @property
+    def node(self) -> str:
+        """Return the pod's node, "" without a pod."""
+        return self.pod.spec.node_name if self.pod else ""
+
+    @property
+    def refs(self) -> tuple[Ref, ...]:
+        """Return the reference to the pod, if there is one."""
+        return (Ref.of(POD, self.pod.metadata),) if self.pod else ()
+
+    def __str__(self) -> str:
+        return f"pod/{self.pod.metadata.name}" if self.pod else self.address
+
+
+def with_port(address: str, port: int) -> str:
+    """Return `10.0.0.1:80` or `[fd00::1]:80`."""
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+
+
+def address_of(pod: Pod, like: str = "") -> str:
+    """Return the pod's address in the family of `like`, else its first; "" if it has none."""
+    addresses = _addresses(pod)
+    same = (each for each in addresses if like and (":" in each) == (":" in like))
+    return next(same, addresses[0] if addresses else "")
+
+
+def _addresses(pod: Pod) -> list[str]:
+    return [] if pod.finished else [each.ip for each in pod.status.pod_ips]
+
+
+def end_at(address: str, port: int, namespaces: Iterable[str], reader: CachedReader) -> End:
+    """Find the pod of an address. Pods on the host's network share one, and differ by port."""
+    for namespace in namespaces:
+        with suppress(ForbiddenError):
+            for pod in reader.by(POD, Pod, namespace, _addresses).get(address, ()):
+                if not pod.spec.host_network or port in (p.container_port for p in pod.ports):
+                    return End(address, pod)
+    return End(address)

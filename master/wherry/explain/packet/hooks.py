@@ -1,0 +1,38 @@
+"""Finds the add-ons' `why.py`, whose form `wherry.control.explanation` describes."""
+
+from collections.abc import Callable, Sequence
+from importlib import import_module
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from wherry.api.errors import NotFoundError
+from wherry.api.kinds import Kind
+from wherry.control.explanation import Json, Read
+from wherry.explain.reader import CachedReader
+
+
+def hooks(function: str) -> dict[str, Callable[..., Any]]:
+    """Return each add-on's function of this name, by the add-on's name."""
+    spec = find_spec("wherry.addons")
+    roots = (spec.submodule_search_locations if spec else None) or ()
+    names = sorted({file.parent.name for root in roots for file in Path(root).glob("*/why.py")})
+    modules = {name: import_module(f"wherry.addons.{name}.why") for name in names}
+    return {name: getattr(m, function) for name, m in modules.items() if hasattr(m, function)}
+
+
+def read_for_hooks(reader: CachedReader) -> Read:
+    """Return what add-ons list objects with."""
+
+    def read(kind: Kind, namespace: str = "") -> Sequence[Json]:
+        def decode() -> list[Json]:
+            return list(map(msgspec.json.decode, reader.raw(kind, namespace * kind.namespaced)))
+
+        try:
+            return reader.once(("json", kind, namespace), decode)
+        except NotFoundError:
+            return ()
+
+    return read

@@ -1,0 +1,171 @@
+"""What a name means to a pod: its resolv.conf from the agent, the answer from the DNS server. Pure."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from wherry.agent.pod.configure import PodSettings, dns_settings
+from wherry.agent.spec import views as agent
+from wherry.api.errors import ForbiddenError
+from wherry.api.kinds import NAMESPACE, POD, SERVICE
+from wherry.api.objects import Meta, Service
+from wherry.control.explanation import BROKEN, FINE, WAITING, Ref, State, Step
+from wherry.dns.answer import Domain, Type, answer, name_of
+from wherry.dns.zone import Zone, service_record
+from wherry.explain.answer import deepest
+from wherry.explain.packet import policy
+from wherry.explain.packet.ends import End
+from wherry.explain.reader import CachedReader
+from wherry.explain.service import explain_service, slices_of
+from wherry.explain.views import Pod
+from wherry.proxy.policy.isolation import EGRESS
+
+DOMAIN: Final = PodSettings("").cluster_domain
+"""The default; no object tells the agents' `--cluster-domain`."""
+_MOST_ALIASES: Final = 5
+_ZONE: Final = Domain(name_of(DOMAIN))
+
+
+@dataclass(frozen=True, slots=True)
+class Resolved:
+    """The step, and on success the addresses and the Service that they belong to."""
+
+    step: Step
+    addresses: tuple[str, ...] = ()
+    service: Service | None = None
+
+
+def _step(state: State, reason: str, text: str, helps: str = "", *objects: Ref) -> Step:
+    return Step("dns", state, reason, text, helps, objects)
+
+
+def resolve(name: str, client: End, pod: Pod, reader: CachedReader) -> Resolved:
+    """Resolve a host name as the client's pod does."""
+    meta = pod.metadata
+    whole = reader.one(POD, agent.Pod, meta.name, meta.namespace) or agent.Pod()
+    for alias in whole.spec.host_aliases:
+        if name in alias.hostnames:
+            text = f"{name} is {alias.ip}, by the pod's hostAliases"
+            return Resolved(_step(FINE, "Resolved", text), (alias.ip,))
+    known = reader.permitted(SERVICE, Service, "kube-dns", "kube-system")
+    server = known.spec.cluster_ip if known else PodSettings("").cluster_dns[0]
+    settings = dns_settings(whole, PodSettings("", cluster_dns=(server,)))
+    if server not in settings.servers:
+        return Resolved(_elsewhere(name, whole, settings.servers))
+    with suppress(ForbiddenError):  # the step `egress` reports that
+        passed = policy.check(EGRESS, client, End(server), "UDP", 53, reader, dns=True)
+        if passed.state == BROKEN:
+            return Resolved(
+                _step(BROKEN, passed.reason, passed.text, passed.helps, *passed.objects)
+            )
+    searched = [] if name.endswith(".") else [f"{name}.{each}" for each in settings.searches]
+    failures: list[Step] = []
+    for full in (*searched, name):
+        try:
+            found = _look_up(full, pod, reader, _MOST_ALIASES)
+        except ForbiddenError as error:
+            # The search path also makes up namespaces, such as `local` of `cluster.local`.
+            if name_of(full)[-len(_ZONE.name) - 2] != _ZONE.name[-1]:
+                failures.append(_step(WAITING, "Forbidden", f"not checked: {error.message}"))
+            continue
+        if found is not None and found.step.state != BROKEN:
+            return found
+        failures += [found.step] if found else []
+    return Resolved(failures[-1] if failures else _unknown(name, pod, reader))
+
+
+def _elsewhere(name: str, pod: agent.Pod, servers: Sequence[str]) -> Step:
+    spec = pod.spec
+    on_host = spec.host_network and spec.dns_policy == "ClusterFirst"
+    why = "hostNetwork" if on_host else f"dnsPolicy {spec.dns_policy}"
+    whose = ", ".join(servers) or "the node's DNS servers"
+    inside = "." not in name or name.rstrip(".").endswith((DOMAIN, ".svc"))
+    return _step(
+        BROKEN if inside and not servers else WAITING,
+        "NotClusterDNS",
+        f"the pod has {why}, so it asks {whose} for {name}, and not the cluster's DNS",
+        f"set dnsPolicy: {'ClusterFirstWithHostNet' if spec.host_network else 'ClusterFirst'}",
+    )
+
+
+def _look_up(full: str, pod: Pod, reader: CachedReader, aliases: int) -> Resolved | None:
+    """Ask a zone that holds the one Service which the name could mean; None for no such name."""
+    labels = name_of(full)
+    below = labels[: -len(_ZONE.name)] if labels[-len(_ZONE.name) :] == _ZONE.name else ()
+    of_service = len(below) >= 3 and below[-1] == "svc"
+    service = reader.one(SERVICE, Service, below[-3], below[-2]) if of_service else None
+    zone = Zone([service_record(service, slices_of(service, reader))] if service else [])
+    refs = (Ref.of(SERVICE, service.metadata),) if service else ()
+    for wanted in sorted((Type.A, Type.AAAA), key=lambda t: not _has_family(pod, t)):
+        found = answer(labels, wanted, zone, _ZONE)
+        if found is not None and found.chase:
+            return _alias(full, ".".join(found.chase), pod, reader, aliases, refs)
+        if found is not None and found.records:
+            addresses = tuple(str(record.data) for record in found.records)
+            shown = addresses[0] if len(addresses) == 1 else f"{len(addresses)} addresses"
+            return Resolved(
+                _step(FINE, "Resolved", f"{full} is {shown}", "", *refs), addresses, service
+            )
+    if service is None or (len(below) > 3 and service.spec.cluster_ip != "None"):
+        return None
+    cause = deepest(explain_service(service, reader))
+    if cause.state == FINE:
+        text = f"{full} does not exist: service/{service.metadata.name} has no ready pod of that host name"
+        return Resolved(_step(BROKEN, "NameNotFound", text, _OWN_NAME, *refs))
+    text = f"{full} has no address: {cause.subject} {cause.cause}"
+    return Resolved(_step(BROKEN, cause.reason, text, cause.helps, cause.about))
+
+
+def _has_family(pod: Pod, wanted: Type) -> bool:
+    return any((":" in each.ip) == (wanted == Type.AAAA) for each in pod.status.pod_ips)
+
+
+def _alias(
+    full: str, to: str, pod: Pod, reader: CachedReader, aliases: int, refs: tuple[Ref, ...]
+) -> Resolved:
+    said = f"{full} is an alias of {to}"
+    if not to.endswith(f".{DOMAIN}"):
+        if "." in to and not to.endswith(".svc") and not to.replace(".", "").isdigit():
+            return Resolved(
+                _step(WAITING, "OutsideCluster", f"{said}, outside of the cluster", "", *refs)
+            )
+    elif aliases and (found := _look_up(to, pod, reader, aliases - 1)):
+        step = found.step
+        told = _step(
+            step.state, step.reason, f"{said}; {step.text}", step.helps, *refs, *step.objects
+        )
+        return Resolved(told, found.addresses, found.service)
+    helps = f"externalName must be a whole DNS name, such as NAME.NAMESPACE.svc.{DOMAIN}"
+    return Resolved(_step(BROKEN, "NameNotFound", f"{said}, which does not resolve", helps, *refs))
+
+
+_OWN_NAME: Final = (
+    "connect to a Service. A pod has the name HOSTNAME.SUBDOMAIN only if it sets hostname and "
+    "subdomain, and a headless Service is named as the subdomain"
+)
+
+
+def _unknown(name: str, pod: Pod, reader: CachedReader) -> Step:
+    first, namespace, *_ = (*name_of(name), pod.metadata.namespace, "")
+    inside = "." not in name or ".svc." in f"{name}." or name.rstrip(".").endswith(DOMAIN)
+    if not inside and not (name.count(".") == 1 and reader.permitted(NAMESPACE, Meta, namespace)):
+        text = f"{name} is no name of a Service; the cluster's DNS asks its upstream servers"
+        return _step(WAITING, "OutsideCluster", text)
+    text = f"{name} does not resolve"
+    if reader.permitted(POD, Meta, first, namespace) and not reader.permitted(
+        SERVICE, Meta, first, namespace
+    ):
+        ref = Ref(POD, first, namespace)
+        return _step(
+            BROKEN, "NameNotFound", f"{text}: {ref} is a pod, not a Service", _OWN_NAME, ref
+        )
+    with suppress(ForbiddenError):
+        for other in reader.all(SERVICE, Meta, fields=f"metadata.name={first}"):
+            there, ref = other.metadata.namespace, Ref.of(SERVICE, other.metadata)
+            helps = f"connect to {first}.{there}, or {first}.{there}.svc.{DOMAIN}"
+            return _step(
+                BROKEN, "NameNotFound", f"{text}: {ref} is in namespace {there}", helps, ref
+            )
+    text = f"{text}: namespace {namespace} has no Service {first}"
+    return _step(BROKEN, "NameNotFound", text, "create the Service, or correct the name")

@@ -1,0 +1,114 @@
+"""How a packet gets from node to node, by the overlay's own reading of the leases. Pure."""
+
+from ipaddress import ip_address, ip_interface
+
+from wherry.api.errors import ConfigError, NotFoundError
+from wherry.api.families import IpNetwork
+from wherry.api.kinds import NETWORK_CONFIG, NODE, SUBNET_LEASE
+from wherry.control.explanation import BROKEN, FINE, Ref, State, Step
+from wherry.explain.pod import silent_node
+from wherry.explain.reader import CachedReader
+from wherry.overlay.devices import Underlay
+from wherry.overlay.lease import SubnetLease, parse_name
+from wherry.overlay.network import HOST_GW, Network, NetworkConfig, parse_network
+from wherry.overlay.peers import Peer, find_peers
+
+
+def network_of(reader: CachedReader) -> Network | None:
+    """Return the pod network; None if it is not Wherry's, or cannot be read."""
+    config = reader.permitted(NETWORK_CONFIG, NetworkConfig, "config")
+    try:
+        return parse_network(config) if config else None
+    except ConfigError:
+        return None
+
+
+def _leases(node: str, version: int, reader: CachedReader) -> list[tuple[SubnetLease, IpNetwork]]:
+    return [
+        (lease, subnet)
+        for lease in reader.all(SUBNET_LEASE, SubnetLease)
+        if lease.node == node
+        for subnet in parse_name(lease.metadata.name)
+        if subnet.version == version
+    ]
+
+
+def tunnel_address(node: str, like: str, reader: CachedReader) -> str:
+    """Return the source of a node's own packets to pods of other nodes, "" for its usual address."""
+    network = network_of(reader)
+    if network is None or network.backend.type == HOST_GW or network.backend.direct_routing:
+        return ""
+    leases = _leases(node, ip_address(like).version, reader)
+    return str(leases[0][1].network_address) if leases else ""
+
+
+def carry(source: str, target: str, address: str, reader: CachedReader) -> Step:
+    """Return the step from the node `source` to the pod address on the node `target`."""
+
+    def step(state: State, reason: str, text: str, helps: str = "") -> Step:
+        nodes = tuple(Ref(NODE, name) for name in dict.fromkeys((source, target)))
+        return Step("overlay", state, reason, text, helps, nodes, node=target)
+
+    if source == target:
+        return step(FINE, "SameNode", f"both pods are on node {source}")
+    if silent := silent_node(target, reader):
+        return step(BROKEN, "NodeNotReady", f"node {target} {silent}", f"wherry why node/{target}")
+    try:
+        leased = bool(reader.raw(SUBNET_LEASE))
+    except NotFoundError:
+        leased = False
+    network = network_of(reader)
+    version = ip_address(address).version
+    if network is None or not leased:
+        text = f"from node {source} to node {target}; not checked, because no node runs Wherry's overlay"
+        return step(FINE, "NoOverlay", text)
+    for node in (source, target):
+        if not _leases(node, version, reader):
+            return step(
+                BROKEN,
+                "NoSubnetLease",
+                f"node {node} has no SubnetLease",
+                f"look at logs/overlay.log on {node}",
+            )
+    # The answer needs a route, too.
+    found = _route(source, target, address, network, reader)
+    back = _route(target, source, str(_leases(source, version, reader)[0][1][0]), network, reader)
+    if isinstance(found, str) or isinstance(back, str):
+        helps = "compare kubectl get subnetleases with logs/overlay.log on both nodes"
+        return step(BROKEN, "NoRoute", found if isinstance(found, str) else str(back), helps)
+    backend = network.backend
+    how = f"{backend.type}, UDP port {found.port}" if found.port else "a direct route"
+    if backend.direct_routing and backend.type != HOST_GW and not found.port:
+        how += f" within one segment, else {backend.type}"
+    text = f"node {source} sends {found.subnet} to node {target} at {found.public_ip} ({how})"
+    return step(FINE, "Routed", text)
+
+
+def _route(
+    own: str, other: str, address: str, network: Network, reader: CachedReader
+) -> Peer | str:
+    """Return the peer that a node sends an address to, or why it has none."""
+    to = ip_address(address)
+    key = ("peers", own, to.version)
+    peers, refused = reader.once(key, lambda: _peers(own, to.version, network, reader))
+    outside = f"{address} is not in its subnet"
+    why = next((each for each in refused if f" of node {other}: " in each), outside)
+    lacking = f"node {own} has no route to the pods of node {other}: {why}"
+    return next((peer for peer in peers if peer.node == other and to in peer.subnet), lacking)
+
+
+def _peers(
+    node: str, version: int, network: Network, reader: CachedReader
+) -> tuple[list[Peer], list[str]]:
+    lease, subnet = _leases(node, version, reader)[0]
+    pods = next((each for each in network.ranges if each.cidr.version == version), None)
+    try:
+        # No object tells the host's netmask, so all hosts count as one segment.
+        underlay = Underlay("", ip_interface(f"{lease.of_version(version)[0]}/0"), 0)
+    except ValueError:
+        return [], []
+    if pods is None or underlay.address.version != version:
+        return [], []
+    return find_peers(
+        reader.all(SUBNET_LEASE, SubnetLease), pods, subnet, underlay, network.backend
+    )

@@ -1,0 +1,425 @@
+"""Follows the first packet of a connection from a pod to a Service, a pod, a name or an address.
+
+    client -> dns -> [add-ons] -> service -+-> egress -> overlay -> ingress -> [add-ons] -> port
+                                           +-> the same for each other endpoint
+
+Each step calls the code that decides it on the nodes, with the objects that the API has. It
+therefore shows the rules that the nodes would write, and not those that their kernels have.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from wherry.api.errors import ConfigError, ForbiddenError, NotFoundError
+from wherry.api.families import family_of
+from wherry.api.kinds import (
+    DAEMON_SET,
+    DEPLOYMENT,
+    JOB,
+    NODE,
+    POD,
+    REPLICA_SET,
+    SERVICE,
+    STATEFUL_SET,
+)
+from wherry.api.objects import Meta, Service, ServicePort
+from wherry.control.explanation import (
+    BROKEN,
+    FINE,
+    WAITING,
+    Connection,
+    Destination,
+    Json,
+    Ref,
+    State,
+    Step,
+    worst,
+)
+from wherry.dns.address import parse_address
+from wherry.explain.answer import deepest
+from wherry.explain.packet import overlay, policy
+from wherry.explain.packet.ends import End, address_of, end_at, with_port
+from wherry.explain.packet.hooks import hooks, read_for_hooks
+from wherry.explain.packet.name import DOMAIN, resolve
+from wherry.explain.packet.tracer import Packet, Tracer
+from wherry.explain.pod import explain_pod
+from wherry.explain.reader import CachedReader
+from wherry.explain.service import declared, explain_service, lacks_port, slices_of
+from wherry.explain.views import Pod
+from wherry.explain.workload import pods_of, replica_sets_of
+from wherry.proxy.config import Facts
+from wherry.proxy.iptables.render import render
+from wherry.proxy.policy.isolation import EGRESS, INGRESS
+from wherry.proxy.portal import portals
+
+MOST_BRANCHES: Final = 5
+"""Of more endpoints, those whose steps end alike are shown as one."""
+_WORKLOADS: Final = (DEPLOYMENT, REPLICA_SET, STATEFUL_SET, DAEMON_SET, JOB)
+_ZONE: Final = "topology.kubernetes.io/zone"
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """The HTTP request on the connection, for add-ons that look into it."""
+
+    method: str = "GET"
+    path: str = "/"
+    headers: tuple[tuple[str, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Path:
+    """The steps that all connections share, and then those of each endpoint."""
+
+    state: State
+    summary: str
+    steps: tuple[Step, ...]
+
+
+def follow(
+    reader: CachedReader,
+    source: Ref,
+    target: Ref | str,
+    port: int | str = "",
+    protocol: str = "",
+    request: Request | None = None,
+) -> Path:
+    """Follow a connection. A workload stands for one of its pods; a string is a name or address.
+
+    Without `port`, it is the first of the Service or pod; without `protocol`, that port's or TCP.
+
+    Raises:
+        NotFoundError: a pod or workload does not exist.
+        ConfigError: a kind cannot be connected from or to, or the port is missing.
+    """
+    if isinstance(port, str) and port.isascii() and port.isdigit():
+        port = int(port[:10])
+    if isinstance(port, int) and not 0 < port < 65536:
+        raise ConfigError(f"port {port} is not between 1 and 65535")
+    pod = _pod(source, reader)
+    steps = tuple(_Way(reader, pod, port, protocol.upper(), request or Request()).to(target))
+    ends = f"pod/{pod.metadata.name}", f"{target}:{port}" if port else str(target)
+    return Path(worst(*(step.state for step in steps)), _summary(*ends, steps), steps)
+
+
+def _summary(source: str, target: str, steps: Sequence[Step]) -> str:
+    lost = sum(step.share for step in steps if step.state == BROKEN)
+    if lost > 0.999:  # the rules' probabilities are rounded
+        return f"{source} does not reach {target}"
+    if any(step.state == BROKEN for step in steps):
+        return f"{lost:.0%} of the connections from {source} to {target} fail"
+    if any(step.state == WAITING for step in steps):
+        return f"{source} may reach {target}: not every step can be checked"
+    return f"{source} reaches {target}"
+
+
+def _pod(ref: Ref, reader: CachedReader) -> Pod:
+    if ref.kind != POD and ref.kind not in _WORKLOADS:
+        raise ConfigError(f"{ref} is neither a pod nor a workload")
+    found = reader.one(ref.kind, Pod if ref.kind == POD else Meta, ref.name, ref.namespace)
+    if isinstance(found, Pod):
+        return found
+    if not isinstance(found, Meta):
+        raise NotFoundError(f'{ref.kind.qualified} "{ref.name}" not found')
+    owners = [found.metadata]
+    if ref.kind == DEPLOYMENT:
+        owners = [each.metadata for each in replica_sets_of(found.metadata, reader)]
+    pods = [pod for owner in owners for pod in pods_of(owner, reader)]
+    if not pods:
+        raise NotFoundError(f"{ref} has no pods; wherry why {ref} says why")
+    return min(pods, key=lambda pod: (pod.metadata.deleting, not pod.ready, pod.finished))
+
+
+def _checked(stage: str, find: Callable[[], Sequence[Step]]) -> Sequence[Step]:
+    try:
+        return find()
+    except ForbiddenError as error:
+        return [Step(stage, WAITING, "Forbidden", f"not checked: {error.message}")]
+
+
+class _Way:
+    """One client's connections. `port` and `protocol` become definite once the target is known."""
+
+    def __init__(
+        self, reader: CachedReader, pod: Pod, port: int | str, protocol: str, request: Request
+    ) -> None:
+        self._reader = reader
+        self._pod = pod
+        self._port = port
+        self._protocol = protocol
+        self._request = request
+        self._service: Service | None = None
+        self._read = read_for_hooks(reader)
+        self._arrivals = hooks("arrive")
+
+    def to(self, target: Ref | str) -> Iterator[Step]:
+        """Yield all steps."""
+        pod = self._pod
+        client = End(address_of(pod), pod)
+        if not client.address:
+            yield self._without_address("client", pod)
+            return
+        text = f"{client} has the address {client.address} on node {client.node}"
+        yield Step("client", FINE, "Running", text, objects=client.refs, node=client.node)
+        try:
+            if isinstance(target, Ref) and target.kind != SERVICE:
+                yield from self._to_pod(_pod(target, self._reader))
+            elif isinstance(target, Ref):
+                yield from self._to_name(f"{target.name}.{target.namespace}.svc.{DOMAIN}", client)
+            elif address := parse_address(target):
+                yield from self._to_addresses([str(address)])
+            else:
+                yield from self._to_name(target.lower(), client)
+        except ForbiddenError as error:
+            yield Step("service", WAITING, "Forbidden", f"not checked: {error.message}")
+
+    def _without_address(self, stage: str, pod: Pod) -> Step:
+        cause = deepest(explain_pod(pod, self._reader))
+        text = f"pod/{pod.metadata.name} has no address: {cause.subject} {cause.cause}"
+        return Step(stage, BROKEN, "NoAddress", text, cause.helps, (cause.about,))
+
+    def _to_pod(self, pod: Pod) -> Iterator[Step]:
+        address = address_of(pod, address_of(self._pod))
+        if not address:
+            yield self._without_address("port", pod)
+            return
+        ports = [
+            ServicePort(port=p.container_port, name=p.name, protocol=p.protocol) for p in pod.ports
+        ]
+        self._choose_port(ports)
+        yield from self._leave([Destination(address, self._number, 1.0)], End(address, pod))
+
+    def _to_name(self, name: str, client: End) -> Iterator[Step]:
+        found = resolve(name, client, self._pod, self._reader)
+        yield replace(found.step, node=client.node)
+        self._service = found.service
+        if found.addresses:
+            yield from self._to_addresses(found.addresses)
+
+    def _to_addresses(self, addresses: Sequence[str]) -> Iterator[Step]:
+        self._service = service = self._service or self._service_at(addresses[0])
+        self._choose_port(service.spec.ports if service else ())
+        share = 1 / len(addresses)
+        yield from self._leave([Destination(each, self._number, share) for each in addresses])
+
+    def _choose_port(self, ports: Sequence[ServicePort]) -> None:
+        fitting = [
+            p
+            for p in ports
+            if self._port in ("", p.port, p.name) and self._protocol in ("", p.protocol)
+        ]
+        if fitting:
+            chosen = min(fitting, key=lambda p: p.protocol != "TCP")
+            self._port, self._protocol = chosen.port, chosen.protocol
+        self._protocol = self._protocol or "TCP"
+
+    @property
+    def _number(self) -> int:
+        if isinstance(self._port, str):
+            what = f"no port of the name {self._port!r}" if self._port else "no known port"
+            raise ConfigError(f"the target has {what}: give a number, as in TARGET:80")
+        return self._port
+
+    def _service_at(self, address: str) -> Service | None:
+        for namespace in (self._pod.metadata.namespace, ""):
+            with suppress(ForbiddenError):
+                for service in self._reader.by(SERVICE, Service, namespace, _cluster_ips).get(
+                    address, ()
+                ):
+                    return service
+        return None
+
+    def _whole(self, pod: Pod) -> Json:
+        return self._reader.json(POD, pod.metadata.name, pod.metadata.namespace) or {}
+
+    def _connection(self) -> Connection:
+        meta, request = self._service.metadata if self._service else None, self._request
+        service = self._reader.json(SERVICE, meta.name, meta.namespace) if meta else None
+        return Connection(
+            self._whole(self._pod),
+            service,
+            self._number,
+            self._protocol,
+            request.method,
+            request.path,
+            request.headers,
+        )
+
+    def _leave(self, named: Sequence[Destination], known: End | None = None) -> Iterator[Step]:
+        """Yield the steps from the client's sidecar on."""
+        destinations, connection = named, self._connection()
+        for name, leave in hooks("leave").items():
+            try:
+                route = leave(connection, self._read)
+            except ForbiddenError as error:
+                yield Step(name, WAITING, "Forbidden", f"not checked: {error.message}")
+                continue
+            if route is not None:
+                yield from route.steps
+                if any(step.state == BROKEN for step in route.steps):
+                    return
+                destinations = route.destinations or destinations
+        ends: list[Destination] = []
+        for each in destinations:
+            service = self._service if destinations is named else self._service_at(each.address)
+            if service is not None and each.address in _cluster_ips(service):
+                step, endpoints = self._through(service, each)
+                lane = with_port(each.address, each.port) if len(destinations) > 1 else ""
+                yield replace(step, share=each.share, endpoint=lane * (step.state == BROKEN))
+                ends += endpoints
+            else:
+                ends.append(each)
+        yield from self._branches(ends, connection, known)
+
+    def _through(self, service: Service, to: Destination) -> tuple[Step, list[Destination]]:
+        """Send the packet through the rules that the client's node has for the Service."""
+        reader, node, ref = (
+            self._reader,
+            self._pod.spec.node_name,
+            Ref.of(SERVICE, service.metadata),
+        )
+        source, family = address_of(self._pod, to.address), family_of(to.address)
+        if family_of(source) != family:
+            text = f"the pod has no {family} address, and {ref} has {to.address}"
+            return Step("service", BROKEN, "NoAddress", text, "compare its ipFamilies", (ref,)), []
+        host = reader.permitted(NODE, Meta, node)
+        zone = host.metadata.labels.get(_ZONE, "") if host else ""
+        found = portals(service, slices_of(service, reader), node=node, zone=zone, family=family)
+        network = overlay.network_of(reader)
+        ranges = [str(each.cidr) for each in network.ranges] if network else []
+        pods = next((each for each in ranges if family_of(each) == family), "")
+        rules = render(found, Facts(pods, service_cidr=to.address))
+        tracer = Tracer(rules, frozenset([source] * self._pod.spec.host_network))
+        ways = list(tracer.ways(Packet(source, to.address, to.port, self._protocol.lower())))
+        step = partial(Step, "service", objects=(ref,), rules=ways[0].rules, node=node)
+        asked = with_port(to.address, to.port)
+        if ways[0].verdict == "drop":
+            text = f"{ref} has internalTrafficPolicy Local and no endpoint on node {node}, which drops the packet"
+            return step(
+                BROKEN,
+                "NoLocalEndpoints",
+                text,
+                "run one of its pods on every node, or set the policy to Cluster",
+            ), []
+        if ways[0].verdict == "reject":
+            cause = deepest(explain_service(service, reader))
+            ready_elsewhere = any(each.cluster for each in found)
+            text = f"{asked} is refused"
+            text += (
+                f": {cause.subject} {cause.cause}"
+                if not ready_elsewhere
+                else ", because this port has no endpoints"
+            )
+            return step(
+                BROKEN, "NoEndpoints", text, cause.helps, objects=tuple({ref: 0, cause.about: 0})
+            ), []
+        if ways[0].packet.destination == to.address:
+            ports = ", ".join(f"{p.port}/{p.protocol}" for p in service.spec.ports)
+            helps = "connect to one of its ports; targetPort and nodePort do not answer on the cluster IP"
+            return step(
+                BROKEN,
+                "PortNotFound",
+                f"{ref} has no port {to.port}/{self._protocol}, only {ports}",
+                helps,
+            ), []
+        ends = [Destination(w.packet.destination, w.packet.port, w.chance * to.share) for w in ways]
+        which = (
+            with_port(ends[0].address, ends[0].port)
+            if len(ends) == 1
+            else f"one of {len(ends)} endpoints"
+        )
+        return step(FINE, "Translated", f"node {node} translates {asked} to {which}"), ends
+
+    def _branches(
+        self, ends: Sequence[Destination], connection: Connection, known: End | None
+    ) -> Iterator[Step]:
+        near = self._service or self._pod
+        alike: dict[object, list[tuple[Destination, list[Step]]]] = defaultdict(list)
+        for to in ends:
+            server = known if known and known.address == to.address else None
+            server = server or end_at(
+                to.address, to.port, (near.metadata.namespace, ""), self._reader
+            )
+            steps = list(self._branch(server, to.port, connection))
+            outcome = [(s.stage, s.reason) for s in steps if s.state != FINE]
+            alike[str(outcome) if len(ends) > MOST_BRANCHES else (to.address, to.port)].append(
+                (to, steps)
+            )
+        for (first, steps), *others in alike.values():
+            lane = with_port(first.address, first.port) + f" and {len(others)} more" * bool(others)
+            share = first.share + sum(other.share for other, _ in others)
+            yield from (replace(step, endpoint=lane, share=share) for step in steps)
+
+    def _branch(self, server: End, port: int, connection: Connection) -> Iterator[Step]:
+        reader, pod = self._reader, self._pod
+        client = End(address_of(pod, server.address), pod)
+
+        def guard(direction: str) -> list[Step]:
+            seen = client
+            if pod.spec.host_network and server.node not in ("", client.node):
+                seen = End(
+                    overlay.tunnel_address(client.node, server.address, reader) or client.address,
+                    pod,
+                )
+            return [policy.check(direction, seen, server, self._protocol, port, reader)]
+
+        stages: list[tuple[str, Callable[[], Sequence[Step]]]] = [
+            ("egress", partial(guard, EGRESS))
+        ]
+        if server.pod is None:
+            stages.append(("port", lambda: [self._outside(server.address)]))
+        else:
+            there = server.pod
+            if not there.spec.host_network:
+                stages.append(
+                    (
+                        "overlay",
+                        lambda: [overlay.carry(client.node, server.node, server.address, reader)],
+                    )
+                )
+            stages.append(("ingress", partial(guard, INGRESS)))
+            if self._arrivals:
+                arriving = replace(connection, server=self._whole(there), server_port=port)
+                stages += [
+                    (name, partial(arrive, arriving, self._read))
+                    for name, arrive in self._arrivals.items()
+                ]
+            stages.append(("port", lambda: [self._port_step(there, port)]))
+        for stage, find in stages:
+            steps = _checked(stage, find)
+            yield from steps
+            if any(step.state == BROKEN for step in steps):
+                return
+
+    def _outside(self, address: str) -> Step:
+        text = (
+            f"{address} is the address of no pod that you may list; the way is not followed further"
+        )
+        return Step("port", WAITING, "OutsideCluster", text)
+
+    def _port_step(self, pod: Pod, port: int) -> Step:
+        ref, asked = Ref.of(POD, pod.metadata), f"{port}/{self._protocol}"
+        step = partial(Step, "port", objects=(ref,), node=pod.spec.node_name)
+        if lacks_port(pod, port, self._protocol, self._reader):
+            helps = "correct the port, or declare it in the container if the program listens there"
+            if self._service is not None and self._service.spec.cluster_ip == "None":
+                helps = "connect to the pod's port: a headless Service translates no ports"
+            elif self._service is not None:
+                helps = "correct targetPort, or declare the port in the container if the program listens there"
+            return step(
+                BROKEN, "PortNotDeclared", f"{ref} declares {declared(pod)}, but not {asked}", helps
+            )
+        if not any(each.state.running for each in pod.status.container_statuses):
+            cause = deepest(explain_pod(pod, self._reader))
+            return step(BROKEN, cause.reason, f"{cause.subject} {cause.cause}", cause.helps)
+        known = any((p.container_port, p.protocol) == (port, self._protocol) for p in pod.ports)
+        told = "which it declares" if known else "if its program listens there"
+        return step(FINE, "Delivered", f"{ref} gets the connection on {asked}, {told}")
+
+
+def _cluster_ips(service: Service) -> Sequence[str]:
+    return service.spec.cluster_ips or [service.spec.cluster_ip]

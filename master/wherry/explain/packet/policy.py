@@ -1,0 +1,179 @@
+"""Whether NetworkPolicies let a connection pass, by the proxy's `isolate`. Pure.
+
+Policies only add to what is allowed, so each is asked alone, which tells the one that decides.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from wherry.api.kinds import NAMESPACE, NETWORK_POLICY
+from wherry.api.objects import LabelSelector, Meta
+from wherry.control.explanation import BROKEN, FINE, Ref, Step
+from wherry.explain.packet.ends import End
+from wherry.explain.reader import CachedReader
+from wherry.explain.views import Pod
+from wherry.host.policy_request import PodIdentity, identity
+from wherry.proxy.policy.addresses import contains, parse_range
+from wherry.proxy.policy.isolation import EGRESS, INGRESS, Allow, isolate
+from wherry.proxy.policy.views import NetworkPolicy, Peer, Snapshot
+
+_MOST_NAMED: Final = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Isolating:
+    """A policy that isolates a pod in one direction, and what it allows."""
+
+    policy: NetworkPolicy
+    allowed: Sequence[Allow]
+
+    @property
+    def ref(self) -> Ref:
+        """Return the reference to the policy."""
+        return Ref.of(NETWORK_POLICY, self.policy.metadata)
+
+    def opens(self, protocol: str, port: int) -> list[Allow]:
+        """Return what allows this port, to whichever peers."""
+        return [
+            a for a in self.allowed if a.protocol in ("", protocol) and a.first <= port <= a.last
+        ]
+
+
+def isolating(
+    pod: Pod, direction: str, reader: CachedReader, other: Pod | None = None, dns: str = ""
+) -> list[Isolating]:
+    """Return the policies that isolate a pod; of all pods, only it and `other` count as peers."""
+    if pod.spec.host_network:
+        return []
+    policies = reader.all(NETWORK_POLICY, NetworkPolicy, pod.metadata.namespace)
+    if not policies:
+        return []
+    pods = [_identity(each) for each in (pod, other) if each and not each.spec.host_network]
+    names = {each.namespace for each in pods} if other else set()
+    labels = {name: _labels(name, reader) for name in names}
+    if dns:
+        labels.setdefault("kube-system", _labels("kube-system", reader, guess=True))
+    own = parse_range(pods[0].addresses[0]) if pods[0].addresses else None
+    return [
+        Isolating(policy, group.allowed)
+        for policy in policies
+        for group in isolate(Snapshot([policy], labels, pods), pod.spec.node_name, [dns])
+        if group.direction == direction and own in group.pods
+    ]
+
+
+def _identity(pod: Pod) -> PodIdentity:
+    addresses = (each.ip for each in pod.status.pod_ips)
+    return identity(pod.metadata, pod.spec.node_name, addresses, pod.ports)
+
+
+def _labels(name: str, reader: CachedReader, *, guess: bool = False) -> dict[str, str]:
+    """Return a namespace's labels; with `guess`, its name's label to a user who may not read it."""
+    found = reader.permitted(NAMESPACE, Meta, name) if guess else reader.one(NAMESPACE, Meta, name)
+    return found.metadata.labels if found else {"kubernetes.io/metadata.name": name}
+
+
+def check(
+    direction: str,
+    client: End,
+    server: End,
+    protocol: str,
+    port: int,
+    reader: CachedReader,
+    *,
+    dns: bool = False,
+) -> Step:
+    """Return the step at the client's egress or the server's ingress; `dns` says that it is DNS."""
+    own, peer = (client, server) if direction == EGRESS else (server, client)
+    stage, node = direction.lower(), own.node
+    if own.pod is None or not (
+        found := isolating(own.pod, direction, reader, peer.pod, server.address * dns)
+    ):
+        return Step(
+            stage, FINE, "NotIsolated", f"no NetworkPolicy limits the {stage} of {own}", node=node
+        )
+    on_host = client.pod is not None and client.pod.spec.host_network and client.node == server.node
+    if on_host or client.address == server.address:
+        return Step(
+            stage,
+            FINE,
+            "NotIsolated",
+            f"no NetworkPolicy keeps {own} from itself and its node",
+            node=node,
+        )
+    address = parse_range(peer.address)
+    name = "the cluster's DNS" if dns else str(peer)
+    what = f"{stage} {'to' if direction == EGRESS else 'from'} {name} on {protocol} port {port}"
+    for each in found:
+        if address and any(contains(a.peers, address) for a in each.opens(protocol, port)):
+            return Step(
+                stage,
+                FINE,
+                "NetworkPolicyAllows",
+                f"{each.ref} allows {what}",
+                objects=(each.ref,),
+                node=node,
+            )
+    told = "; ".join(f"{each.ref} {_allows(each, direction)}" for each in found[:_MOST_NAMED])
+    more = f"; {len(found) - _MOST_NAMED} more policies" * (len(found) > _MOST_NAMED)
+    text = f"{own} is isolated, and no rule allows {what}: {told}{more}"
+    helps = _remedy(found, direction, peer, reader)
+    if dns:
+        helps = "add an egress rule with ports 53/UDP and 53/TCP"
+    refs = tuple(each.ref for each in found)
+    return Step(stage, BROKEN, "NetworkPolicyDenies", text, helps, refs, node=node)
+
+
+def _allows(each: Isolating, direction: str) -> str:
+    spec = each.policy.spec
+    said = []
+    for rule in (spec.ingress if direction == INGRESS else spec.egress)[:_MOST_NAMED]:
+        peers = " or ".join(map(_peer, rule.sources or rule.to)) or "any address"
+        ports = ", ".join(
+            f"{p.port or 'all'}{f'-{p.end_port}' if p.end_port else ''}/{p.protocol}"
+            for p in rule.ports
+        )
+        said.append(f"{peers} on {ports}" if ports else peers)
+    if len(spec.ingress if direction == INGRESS else spec.egress) > _MOST_NAMED:
+        said.append("more")
+    return f"allows only {', and '.join(said)}" if said else "allows nothing"
+
+
+def _peer(peer: Peer) -> str:
+    if peer.ip_block is not None:
+        but = f" except {', '.join(peer.ip_block.excepted)}" if peer.ip_block.excepted else ""
+        return f"{peer.ip_block.cidr}{but}"
+    where = "its own namespace"
+    if peer.namespace_selector is not None:
+        where = _selected("namespaces", peer.namespace_selector)
+    return f"{_selected('pods', peer.pod_selector)} of {where}"
+
+
+def _selected(what: str, selector: LabelSelector | None) -> str:
+    terms = list(_terms(selector)) if selector else []
+    return f"{what} with {','.join(terms)}" if terms else f"all {what}"
+
+
+def _terms(selector: LabelSelector) -> Iterator[str]:
+    yield from (f"{key}={value}" for key, value in selector.match_labels.items())
+    for each in selector.match_expressions:
+        yield f"{each.key} {each.operator}{f' ({chr(44).join(each.values)})' if each.values else ''}"
+
+
+def _remedy(found: Sequence[Isolating], direction: str, peer: End, reader: CachedReader) -> str:
+    address = parse_range(peer.address)
+    if address and any(contains(a.peers, address) for each in found for a in each.allowed):
+        return "add this port to the rule; a policy sees the pod's port, not the Service's"
+    if peer.pod is None or peer.pod.spec.host_network:
+        after = "; a policy sees the endpoint, not the cluster IP" * (direction == EGRESS)
+        return f"add a rule with an ipBlock for {peer.address}, which no selector matches{after}"
+    meta = peer.pod.metadata
+    return (
+        f"add a rule for {peer}, or correct the labels: it has {_listed(meta.labels)}, and its "
+        f"namespace {meta.namespace} has {_listed(_labels(meta.namespace, reader))}"
+    )
+
+
+def _listed(labels: Mapping[str, str]) -> str:
+    return ",".join(f"{key}={value}" for key, value in labels.items()) or "none"

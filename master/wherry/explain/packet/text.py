@@ -1,0 +1,65 @@
+"""The arguments and the output of `wherry why --from --to`."""
+
+import re
+from collections.abc import Iterator
+
+from wherry.api.errors import ConfigError
+from wherry.control.explanation import FINE, Json
+from wherry.dns.address import parse_address
+from wherry.explain.answer import plain, ref_json, sentence
+from wherry.explain.packet.path import Path
+
+_TARGET = re.compile(
+    r"(?:(?P<type>[A-Za-z0-9.-]+)/)?(?:\[(?P<v6>[0-9a-fA-F:.]+)\]|(?P<name>\w[\w.-]*))"
+    r"(?::(?P<port>[a-z0-9-]+))?",
+    re.ASCII,
+)
+
+
+def parse_target(text: str) -> tuple[str, str, str]:
+    """Return type, name and port of `svc/web:80`, `web.shop:80` or `[fd00::1]:80`; "" for none.
+
+    Raises:
+        ConfigError: it has none of these forms.
+    """
+    if parse_address(text):
+        return "", text, ""
+    found = _TARGET.fullmatch(text)
+    if found is None or (found["v6"] and (found["type"] or not parse_address(found["v6"]))):
+        raise ConfigError(
+            f"cannot read {text!r}: expected svc/NAME:PORT, pod/NAME:PORT or HOST:PORT"
+        )
+    return found["type"] or "", found["name"] or found["v6"], found["port"] or ""
+
+
+def format_path(path: Path, *, verbose: bool = False) -> str:
+    """Return a line for each step; with `verbose`, also the rules that the packet matches."""
+    return "\n".join(_lines(path, verbose=verbose)) + "\n"
+
+
+def _lines(path: Path, *, verbose: bool) -> Iterator[str]:
+    yield sentence(path.summary)
+    divides = len({step.endpoint for step in path.steps} - {""}) > 1
+    endpoint = ""
+    for step in path.steps:
+        if divides and step.endpoint not in ("", endpoint):
+            yield f"To {plain(step.endpoint)} ({step.share:.0%}):"
+        endpoint = step.endpoint
+        mark = {"fine": "ok", "waiting": "?", "broken": "FAILS"}[step.state]
+        yield f"  {mark:<5}  {plain(step.stage):<7}  {sentence(step.text)}"
+        yield from (f"{'':<18}{plain(rule)}" for rule in step.rules if verbose)
+    for helps in dict.fromkeys(s.helps for s in path.steps if s.helps and s.state != FINE):
+        yield f"What helps: {sentence(helps)}"
+    if path.state == FINE or verbose:
+        yield "These are the rules that the nodes would write; their kernels were not asked."
+
+
+def path_json(path: Path) -> Json:
+    """Return the path as `-o json` prints it."""
+    fields = ("stage", "state", "reason", "text", "helps", "node", "endpoint", "rules")
+    steps = [
+        {name: getattr(step, name) for name in fields}
+        | {"share": round(step.share, 6), "objects": [ref_json(ref) for ref in step.objects]}
+        for step in path.steps
+    ]
+    return {"state": path.state, "summary": path.summary, "steps": steps}
