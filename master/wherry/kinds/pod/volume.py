@@ -9,6 +9,7 @@ from typing import Any
 from wherry.api.errors import Cause
 from wherry.kinds.pod.container import FILE_FIELDS, check_field_ref, check_resource_ref
 from wherry.kinds.pod.volume_source import ORDER, SHARED, check_driver_name, check_portal
+from wherry.kinds.pod_certificate import PATHS, validate_projection
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import (
     amount_of,
@@ -28,10 +29,18 @@ from wherry.kinds.rules.table import (
     Test,
     one_of,
 )
+from wherry.kinds.trust_bundle import name_faults
 from wherry.kinds.volume_claim_spec import validate_claim_spec
 
 Object = dict[str, Any]
-_PROJECTED = ("secret", "configMap", "downwardAPI", "serviceAccountToken", "clusterTrustBundle")
+_PROJECTED = (
+    "secret",
+    "configMap",
+    "downwardAPI",
+    "serviceAccountToken",
+    "clusterTrustBundle",
+    "podCertificate",
+)
 
 
 def validate_volumes(
@@ -169,6 +178,8 @@ def _files_of(kind: str, source: Object) -> list[tuple[str, str]]:
     """Return the files of a projection, and what upstream shows where one is there already."""
     if kind == "clusterTrustBundle":
         return [(source.get("path", ""), source.get("path", ""))]
+    if kind == "podCertificate":
+        return [(source[field], source[field]) for field in PATHS if source.get(field)]
     files = [item["path"] for item in source.get("items", ()) if item.get("path")]
     named = kind in ("secret", "configMap")
     return [(file, source.get("name", "") if named else file) for file in files]
@@ -188,7 +199,8 @@ def _bundle(path: str, source: Object) -> list[Cause]:
     if "name" in source and "signerName" in source:
         wrong.append(fields.invalid(path, source, "only one of name and signerName may be used"))
     elif "name" in source:
-        wrong += names.check(f"{path}.name", source["name"], names.dns1123_subdomain)
+        name, signer = source["name"], source["name"].rpartition(":")[0].replace(":", "/")
+        wrong += [fields.invalid(f"{path}.name", name, why) for why in name_faults(name, signer)]
     elif not source.get("signerName"):
         wrong.append(fields.required(path, "either name or signerName must be specified"))
     if not source.get("path"):
@@ -220,6 +232,7 @@ _PROJECTIONS: Mapping[str, Check] = {
     "configMap": _NAMED_FILES,
     "downwardAPI": _downward,
     "clusterTrustBundle": _bundle,
+    "podCertificate": validate_projection,
 }
 SOURCES: Mapping[str, Check] = {
     "emptyDir": Rules(("sizeLimit", _size_limit)),
