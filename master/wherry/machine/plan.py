@@ -299,7 +299,12 @@ def _addons(machine: Machine) -> Iterator[Planned]:
     first = _ADDON_HEALTH if machine.ports == PORTS else max(machine.ports.values()) + 1
     for port, addon in enumerate((each for each in machine.addons if each.has_process), first):
         name = addon_identity(addon.name)
-        flags = ("--name", addon.name, *_client(machine, name), "--health-port", port)
+        flags = (
+            *("--name", addon.name, "--bind-address", machine.host.address),
+            *("--tls-cert-file", machine.pki / "apiserver.crt"),
+            *("--tls-private-key-file", machine.pki / "apiserver.key"),
+            *(*_client(machine, name), "--health-port", port),
+        )
         yield Planned(
             name,
             tuple(map(str, flags)),

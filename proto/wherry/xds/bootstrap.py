@@ -9,12 +9,16 @@ REGEX_SIZE: Final = 32768
 """The largest program of RE2 that Envoy accepts. Its default of 100 refuses common expressions."""
 
 
-def bootstrap(uid: str, service: str, directory: str = mesh.CONFIG_DIR) -> Json:
-    """Return the bootstrap of a pod's sidecar, which sees the relay's socket in `directory`."""
+def bootstrap(uid: str, service: str, *, ipv6: bool, directory: str = mesh.CONFIG_DIR) -> Json:
+    """Return the bootstrap of a pod's sidecar, which sees the relay's socket in `directory`.
+
+    With `ipv6`, which the kernel must have, the probe and the metrics answer in both families.
+    """
     admin = address("127.0.0.1", mesh.ADMIN_PORT)
     relay = _cluster("relay", {"pipe": {"path": f"{directory}/{mesh.SOCKET_FILE}"}})
     relay |= protocol_options(explicit_http_config={"http2_protocol_options": {}})
     retry = {"retry_back_off": {"base_interval": "0.1s", "max_interval": "1s"}}
+    anywhere = "::" if ipv6 else "0.0.0.0"  # noqa: S104
     runtime = {"re2.max_program_size.error_level": REGEX_SIZE}
     return {
         "node": {"id": uid, "cluster": service},
@@ -25,9 +29,13 @@ def bootstrap(uid: str, service: str, directory: str = mesh.CONFIG_DIR) -> Json:
         "static_resources": {
             "clusters": [relay, _cluster("admin", admin)],
             "listeners": [
-                _page("health", mesh.HEALTH_PORT, mesh.HEALTH_PATH, "/ready"),
+                _page("health", anywhere, mesh.HEALTH_PORT, mesh.HEALTH_PATH, "/ready"),
                 _page(
-                    "metrics", mesh.METRICS_PORT, mesh.METRICS_PATH, "/stats/prometheus?usedonly"
+                    "metrics",
+                    anywhere,
+                    mesh.METRICS_PORT,
+                    mesh.METRICS_PATH,
+                    "/stats/prometheus?usedonly",
                 ),
             ],
         },
@@ -49,13 +57,15 @@ def _cluster(name: str, at: Json) -> Json:
     return {"name": name, "load_assignment": {"cluster_name": name, "endpoints": endpoints}}
 
 
-def _page(name: str, port: int, path: str, of_admin: str) -> Json:
+def _page(name: str, ip: str, port: int, path: str, of_admin: str) -> Json:
     """Return a listener that shows one page of the admin interface, and none of its others."""
     route = {"match": {"path": path}, "route": {"cluster": "admin", "prefix_rewrite": of_admin}}
     hosts = [{"name": name, "domains": ["*"], "routes": [route]}]
     http = connection_manager(stat_prefix=name, route_config={"virtual_hosts": hosts})
     return {
         "name": name,
-        "address": address("0.0.0.0", port),
+        "address": {
+            "socket_address": {"address": ip, "port_value": port, "ipv4_compat": ":" in ip}
+        },
         "filter_chains": [{"filters": [http]}],
-    }  # noqa: S104
+    }

@@ -73,7 +73,7 @@ class Relay:
         """
         path = self._directory / uid
         async with self._pods_changed:
-            await asyncio.to_thread(self._prepare, path, orjson.dumps(bootstrap(uid, service)))
+            await asyncio.to_thread(self._prepare, path, service)
             await self._listen(uid)
         return path
 
@@ -113,12 +113,13 @@ class Relay:
         async with self._pods_changed:
             await self._pods_changed.wait_for(holds)
 
-    def _prepare(self, path: Path, start: bytes) -> None:
+    def _prepare(self, path: Path, service: str) -> None:
         self._directory.mkdir(parents=True, exist_ok=True)
         self._directory.chmod(0o700)  # all that keeps the node's users from the sockets
         path.mkdir(exist_ok=True)
         path.chmod(0o755)
-        atomic_write(path / mesh.BOOTSTRAP_FILE, start)
+        start = bootstrap(path.name, service, ipv6=Path("/proc/net/if_inet6").exists())
+        atomic_write(path / mesh.BOOTSTRAP_FILE, orjson.dumps(start))
 
     async def _listen(self, uid: str) -> None:
         if uid in self._servers:

@@ -1,0 +1,9 @@
+"""The service mesh: Pilot, which configures the Envoy beside each pod (docs/mesh.md, ADR 129).
+
+    informers -> objects.py -> translate.py -> feed.py -> the nodes' relays (`wherry.xds`)
+                                 |  outbound.py: a Service, a pod's address; routes/
+                                 |  inbound.py: a pod; policy.py
+                                 -> status.py
+
+`views.py` has the fields of Istio's kinds that are served; `definitions.py` refuses all others.
+"""

@@ -1,0 +1,157 @@
+"""The pieces of Envoy's configuration that both directions share: TLS, HTTP, TCP, clusters. Pure."""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from wherry.addons.mesh.settings import Options
+from wherry.api import mesh
+from wherry.api.objects.service import ServicePort
+from wherry.xds.resource import ADS, ENVOY, Json, connection_manager, extension, protocol_options
+
+TRACING: Final = "tracing"
+"""The cluster of the collector."""
+RETRY_HEADER: Final = "x-wherry-retry"
+"""Marks the 503 of a server's sidecar for a request that can safely go to another pod."""
+REPEATABLE: Final = {"name": ":method", "string_match": {"safe_regex": {"regex": "GET|HEAD"}}}
+_HTTP: Final = ("http", "http2", "grpc", "kubernetes.io/h2c", "kubernetes.io/ws")
+_NO_LIMIT: Final = dict.fromkeys(
+    ("max_connections", "max_pending_requests", "max_requests", "max_retries"), 2**32 - 1
+)
+"""Envoy's default allows three retries at once, which a rolling update exceeds."""
+
+
+def is_http(port: ServicePort) -> bool:
+    """Tell whether a port is declared as HTTP. Nothing is sniffed: a server may speak first."""
+    return (port.app_protocol or port.name.partition("-")[0]).lower() in _HTTP
+
+
+def secrets(directory: str) -> list[Json]:
+    """Return the paths of a sidecar's certificate and roots; Envoy reads them anew at each change."""
+    watch = {"watched_directory": {"path": directory}}
+    own = {
+        "certificate_chain": {"filename": f"{directory}/{mesh.CHAIN_FILE}"},
+        "private_key": {"filename": f"{directory}/{mesh.KEY_FILE}"},
+    }
+    roots = {"trusted_ca": {"filename": f"{directory}/{mesh.ROOTS_FILE}"}}
+    return [
+        {"name": "default", "tls_certificate": own | watch},
+        {"name": "roots", "validation_context": roots | watch},
+    ]
+
+
+def client_tls(servers: Iterable[str]) -> Json:
+    """Return mutual TLS that accepts only servers with one of these identities."""
+    context = _tls([{"exact": each} for each in sorted(servers)])
+    return extension("tls", "transport_sockets.tls.v3.UpstreamTlsContext", **context)
+
+
+def server_tls() -> Json:
+    """Return mutual TLS that accepts any identity of the mesh, and checks it on each connection."""
+    return extension(
+        "tls",
+        "transport_sockets.tls.v3.DownstreamTlsContext",
+        **_tls([{"prefix": f"spiffe://{mesh.TRUST_DOMAIN}/"}]),
+        require_client_certificate=True,
+        disable_stateless_session_resumption=True,
+        disable_stateful_session_resumption=True,
+    )
+
+
+def _tls(peers: list[Json]) -> Json:
+    names = [{"san_type": "URI", "matcher": each} for each in peers]
+    versions = ("tls_minimum_protocol_version", "tls_maximum_protocol_version")
+    context = {
+        "alpn_protocols": [mesh.ALPN],
+        "tls_params": dict.fromkeys(versions, "TLSv1_3"),
+        "tls_certificate_sds_secret_configs": [{"name": "default", "sds_config": ADS}],
+        "combined_validation_context": {
+            "default_validation_context": {"match_typed_subject_alt_names": names},
+            "validation_context_sds_secret_config": {"name": "roots", "sds_config": ADS},
+        },
+    }
+    return {"common_tls_context": context}
+
+
+def cluster(name: str, *, http2: bool = False, **fields: Any) -> Json:
+    """Return a cluster. Its connections last an hour at most, so that old certificates go."""
+    version: Json = {"http2_protocol_options": {}}
+    return {
+        "name": name,
+        "connect_timeout": "5s",
+        "circuit_breakers": {"thresholds": [_NO_LIMIT]},
+        **protocol_options(
+            common_http_protocol_options={"max_connection_duration": "3600s"},
+            **{"explicit_http_config" if http2 else "use_downstream_protocol_config": version},
+        ),
+        **fields,
+    }
+
+
+def original_destination(name: str, **fields: Any) -> Json:
+    """Return a cluster that connects to the address which the client meant."""
+    return cluster(name, type="ORIGINAL_DST", lb_policy="CLUSTER_PROVIDED", **fields)
+
+
+def tcp(direction: str, to: str, **fields: Any) -> Json:
+    """Return the filter that passes bytes on, for as long as both sides like."""
+    kind = "filters.network.tcp_proxy.v3.TcpProxy"
+    return extension("tcp", kind, stat_prefix=direction, cluster=to, idle_timeout="0s", **fields)
+
+
+def http(direction: str, routes: str, options: Options, *filters: Json, **fields: Any) -> Json:
+    """Return the filter that speaks HTTP. Its HTTP filters run only on routes that configure them.
+
+    A change here closes connections, so whatever changes often belongs into the routes.
+    """
+    if options.tracer:
+        sampling = {"value": options.sampling_percent}
+        fields["tracing"] = {"provider": _tracer(options), "random_sampling": sampling}
+    if options.access_log:
+        fields["access_log"] = [extension("stdout", "access_loggers.stream.v3.StdoutAccessLog")]
+    return connection_manager(
+        *(each | {"disabled": True} for each in filters),
+        stat_prefix=direction,
+        rds={"route_config_name": routes, "config_source": ADS},
+        stream_idle_timeout="0s",
+        upgrade_configs=[{"upgrade_type": "websocket"}],
+        server_header_transformation="PASS_THROUGH",
+        http_protocol_options={"accept_http_10": True, "default_host_for_http_10": "localhost"},
+        **fields,
+    )
+
+
+def _tracer(options: Options) -> Json:
+    if options.tracer == "zipkin":
+        config: Json = {
+            "@type": ENVOY + "config.trace.v3.ZipkinConfig",
+            "collector_cluster": TRACING,
+            "collector_endpoint": "/api/v2/spans",
+            "collector_endpoint_version": "HTTP_JSON",
+            "trace_id_128bit": True,
+            "shared_span_context": False,
+        }
+        return {"name": "envoy.tracers.zipkin", "typed_config": config}
+    # Listeners are the same for all pods, so the name of the service comes from the environment.
+    detector = "tracers.opentelemetry.resource_detectors"
+    config = {
+        "@type": ENVOY + "config.trace.v3.OpenTelemetryConfig",
+        "grpc_service": {"envoy_grpc": {"cluster_name": TRACING}},
+        "resource_detectors": [
+            extension(
+                f"envoy.{detector}.environment", f"{detector}.v3.EnvironmentResourceDetectorConfig"
+            )
+        ],
+    }
+    return {"name": "envoy.tracers.opentelemetry", "typed_config": config}
+
+
+def route_table(
+    name: str, routes: list[Json], per_filter: Json | None = None, **fields: Any
+) -> Json:
+    """Return routes for any Host header: the address that was dialled has chosen them."""
+    host = {"name": "all", "domains": ["*"], "routes": routes}
+    return {
+        "name": name,
+        "virtual_hosts": [host | {"typed_per_filter_config": per_filter}],
+        **fields,
+    }

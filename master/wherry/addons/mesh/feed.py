@@ -1,0 +1,133 @@
+"""Pilot's end of the streams to the nodes: the encoded resources, and what each node still lacks."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+import grpc
+import grpc.aio
+from cryptography import x509
+from cryptography.x509 import NameOID
+
+from wherry.addons.mesh.encode import encode, version
+from wherry.addons.mesh.objects import Topic
+from wherry.addons.mesh.translate import Output
+from wherry.pki.node import NODE_PREFIX, NODES
+from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest, DeltaDiscoveryResponse, Resource
+from wherry.xds import stream
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class _Entry:
+    resource: Resource
+    unit: Topic
+    node: str
+
+
+@dataclass(eq=False, slots=True)
+class Subscriber:
+    """A node: the versions that it has, and the names that may have changed since."""
+
+    node: str
+    versions: dict[str, str]
+    changed: set[str]
+    wake: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class Feed:
+    """`put` prepares changes, and `publish` shows them all at once: a route needs its cluster."""
+
+    def __init__(self) -> None:
+        self._entries: dict[str, _Entry] = {}
+        self._names: dict[Topic, set[str]] = {}
+        self._prepared: dict[str, _Entry | None] = {}
+        self._subscribers: set[Subscriber] = set()
+
+    def put(self, unit: Topic, output: Output) -> None:
+        """Replace the resources of a unit; encode only those that differ."""
+        names = set()
+        for key, content in output.resources.items():
+            names.add(name := str(key))
+            old = self._newest(name)
+            same = old and old.resource.version == version(content)
+            new = _Entry(old.resource if old and same else encode(key, content), unit, output.node)
+            if not (old and same and (old.unit, old.node) == (unit, output.node)):
+                self._prepared[name] = new
+        for name in self._names.pop(unit, set()) - names:
+            # A cluster IP, and with it the name of a listener, may have passed to another Service.
+            if (old := self._newest(name)) and old.unit == unit:
+                self._prepared[name] = None
+        if names:
+            self._names[unit] = names
+
+    def _newest(self, name: str) -> _Entry | None:
+        return self._prepared.get(name, self._entries.get(name))
+
+    def publish(self) -> None:
+        """Let the nodes have what was prepared."""
+        prepared, self._prepared = self._prepared, {}
+        for name, entry in prepared.items():
+            if entry is None:
+                self._entries.pop(name, None)
+            else:
+                self._entries[name] = entry
+        for each in self._subscribers if prepared else ():
+            each.changed.update(prepared)
+            each.wake.set()
+
+    def subscribe(self, node: str, versions: Mapping[str, str]) -> Subscriber:
+        """Add a node that has these versions from an earlier stream, perhaps of another Pilot."""
+        subscriber = Subscriber(node, dict(versions), {*versions, *self._entries})
+        self._subscribers.add(subscriber)
+        return subscriber
+
+    def difference(self, to: Subscriber) -> DeltaDiscoveryResponse:
+        """Return what a node lacks, and count it as sent."""
+        response = DeltaDiscoveryResponse()
+        names, to.changed = to.changed, set()
+        for name in names:
+            entry = self._entries.get(name)
+            if entry is None or entry.node not in ("", to.node):
+                if to.versions.pop(name, None) is not None:
+                    response.removed_resources.append(name)
+            elif to.versions.get(name) != entry.resource.version:
+                to.versions[name] = entry.resource.version
+                response.resources.append(entry.resource)
+        return response
+
+    async def serve(
+        self, requests: AsyncIterator[DeltaDiscoveryRequest], context: stream.Context
+    ) -> None:
+        """Serve one stream. The certificate says which node it is."""
+        node = _node_of(context.auth_context().get("x509_pem_cert", ()))
+        if not node:
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "only nodes may subscribe")
+        if (first := await anext(requests, None)) is None:
+            return
+        subscriber = self.subscribe(node, first.initial_resource_versions)
+        try:
+            with suppress(grpc.aio.BaseError):  # the node has gone
+                await context.write(self.difference(subscriber))
+                while True:
+                    await subscriber.wake.wait()
+                    subscriber.wake.clear()
+                    if (response := self.difference(subscriber)).ByteSize():
+                        await context.write(response)
+        finally:
+            self._subscribers.remove(subscriber)
+
+
+def _node_of(certificates: Iterable[bytes]) -> str:
+    for pem in certificates:
+        subject = x509.load_pem_x509_certificate(pem).subject
+        groups = [each.value for each in subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)]
+        for user in (
+            str(each.value) for each in subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+        ):
+            if NODES in groups and user.startswith(NODE_PREFIX):
+                return user.removeprefix(NODE_PREFIX)
+    return ""

@@ -1,0 +1,142 @@
+"""The resources that only one pod gets: its two listeners, and its policies. Pure.
+
+Each port of the inbound listener has two filter chains. The first takes what a sidecar sends, known by
+its ALPN. The second takes the rest: as it is under PERMISSIVE, as mutual TLS under STRICT. A change of
+the mode thus leaves the connections between sidecars alone.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from wherry.addons.mesh import envoy
+from wherry.addons.mesh.objects import Objects
+from wherry.addons.mesh.policy import Authentication, Authorization
+from wherry.addons.mesh.settings import Options, options
+from wherry.addons.mesh.views import Workload
+from wherry.api import mesh
+from wherry.xds.resource import CLUSTER, LISTENER, ROUTES, Json, address, extension, typed
+
+PASSTHROUGH: Final = "passthrough"
+_INBOUND: Final = "inbound"
+_SILENCE: Final = "2s"
+"""How long a client in plain text waits for the greeting of a server that speaks first."""
+_OWN_SOURCE: Final = {4: "127.0.0.6", 6: "::6"}
+"""By these the pod's iptables tell a sidecar's connections to its application from all others."""
+_ORIGINAL: Final = extension("original", "filters.listener.original_dst.v3.OriginalDst")
+_INSPECTOR: Final = extension("inspector", "filters.listener.tls_inspector.v3.TlsInspector")
+
+
+def ports(objects: Objects, pod: Workload) -> dict[int, bool]:
+    """Return the TCP ports that the pod or its Services declare, and whether each is HTTP."""
+    found = dict.fromkeys((number for number, _ in pod.ports), False)
+    named = {name: number for number, name in pod.ports}
+    for label in pod.metadata.labels.items():
+        for service in objects.find("selector", pod.metadata.namespace, *label):
+            for port in service.spec.ports if pod.has(service.spec.selector) else ():
+                target = port.target_port or port.port
+                number = named.get(target) if isinstance(target, str) else target
+                if number and port.protocol == "TCP":
+                    found[number] = found.get(number, False) or envoy.is_http(port)
+    return found
+
+
+def resources(objects: Objects, pod: Workload) -> Iterator[tuple[str, Json]]:
+    """Yield the type and the content of each resource."""
+    settings = options(objects)
+    declared = ports(objects, pod)
+    authentication = Authentication.of(objects, pod)
+    as_tcp = _tcp_filters(Authorization.of(objects, pod, http=False))
+    # Without filters, connections are closed: they would come back to this listener for ever.
+    chains: list[Json] = [{"filter_chain_match": {"destination_port": mesh.INBOUND_PORT}}]
+    own = {number for number, is_http in declared.items() if is_http} | authentication.ports
+    for port in (0, *sorted(own - {mesh.INBOUND_PORT})):
+        filters = [_http_filter(settings)] if declared.get(port) else as_tcp
+        match = {"destination_port": port} if port else {}
+        secure = {"filters": filters, "transport_socket": envoy.server_tls()}
+        other = secure if authentication.mode(port)[0] == "STRICT" else {"filters": filters}
+        chains.append(
+            secure | {"filter_chain_match": match | {"application_protocols": [mesh.ALPN]}}
+        )
+        chains.append(other | {"filter_chain_match": match})
+    has_ipv6 = any(":" in each for each in pod.addresses)
+    yield from _listeners(_INBOUND, "0.0.0.0", "outbound", "127.0.0.1", chains)  # noqa: S104
+    if has_ipv6:
+        yield from _listeners("inbound6", "::", "outbound6", "::1", chains)
+    bind: Json = {"source_address": {"address": _OWN_SOURCE[4], "port_value": 0}}
+    if has_ipv6:
+        bind["extra_source_addresses"] = [{"address": {"address": _OWN_SOURCE[6], "port_value": 0}}]
+    yield CLUSTER, envoy.original_destination(_INBOUND, upstream_bind_config=bind)
+    yield ROUTES, _routes(Authorization.of(objects, pod, http=True))
+
+
+def _listeners(
+    inbound: str, anywhere: str, outbound: str, loopback: str, chains: list[Json]
+) -> Iterator[tuple[str, Json]]:
+    yield LISTENER, {
+        "name": inbound,
+        "address": address(anywhere, mesh.INBOUND_PORT),
+        "stat_prefix": _INBOUND,
+        "traffic_direction": "INBOUND",
+        "listener_filters": [_ORIGINAL, _INSPECTOR],
+        "listener_filters_timeout": _SILENCE,
+        "continue_on_listener_filters_timeout": True,
+        "filter_chains": chains,
+    }  # fmt: skip
+    yield LISTENER, {
+        "name": outbound,
+        "address": address(loopback, mesh.OUTBOUND_PORT),
+        "stat_prefix": PASSTHROUGH,
+        "traffic_direction": "OUTBOUND",
+        "use_original_dst": True,  # hands a connection to the listener of its destination, if any
+        "filter_chains": [{"filter_chain_match": {"destination_port": mesh.OUTBOUND_PORT}}],
+        "default_filter_chain": {"filters": [envoy.tcp(PASSTHROUGH, PASSTHROUGH)]},
+    }  # fmt: skip
+
+
+def _tcp_filters(policies: Authorization) -> list[Json]:
+    checks = [
+        extension(
+            action.lower(),
+            "filters.network.rbac.v3.RBAC",
+            stat_prefix=f"{_INBOUND}.",
+            rules={"action": action, "policies": rules},
+        )
+        for action, rules in policies.rules.items()
+    ]
+    return [*checks, envoy.tcp(_INBOUND, _INBOUND)]
+
+
+def _http_filter(settings: Options) -> Json:
+    """An application that has stopped refuses connections before its callers' sidecars know of it."""
+    refused = {"response_flag_filter": {"flags": ["UF"]}}
+    cut = [
+        {"response_flag_filter": {"flags": ["UC"]}},
+        {"header_filter": {"header": envoy.REPEATABLE}},
+    ]
+    mapper = {
+        "filter": {"or_filter": {"filters": [refused, {"and_filter": {"filters": cut}}]}},
+        "headers_to_add": [{"header": {"key": envoy.RETRY_HEADER, "value": "1"}}],
+    }
+    return envoy.http(
+        _INBOUND,
+        _INBOUND,
+        settings,
+        *(extension(name, "filters.http.rbac.v3.RBAC") for name in ("deny", "allow")),
+        normalize_path=True,
+        forward_client_cert_details="SANITIZE_SET",
+        set_current_client_cert_details={"uri": True},
+        local_reply_config={"mappers": [mapper]},
+    )
+
+
+def _routes(policies: Authorization) -> Json:
+    checks = {
+        action.lower(): typed(
+            "filters.http.rbac.v3.RBACPerRoute",
+            rbac={"rules": {"action": action, "policies": rules}},
+        )
+        for action, rules in policies.rules.items()
+    }
+    retry = {"retry_on": "reset-before-request", "num_retries": 2}
+    action = {"cluster": _INBOUND, "timeout": "0s", "retry_policy": retry}
+    return envoy.route_table(_INBOUND, [{"match": {"prefix": "/"}, "route": action}], checks)

@@ -1,0 +1,74 @@
+"""Defines Istio's kinds and HTTPRoute, unless real Istio is installed: then the add-on stands back."""
+
+import logging
+from collections.abc import Iterator
+from importlib.resources import files
+from typing import Final
+
+from wherry.addons.mesh import definitions
+from wherry.api import kinds
+from wherry.api.gateway import GROUP, HTTP_ROUTE
+from wherry.api.kinds import CUSTOM_RESOURCE_DEFINITION
+from wherry.api.objects import Meta
+from wherry.api.yaml_text import decode
+from wherry.client.api import Api
+from wherry.control.driver import fetch_all
+from wherry.control.framework import Action, Apply, Delete, Environment, Result, Source
+from wherry.control.guarded import warning
+
+log = logging.getLogger(__name__)
+KEY: Final = "definitions"
+_OWNER: Final = "wherry:mesh"
+"""A ClusterRole of the manifest. The admission policies end with it, and so with the add-on."""
+_UPSTREAMS: Final = f"{GROUP}/bundle-version"
+_REPEAT_S: Final = 1800.0
+"""Events expire after an hour."""
+
+
+async def real_istio(api: Api) -> bool:
+    """Tell by a live read whether real Istio's definitions are installed."""
+    found = await fetch_all(api, CUSTOM_RESOURCE_DEFINITION, "")
+    return any(definitions.is_istios(each.metadata) for each in found)
+
+
+def _concerning(_caches: object, old: Meta | None, new: Meta | None) -> Iterator[str]:
+    if any(each and each.metadata.name.endswith((".istio.io", GROUP)) for each in (old, new)):
+        yield KEY
+
+
+class Definitions:
+    """The controller. Definitions outlast the add-on, and with them the users' policies."""
+
+    name = "wherry-mesh"
+    sources = (Source(CUSTOM_RESOURCE_DEFINITION, _concerning, delay_s=0.5),)
+    indices = ()
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Apply all definitions, or remove the admission policies and say why."""
+        del key
+        found = [each.metadata for each in await env.fetch_all(CUSTOM_RESOURCE_DEFINITION, "")]
+        actions: list[Action] = []
+        if theirs := next(filter(definitions.is_istios, found), None):
+            why = (
+                f"the add-on mesh stands back, because {theirs.name} is Istio's definition; "
+                "uninstall Istio with its definitions, or start without --enable mesh"
+            )
+            log.warning("%s", why)
+            actions.append(warning(CUSTOM_RESOURCE_DEFINITION, theirs, "MeshStandsBack", why))
+            for kind, body in definitions.guards():
+                if guard := await env.fetch(kind, body["metadata"]["name"]):
+                    actions.append(Delete(kind, "", guard.metadata.name, guard.metadata.uid))
+            return Result(actions, again_s=_REPEAT_S)
+        role = (await env.fetch_object(kinds.CLUSTER_ROLE, _OWNER, ""))["metadata"]
+        owner = {"apiVersion": kinds.CLUSTER_ROLE.api_version, "kind": kinds.CLUSTER_ROLE.kind}
+        for kind, body in definitions.guards():
+            body["metadata"]["ownerReferences"] = [owner | {"name": _OWNER, "uid": role["uid"]}]
+            actions.append(Apply(kind, "", body["metadata"]["name"], body))
+        bodies = list(definitions.definitions())
+        if not any(e.name == HTTP_ROUTE.qualified and _UPSTREAMS in e.annotations for e in found):
+            document, _ = decode((files("wherry.api") / "gateway-api.yaml").read_bytes())
+            bodies += [
+                e for e in document["items"] if e["metadata"]["name"] == HTTP_ROUTE.qualified
+            ]
+        actions += [Apply(CUSTOM_RESOURCE_DEFINITION, "", e["metadata"]["name"], e) for e in bodies]
+        return Result(actions, again_s=_REPEAT_S)

@@ -1,0 +1,45 @@
+"""The add-on's process on each master."""
+
+import asyncio
+from random import Random
+
+from wherry.addons.mesh.identity import lead as identity
+from wherry.addons.mesh.istio import KEY, Definitions, real_istio
+from wherry.addons.mesh.pilot import Pilot
+from wherry.addons.mesh.translate import Translator
+from wherry.api import mesh
+from wherry.api.clock import Clock
+from wherry.client.api import Api
+from wherry.client.events import EventRecorder
+from wherry.control.caches import InformerSet
+from wherry.control.driver import Driver
+from wherry.process.addon import Master
+
+
+async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
+    """Run Pilot until cancelled, and the controllers while this master leads."""
+    pilot = Pilot(api, clock, rng, Translator())
+
+    async def lead() -> None:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(define(api, clock, rng))
+            tasks.create_task(identity.lead(api, clock, rng, lambda: real_istio(api)))
+            await pilot.write_statuses()
+
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(pilot.follow())
+        tasks.create_task(pilot.listen(master.address(mesh.PILOT_PORT), master.credentials))
+        await master.elect(lead)
+
+
+async def define(api: Api, clock: Clock, rng: Random) -> None:
+    """Keep the definitions applied until cancelled."""
+    caches, events = InformerSet(api, rng), EventRecorder(api, clock, Definitions.name, rng=rng)
+    driver = Driver(
+        Definitions(), api=api, caches=caches, clock=clock, rng=rng, events=events, most_delay_s=2.0
+    )
+    driver.queue.add(KEY)
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(caches.run())
+        tasks.create_task(events.run())
+        await driver.run()

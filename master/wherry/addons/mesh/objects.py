@@ -1,0 +1,135 @@
+"""The cluster's objects by topic, and which topics a translation has read. Pure.
+
+A topic is a question such as `("slices", "shop/cart")`: the EndpointSlices of that Service. A
+translation reads only through `Objects.find`, so Pilot knows which translations a change concerns
+without a list of dependencies that could be wrong.
+"""
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import partial
+from typing import Any, Final
+
+from wherry.addons.mesh.views import (
+    DESTINATION_RULE,
+    SPECS,
+    VIRTUAL_SERVICE,
+    Config,
+    Settings,
+    Workload,
+)
+from wherry.api import kinds
+from wherry.api.gateway import HTTP_ROUTE, HttpRoute, Reference
+from wherry.api.kinds import Kind
+from wherry.api.objects import Decoder, EndpointSlice, Service
+from wherry.api.objects.service import SERVICE_NAME_LABEL
+
+Topic = tuple[str, ...]
+DECODERS: Final[Mapping[Kind, Callable[[bytes], Any]]] = {
+    kinds.POD: Workload.decode,
+    kinds.SERVICE: Decoder(Service),
+    kinds.ENDPOINT_SLICE: Decoder(EndpointSlice),
+    kinds.CONFIG_MAP: Decoder(Settings),
+    HTTP_ROUTE: Decoder(HttpRoute),
+    **{kind: partial(Config.decode, kind) for kind in SPECS},
+}
+
+
+class Objects:
+    """Views by topic. `read` collects the topics that were asked for."""
+
+    def __init__(self) -> None:
+        self._topics: dict[Topic, dict[tuple[str, str], Any]] = {}
+        self.read: set[Topic] = set()
+
+    def put(self, kind: Kind, old: Any, new: Any) -> set[Topic]:
+        """Replace a view, where None means absent; return the topics that it had or has."""
+        before, after = set(_topics(old)), set(_topics(new))
+        key = (kind.kind, (old if new is None else new).metadata.key)
+        for topic in before - after:
+            del self._topics[topic][key]
+            if not self._topics[topic]:
+                del self._topics[topic]
+        for topic in after:
+            self._topics.setdefault(topic, {})[key] = new
+        return before | after
+
+    def __contains__(self, topic: Topic) -> bool:
+        return topic in self._topics
+
+    def find(self, *topic: str) -> Collection[Any]:
+        """Return the views of a topic, in no order."""
+        self.read.add(topic)
+        return self._topics.get(topic, {}).values()
+
+    def oldest_first(self, *topic: str) -> list[Any]:
+        """Return the views of a topic in the order in which they win conflicts."""
+        return sorted(
+            self.find(*topic), key=lambda o: (o.metadata.creation_timestamp or "", o.metadata.key)
+        )
+
+    def service(self, key: str) -> Service | None:
+        """Return the Service `namespace/name`."""
+        return next(iter(self.find("service", key)), None)
+
+    def pod(self, key: str) -> Workload | None:
+        """Return the pod `namespace/name`."""
+        return next(iter(self.find("pod", key)), None)
+
+    def pod_at(self, address: str) -> Workload | None:
+        """Return the pod with an address; of two, the older has not yet reported its end."""
+        return next(reversed(self.oldest_first("address", address)), None)
+
+
+def service_key(host: str, namespace: str) -> str:
+    """Return `namespace/name` for a host of Istio's kinds that is written in `namespace`."""
+    name, *rest = host.split(".")
+    return f"{rest[0] if rest else namespace}/{name}"
+
+
+def service_parents(route: HttpRoute) -> Iterator[tuple[Reference, str]]:
+    """Yield those parents of a route that are Services, each with its key."""
+    for ref in route.spec.parent_refs:
+        if ref.kind == "Service" and ref.group in ("", "core"):
+            yield ref, f"{ref.namespace or route.metadata.namespace}/{ref.name}"
+
+
+def _topics(view: Any) -> Iterator[Topic]:
+    if view is None:
+        return
+    meta = view.metadata
+    match view:
+        case Workload():
+            yield "pod", meta.key
+            yield from (("address", each) for each in view.addresses)
+            if view.guarded:
+                yield "identity", view.identity
+            elif view.addresses:
+                yield "pods without sidecar", meta.namespace
+        case Service():
+            yield "service", meta.key
+            if view.spec.selector:  # a pod that it selects has each of its labels, so one will do
+                yield "selector", meta.namespace, *min(view.spec.selector.items())
+        case EndpointSlice():
+            yield "slices", f"{meta.namespace}/{meta.labels.get(SERVICE_NAME_LABEL)}"
+        case Settings():
+            yield ("settings",)
+        case HttpRoute():
+            yield "object", HTTP_ROUTE.kind, meta.key
+            yield from _own(HTTP_ROUTE, view, [key for _, key in service_parents(view)])
+        case _:
+            yield "object", view.kind.kind, meta.key
+            yield from _config_topics(view)
+
+
+def _config_topics(config: Config) -> Iterator[Topic]:
+    kind, namespace = config.kind, config.metadata.namespace
+    if kind not in (VIRTUAL_SERVICE, DESTINATION_RULE):
+        yield kind.kind, namespace
+    elif config.spec is not None:
+        hosts = config.spec.hosts if kind == VIRTUAL_SERVICE else [config.spec.host]
+        yield from _own(kind, config, [service_key(each, namespace) for each in hosts])
+
+
+def _own(kind: Kind, view: Config | HttpRoute, services: list[str]) -> Iterator[Topic]:
+    """Who may write in one namespace must not redirect the calls to the Services of another."""
+    return ((kind.kind, key) for key in services if key.startswith(f"{view.metadata.namespace}/"))

@@ -1,0 +1,210 @@
+"""The resources that all sidecars share: how to reach a Service, and a pod by its address. Pure.
+
+Each address and port has a listener of its own, without a socket, so a change of one Service sends
+only that Service's resources. Towards a pod with a sidecar, the connection is mutual TLS, and the
+server's certificate must name the ServiceAccount of one of the Service's pods.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from ipaddress import ip_address
+from typing import Final
+
+from wherry.addons.mesh import envoy, inbound
+from wherry.addons.mesh.objects import Objects
+from wherry.addons.mesh.policy import Authentication
+from wherry.addons.mesh.routes import parts, table
+from wherry.addons.mesh.routes.parts import Target
+from wherry.addons.mesh.settings import Options, options
+from wherry.addons.mesh.views import Subset, TrafficPolicy, Workload
+from wherry.api import mesh
+from wherry.api.objects import Service
+from wherry.api.objects.service import Endpoint, ServicePort
+from wherry.xds.resource import ADS, CLUSTER, ENDPOINTS, LISTENER, ROUTES, Json, address, extension
+
+Resources = Iterator[tuple[str, Json]]
+"""The type and the content of each."""
+_OUTBOUND: Final = "outbound"
+_MUTUAL: Final = {"mtls": True}
+_BY_CLIENT: Final = {"connection_properties": {"source_ip": True}}
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """An endpoint. `rank` is 0 if it is ready, 1 if it serves while it terminates, else 2."""
+
+    address: str
+    port: int
+    rank: int
+    pod: Workload | None
+    identity: str
+    """That the server must show; "" for plain text."""
+
+
+def of_service(objects: Objects, service: Service) -> Resources:
+    """Yield clusters, endpoints, listeners and routes for each TCP port."""
+    if service.spec.type == "ExternalName":
+        return
+    key = service.metadata.key
+    rule = parts.destination_rule(objects, key)
+    for port in (each for each in service.spec.ports if each.protocol == "TCP"):
+        for subset in ("", *(each.name for each in (rule.subsets if rule else ()))):
+            target = Target(key, port.port, subset)
+            yield from of_target(objects, target, str(target))
+        if not table.why_no_listener(service):
+            yield from _listeners(objects, service, port)
+
+
+def _listeners(objects: Objects, service: Service, port: ServicePort) -> Resources:
+    name = str(Target(service.metadata.key, port.port))
+    sticky = service.spec.session_affinity == "ClientIP"
+    if (routes := table.routes(objects, service, port)) is None:
+        by_client = [{"source_ip": {}}] * sticky
+        handler = envoy.tcp(_OUTBOUND, name, max_connect_attempts=3, hash_policy=by_client)
+    else:
+        routes = [one for each in routes for one in parts.with_repeats(each)]
+        if sticky:
+            routes = [
+                each | {"route": each["route"] | {"hash_policy": [_BY_CLIENT]}}
+                if "route" in each
+                else each
+                for each in routes
+            ]
+        # An application that passes a response on must not pass on the leave to repeat a request.
+        yield (
+            ROUTES,
+            envoy.route_table(name, routes, response_headers_to_remove=[envoy.RETRY_HEADER]),
+        )
+        fault = extension("fault", "filters.http.fault.v3.HTTPFault")
+        handler = envoy.http(_OUTBOUND, name, options(objects), fault)
+    for ip in service.spec.cluster_ips or [service.spec.cluster_ip]:
+        yield LISTENER, _listener(ip, port.port, handler)
+
+
+def _listener(ip: str, port: int, handler: Json) -> Json:
+    return {
+        "name": f"{ip}_{port}",
+        "address": address(ip, port),
+        "bind_to_port": False,
+        "stat_prefix": _OUTBOUND,
+        "traffic_direction": "OUTBOUND",
+        "filter_chains": [{"filters": [handler]}],
+    }
+
+
+def of_target(objects: Objects, target: Target, name: str, *, http2: bool = False) -> Resources:
+    """Yield a cluster and its endpoints."""
+    found = hosts(objects, target)
+    service, policy = objects.service(target.service), _subset(objects, target).traffic_policy
+    balance = policy.load_balancer.simple if policy.load_balancer else "LEAST_REQUEST"
+    if service and service.spec.session_affinity == "ClientIP" and not policy.load_balancer:
+        balance = "RING_HASH"
+    cluster = envoy.cluster(
+        name, http2=http2, type="EDS", eds_cluster_config={"eds_config": ADS}, lb_policy=balance
+    )
+    # Also those of pods that are not ready: the cluster is then in place when they become so.
+    if identities := {each.identity for each in found} - {""}:
+        tls = {"name": "mtls", "match": _MUTUAL, "transport_socket": envoy.client_tls(identities)}
+        cluster["transport_socket_matches"] = [tls]
+    yield CLUSTER, cluster
+    mutual = {"metadata": {"filter_metadata": {"envoy.transport_socket_match": _MUTUAL}}}
+    endpoints = [
+        {
+            "endpoint": {"address": address(each.address, each.port)},
+            **(mutual if each.identity else {}),
+        }
+        for each in in_use(found)
+    ]
+    yield ENDPOINTS, {"cluster_name": name, "endpoints": [{"lb_endpoints": endpoints}]}
+
+
+def in_use(found: list[Host]) -> list[Host]:
+    """Return the ready endpoints, or else those that serve while they terminate, as the proxy does."""
+    return [each for each in found if each.rank == 0] or [each for each in found if each.rank == 1]
+
+
+def hosts(objects: Objects, target: Target) -> list[Host]:
+    """Return all endpoints in the Service's first IP family."""
+    service = objects.service(target.service)
+    if service is None:
+        return []
+    names = {p.name for p in service.spec.ports if (p.port, p.protocol) == (target.port, "TCP")}
+    subset, found = _subset(objects, target), []
+    for one in objects.find("slices", target.service):
+        port = next((each.port for each in one.ports if (each.name or "") in names), None)
+        if port and one.address_type == (service.spec.ip_families or ["IPv4"])[0]:
+            found += [_host(objects, each, port, subset) for each in one.endpoints]
+    best_last = sorted(filter(None, found), key=lambda each: (each.address, each.port, -each.rank))
+    return list({(each.address, each.port): each for each in best_last}.values())
+
+
+def _subset(objects: Objects, target: Target) -> Subset:
+    """Return the subset, with what it inherits from its rule; one without labels for the whole."""
+    rule = parts.destination_rule(objects, target.service)
+    whole = Subset(name="", traffic_policy=rule.traffic_policy if rule else TrafficPolicy())
+    own = next((e for e in (rule.subsets if rule else ()) if e.name == target.subset), whole)
+    first, second = own.traffic_policy, whole.traffic_policy
+    policy = TrafficPolicy(
+        load_balancer=first.load_balancer or second.load_balancer, tls=first.tls or second.tls
+    )
+    return Subset(name=own.name, labels=own.labels, traffic_policy=policy)
+
+
+def _host(objects: Objects, endpoint: Endpoint, port: int, subset: Subset) -> Host | None:
+    try:
+        ip = str(ip_address(endpoint.addresses[0]))
+    except (IndexError, ValueError):
+        return None
+    ref = endpoint.target_ref
+    if ref and ref.kind == "Pod":
+        pod = objects.pod(f"{ref.namespace}/{ref.name}")
+        if pod is None:  # not seen yet; it may have a sidecar, and must not get plain text
+            return None
+    else:
+        pod = objects.pod_at(ip)
+    if subset.labels and not (pod and pod.has(subset.labels)):
+        return None
+    mode = subset.traffic_policy.tls.mode if subset.traffic_policy.tls else ""
+    secure = pod and (pod.guarded if mode else wants_tls(objects, pod, port)) and mode != "DISABLE"
+    if mode == "ISTIO_MUTUAL" and not secure:
+        return None
+    state = endpoint.conditions
+    rank = 0 if state.ready is not False else 1 if state.serving else 2
+    return Host(ip, port, rank, pod, pod.identity if pod and secure else "")
+
+
+def wants_tls(objects: Objects, pod: Workload, port: int) -> bool:
+    """Tell whether the sidecar of a pod takes mutual TLS on that port."""
+    if not pod.guarded or port in (mesh.METRICS_PORT, mesh.HEALTH_PORT):
+        return False
+    return Authentication.of(objects, pod).mode(port)[0] != "DISABLE"
+
+
+def of_address(objects: Objects, ip: str, pod: Workload) -> Resources:
+    """Yield a listener for each declared port of a pod: the callers of headless Services use them.
+
+    They pass TCP on. A pool of HTTP connections would outlive the pod whose address it has. The port
+    of the metrics needs a listener too, or the caller's own would answer.
+    """
+    for port in sorted({*inbound.ports(objects, pod), mesh.METRICS_PORT}):
+        to = direct(pod.identity) if wants_tls(objects, pod, port) else inbound.PASSTHROUGH
+        yield LISTENER, _listener(ip, port, envoy.tcp(_OUTBOUND, to))
+
+
+def direct(identity: str) -> str:
+    """Return the cluster for the addresses of a ServiceAccount's pods; a dot would cut its metrics' label."""
+    *_, namespace, _, account = identity.split("/")
+    return f"direct|{namespace}/{account.replace('.', '_')}"
+
+
+def of_identity(identity: str) -> Resources:
+    """Yield the cluster of `direct`."""
+    tls = envoy.client_tls([identity])
+    yield CLUSTER, envoy.original_destination(direct(identity), transport_socket=tls)
+
+
+def of_collector(objects: Objects, settings: Options) -> Resources:
+    """Yield the cluster that takes the spans."""
+    if settings.tracer:
+        target = Target(settings.collector, settings.collector_port)
+        yield from of_target(objects, target, envoy.TRACING, http2=settings.tracer == "otlp")

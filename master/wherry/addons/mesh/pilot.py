@@ -1,0 +1,179 @@
+"""Pilot: follows the objects, translates what changed, and serves the nodes. One runs on each master.
+
+A Pilot listens only while what it knows is whole and current. One that had listed Services but not
+yet policies would open every pod, and one that is cut off from the other masters would hold its nodes
+at old endpoints. A node that loses its Pilot tries the others, and keeps what it has meanwhile.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+import grpc
+from google.protobuf.json_format import ParseError
+
+from wherry.addons.mesh import settings
+from wherry.addons.mesh.definitions import is_istios
+from wherry.addons.mesh.feed import Feed
+from wherry.addons.mesh.objects import DECODERS, Topic
+from wherry.addons.mesh.status import Report
+from wherry.addons.mesh.translate import Translator
+from wherry.api import kinds
+from wherry.api.clock import Clock
+from wherry.api.errors import NotFoundError, StatusError, UnavailableError
+from wherry.api.kinds import Kind
+from wherry.api.objects import Meta
+from wherry.client.api import Api
+from wherry.client.events import EventRecorder
+from wherry.client.informer import Informer
+from wherry.control.caches import InformerSet
+from wherry.control.driver import Driver
+from wherry.control.framework import Environment, Result
+from wherry.xds import stream
+
+log = logging.getLogger(__name__)
+_CHECK_S: Final = 2.0
+_PATIENCE_S: Final = 10.0
+"""How long the API may be silent before a Pilot counts as cut off."""
+_UNITS_PER_TURN: Final = 20
+"""The first translation takes seconds, and the process must renew its Lease."""
+
+
+class Pilot:
+    """Also the controller that writes statuses, which only the leading Pilot runs."""
+
+    name = settings.NAME
+    sources = ()
+    indices = ()
+
+    def __init__(self, api: Api, clock: Clock, rng: Random, translator: Translator) -> None:
+        self._api, self._clock, self._rng = api, clock, rng
+        self._translator = translator
+        self.feed = Feed()
+        self._reports: dict[str, Report] = {}
+        self._writer: Driver | None = None
+        self._changed = asyncio.Event()
+        self.translated = asyncio.Event()
+        self._definitions = Informer(api, kinds.CUSTOM_RESOURCE_DEFINITION, Meta, rng=rng)
+        self._informers = [self._informer(kind) for kind in DECODERS]
+
+    def _informer(self, kind: Kind) -> Informer[Any]:
+        one = kind == kinds.CONFIG_MAP
+        informer = Informer(
+            self._api,
+            kind,
+            Meta,
+            namespace=settings.NAMESPACE if one else "",
+            fields=f"metadata.name={settings.NAME}" if one else "",
+            rng=self._rng,
+            decode=DECODERS[kind],
+        )
+        informer.add_listener(partial(self._put, kind))
+        return informer
+
+    def _put(self, kind: Kind, old: Any, new: Any) -> None:
+        self._translator.put(kind, old, new)
+        self._changed.set()
+
+    async def follow(self) -> None:
+        """Keep the feed current until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._definitions.run())
+            for each in self._informers:
+                tasks.create_task(self._once_defined(each))
+            for each in (self._definitions, *self._informers):
+                await each.synced.wait()
+            while True:
+                self._changed.clear()
+                for count, (unit, output) in enumerate(self._translator.changes(), 1):
+                    try:
+                        self.feed.put(unit, output)
+                    except ParseError:
+                        log.exception("%s keeps its configuration", " ".join(unit))
+                    self._report(unit, output.report)
+                    if count % _UNITS_PER_TURN == 0:
+                        await asyncio.sleep(0)
+                self.feed.publish()
+                self.translated.set()
+                await self._changed.wait()
+
+    async def _once_defined(self, informer: Informer[Any]) -> None:
+        """At the first start, the leader has yet to define the kinds; that is worth no warning."""
+        await self._definitions.synced.wait()
+        custom = informer.kind.group.endswith((".istio.io", "gateway.networking.k8s.io"))
+        while custom and not self._definitions.get(informer.kind.qualified):  # noqa: ASYNC110
+            await asyncio.sleep(0.2)
+        await informer.run()
+
+    def _report(self, unit: Topic, report: Report | None) -> None:
+        key = " ".join(unit)
+        if report is None:
+            self._reports.pop(key, None)
+            return
+        self._reports[key] = report
+        if self._writer:
+            self._writer.queue.add(key)
+
+    async def write_statuses(self) -> None:
+        """Work until cancelled."""
+        events = EventRecorder(self._api, self._clock, self.name, rng=self._rng)
+        caches = InformerSet(self._api, self._rng)
+        self._writer = writer = Driver(
+            self, api=self._api, caches=caches, clock=self._clock, rng=self._rng, events=events
+        )
+        for key in self._reports:
+            writer.queue.add(key)
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(events.run())
+                await writer.run()
+        finally:
+            self._writer = None
+
+    async def reconcile(self, key: str, env: Environment) -> Result:
+        """Return the write that one object needs."""
+        report = self._reports.get(key)
+        return Result(report.actions(env.now) if report and not self._stands_back else ())
+
+    @property
+    def _stands_back(self) -> bool:
+        return any(is_istios(each.metadata) for each in self._definitions.items.values())
+
+    async def listen(self, address: str, credentials: Callable[[], grpc.ServerCredentials]) -> None:
+        """Serve the nodes whenever this Pilot is fit to, until cancelled."""
+        await self.translated.wait()
+        told = False
+        while True:
+            if await self._is_fit():
+                server = stream.server(self.feed.serve, *stream.KEEPALIVE, _LARGE_REQUESTS)
+                try:
+                    server.add_secure_port(address, credentials())
+                    await server.start()
+                    log.info("serving nodes on %s", address)
+                    told = False
+                    while await self._is_fit():  # noqa: ASYNC110
+                        await asyncio.sleep(_CHECK_S)
+                except (RuntimeError, OSError) as error:
+                    level, told = logging.DEBUG if told else logging.WARNING, True
+                    log.log(level, "Pilot cannot listen on %s: %s", address, error)
+                finally:
+                    await server.stop(None)
+            await asyncio.sleep(_CHECK_S)
+
+    async def _is_fit(self) -> bool:
+        """A read is linearizable, so only an API server on the side of the majority answers."""
+        try:
+            async with asyncio.timeout(_PATIENCE_S):
+                await self._api.get(kinds.CONFIG_MAP, settings.NAME, settings.NAMESPACE)
+        except NotFoundError:
+            pass
+        except (TimeoutError, UnavailableError, StatusError):
+            return False
+        return not self._stands_back
+
+
+_LARGE_REQUESTS: Final = ("grpc.max_receive_message_length", 64 << 20)
+"""A node's first request names all resources that it has."""

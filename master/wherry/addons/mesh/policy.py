@@ -1,0 +1,245 @@
+"""Which PeerAuthentication and AuthorizationPolicies hold for a pod, and Envoy's RBAC for them. Pure.
+
+A policy that cannot be served closes: such a PeerAuthentication counts as STRICT, and such an
+AuthorizationPolicy denies every request to the pods that it selects.
+
+On a port that is not declared as HTTP, the sidecar sees no method, path or header. As in Istio, an
+ALLOW rule that names one then never matches, and a DENY rule matches by its other conditions.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from ipaddress import ip_network
+from typing import Final
+
+from wherry.addons.mesh.objects import Objects
+from wherry.addons.mesh.views import (
+    AUTHORIZATION_POLICY,
+    PEER_AUTHENTICATION,
+    ROOT_NAMESPACE,
+    Config,
+    Operation,
+    PolicyRule,
+    Source,
+    When,
+    Workload,
+)
+from wherry.api import mesh
+from wherry.xds.resource import Json
+
+DRY_RUN: Final = "istio.io/dry-run"
+_ANY: Final = {"any": True}
+_EVERYTHING: Final = {"permissions": [_ANY], "principals": [_ANY]}
+
+
+@dataclass(frozen=True, slots=True)
+class Authentication:
+    """The PeerAuthentications that bear on a pod, the narrowest first."""
+
+    policies: tuple[Config, ...]
+
+    @classmethod
+    def of(cls, objects: Objects, pod: Workload) -> "Authentication":
+        """Take the oldest of each scope: the pod, its namespace, the mesh."""
+        own = objects.oldest_first(PEER_AUTHENTICATION.kind, pod.metadata.namespace)
+        root = objects.oldest_first(PEER_AUTHENTICATION.kind, ROOT_NAMESPACE)
+        scopes = (
+            [each for each in own if each.labels and pod.has(each.labels)],
+            [each for each in own if not each.labels],
+            [each for each in root if not each.labels],
+        )
+        return cls(tuple(min(each, key=lambda one: not one.problem) for each in scopes if each))
+
+    @property
+    def ports(self) -> set[int]:
+        """Return the ports that have a mode of their own."""
+        return {int(n) for each in self.policies if each.spec for n in each.spec.port_level_mtls}
+
+    def mode(self, port: int) -> tuple[str, Config | None]:
+        """Return the mode of a port, and the policy that sets it."""
+        for each in self.policies:
+            if each.problem:
+                return "STRICT", each
+            for given in (each.spec.port_level_mtls.get(str(port)), each.spec.mtls):
+                if given and given.mode != "UNSET":
+                    return given.mode, each
+        return "PERMISSIVE", None
+
+
+@dataclass(slots=True)
+class Authorization:
+    """By action, DENY first: Envoy's policies by `NAMESPACE/NAME/RULE`, and the objects behind them."""
+
+    rules: dict[str, Json] = field(default_factory=dict)
+    sources: dict[str, list[Config]] = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, objects: Objects, pod: Workload, *, http: bool) -> "Authorization":
+        """Translate the policies that select a pod, for its HTTP ports or for its others."""
+        found = cls()
+        for namespace in dict.fromkeys((ROOT_NAMESPACE, pod.metadata.namespace)):
+            for each in objects.oldest_first(AUTHORIZATION_POLICY.kind, namespace):
+                if pod.has(each.labels) and not is_dry_run(each):
+                    found._add(each, http=http)
+        found.rules = dict(sorted(found.rules.items(), reverse=True))
+        return found
+
+    def _add(self, config: Config, *, http: bool) -> None:
+        try:
+            rules = translate(config, http=http)
+            action = config.spec.action
+        except ValueError:
+            action, rules = "DENY", {f"{config.metadata.key}/invalid": _EVERYTHING}
+        self.rules.setdefault(action, {}).update(rules)
+        self.sources.setdefault(action, []).append(config)
+
+
+def is_dry_run(config: Config) -> bool:
+    """Tell whether the policy asks not to be enforced."""
+    return config.metadata.annotations.get(DRY_RUN, "").lower() == "true"
+
+
+def translate(config: Config, *, http: bool) -> Json:
+    """Return Envoy's policy for each rule.
+
+    Raises:
+        ValueError: the policy cannot be served.
+    """
+    if config.problem:
+        raise ValueError(config.problem)
+    rules = {}
+    for index, rule in enumerate(config.spec.rules):
+        builder = _Rule(config.metadata.namespace, http)
+        built = builder.build(rule)
+        if not (builder.skipped and config.spec.action == "ALLOW"):
+            rules[f"{config.metadata.key}/{index}"] = built
+    return rules
+
+
+@dataclass(slots=True)
+class _Rule:
+    namespace: str
+    http: bool
+    skipped: bool = False
+    """A condition was left out because it needs HTTP."""
+
+    def build(self, rule: PolicyRule) -> Json:
+        callers = [_all("ids", [*self._source(each.source)]) for each in rule.sources or ()]
+        asked = [_all("rules", [*self._operation(each.operation)]) for each in rule.to or ()]
+        found = {"ids": [_one("ids", callers)], "rules": [_one("rules", asked)]}
+        for each in rule.when:
+            side = "rules" if each.key.startswith("destination.") else "ids"
+            found[side] += self._when(side, each)
+        return {
+            "principals": [_all("ids", found["ids"])],
+            "permissions": [_all("rules", found["rules"])],
+        }
+
+    def _source(self, of: Source) -> Iterator[Json]:
+        yield from _either("ids", _principal, of.principals, of.not_principals)
+        yield from _either("ids", _namespace, of.namespaces, of.not_namespaces)
+        yield from _either("ids", self._account, of.service_accounts, of.not_service_accounts)
+        yield from _either("ids", _CONDITIONS["source.ip"], of.ip_blocks, of.not_ip_blocks)
+
+    def _operation(self, of: Operation) -> Iterator[Json]:
+        yield from _either("rules", _port, of.ports, of.not_ports)
+        host = partial(_header, ":authority", ignore_case=True)
+        yield from self._if_http(
+            *_either("rules", host, of.hosts, of.not_hosts),
+            *_either("rules", partial(_header, ":method"), of.methods, of.not_methods),
+            *_either("rules", _path, of.paths, of.not_paths),
+        )
+
+    def _when(self, side: str, of: When) -> list[Json]:
+        if not (of.values or of.not_values):
+            raise ValueError(f"the condition {of.key} needs values or notValues")
+        if of.key in _CONDITIONS:
+            return [*_either(side, _CONDITIONS[of.key], of.values, of.not_values)]
+        header = partial(_header, of.key.partition("[")[2][:-1].lower())
+        return self._if_http(*_either(side, header, of.values, of.not_values))
+
+    def _if_http(self, *conditions: Json) -> list[Json]:
+        self.skipped |= bool(conditions) and not self.http
+        return list(conditions) if self.http else []
+
+    def _account(self, value: str) -> Json:
+        namespace, _, name = value.rpartition("/")
+        if "*" in value:
+            raise ValueError(f"serviceAccounts: {value!r} has a wildcard")
+        return _authenticated({"exact": mesh.spiffe_id(namespace or self.namespace, name)})
+
+
+def _all(side: str, parts: list[Json]) -> Json:
+    """`side` is `ids` among Envoy's principals and `rules` among its permissions."""
+    parts = [each for each in parts if each != _ANY] or [_ANY]
+    return parts[0] if len(parts) == 1 else {f"and_{side}": {side: parts}}
+
+
+def _one(side: str, parts: list[Json]) -> Json:
+    return {f"or_{side}": {side: parts}} if parts[1:] else parts[0] if parts else _ANY
+
+
+def _either(
+    side: str, matcher: Callable[[str], Json], values: list[str] | None, others: list[str] | None
+) -> Iterator[Json]:
+    if values:
+        yield _one(side, [matcher(each) for each in values])
+    if others:
+        yield {f"not_{side[:-1]}": _one(side, [matcher(each) for each in others])}
+
+
+def _text(value: str, before: str = "") -> Json:
+    if value == "*":
+        return {"safe_regex": {"regex": ".+"}}
+    if value.startswith("*"):
+        return {"suffix": value[1:]}
+    return {"prefix": before + value[:-1]} if value.endswith("*") else {"exact": before + value}
+
+
+def _authenticated(name: Json) -> Json:
+    return {"authenticated": {"principal_name": name}}
+
+
+def _principal(value: str) -> Json:
+    if value.startswith("spiffe://"):
+        raise ValueError(f"principals: write {value!r} without spiffe://")
+    return _authenticated(_text(value, "spiffe://"))
+
+
+def _namespace(value: str) -> Json:
+    if not re.fullmatch("[-a-z0-9*]{1,64}", value):
+        raise ValueError(f"namespaces: {value[:80]!r} is not the name of a namespace")
+    name = value.replace("*", "[^/]*")
+    return _authenticated({"safe_regex": {"regex": f"spiffe://[^/]+/ns/{name}/sa/.+"}})
+
+
+def _block(key: str, value: str) -> Json:
+    block = ip_network(value, strict=False)
+    if "%" in value:
+        raise ValueError(f"{value!r} has a zone")
+    return {key: {"address_prefix": str(block.network_address), "prefix_len": block.prefixlen}}
+
+
+def _port(value: str) -> Json:
+    if not re.fullmatch("[0-9]{1,5}", value) or not 0 < int(value) < 65536:
+        raise ValueError(f"{value[:20]!r} is not a port number")
+    return {"destination_port": int(value)}
+
+
+def _header(name: str, value: str, *, ignore_case: bool = False) -> Json:
+    return {"header": {"name": name, "string_match": _text(value) | {"ignore_case": ignore_case}}}
+
+
+def _path(value: str) -> Json:
+    return {"url_path": {"path": _text(value)}}
+
+
+_CONDITIONS: Final[Mapping[str, Callable[[str], Json]]] = {
+    "source.ip": partial(_block, "direct_remote_ip"),
+    "source.namespace": _namespace,
+    "source.principal": _principal,
+    "destination.ip": partial(_block, "destination_ip"),
+    "destination.port": _port,
+}

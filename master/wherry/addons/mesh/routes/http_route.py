@@ -1,0 +1,189 @@
+"""Translates an HTTPRoute whose parent is a Service. Pure.
+
+As Gateway API demands, a rule that is invalid and the share of a backend that does not exist answer
+500. Backends in other namespaces need no ReferenceGrant: their own policies see who calls.
+"""
+
+import re
+from collections.abc import Sequence
+from typing import Annotated, Final
+
+import msgspec
+
+from wherry.addons.mesh.objects import Objects
+from wherry.addons.mesh.routes import parts
+from wherry.addons.mesh.routes.parts import Target, Translation
+from wherry.addons.mesh.views import Strict
+from wherry.api.gateway import (
+    HTTP_ROUTE,
+    BackendRef,
+    Filter,
+    HeaderModifier,
+    HttpRoute,
+    PathModifier,
+    RouteMatch,
+    RouteRule,
+    UrlModifier,
+    Value,
+)
+from wherry.api.kinds import SERVICE
+from wherry.xds.resource import Json
+
+_FAILURE: Final = {"direct_response": {"status": 500}}
+_REDIRECTS: Final = {
+    301: "MOVED_PERMANENTLY",
+    302: "FOUND",
+    303: "SEE_OTHER",
+    307: "TEMPORARY_REDIRECT",
+    308: "PERMANENT_REDIRECT",
+}
+
+
+class _Retry(Strict, frozen=True, kw_only=True):
+    codes: tuple[Annotated[int, msgspec.Meta(ge=400, le=599)], ...] = ()
+    attempts: Annotated[int, msgspec.Meta(ge=0, le=100)] = 2
+    backoff: str = "25ms"
+
+
+def translate(objects: Objects, route: HttpRoute) -> Translation:
+    """Return the routes in the order of the rules; sort them by `precedence`."""
+    found, namespace = Translation(), route.metadata.namespace
+    for index, rule in enumerate(route.spec.rules):
+        clusters = [_cluster(objects, found, namespace, each) for each in rule.backend_refs]
+        for given in rule.matches or [RouteMatch()]:
+            match = None
+            try:
+                match = _match(given)
+                what = _handling(rule, match, clusters)
+            except ValueError as error:
+                found.invalid[index], what = str(error), _FAILURE
+            if match:
+                name = parts.route_name(HTTP_ROUTE, route.metadata, index)
+                found.routes.append({"name": name, "match": match, **what})
+    return found
+
+
+def precedence(route: Json) -> tuple[int, ...]:
+    """Sort the most specific match first: exact path, expression, longest prefix, method, headers."""
+    match = route["match"]
+    method = any(each["name"] == ":method" for each in match["headers"])
+    return (
+        "path" not in match,
+        "safe_regex" not in match,
+        -len(match.get("path_separated_prefix", "")),
+        not method,
+        -len(match["headers"]),
+        -len(match["query_parameters"]),
+    )
+
+
+def _cluster(objects: Objects, found: Translation, namespace: str, ref: BackendRef) -> str:
+    if ref.is_a(SERVICE):
+        return found.cluster(objects, Target(f"{ref.namespace or namespace}/{ref.name}", ref.port))
+    found.unresolved.append(f"{ref.kind} {ref.name} is not a Service")
+    return parts.UNRESOLVED
+
+
+def _match(given: RouteMatch) -> Json:
+    path = parts.line(given.path.value or "/")
+    if given.path.type == "RegularExpression":
+        match: Json = {"safe_regex": parts.regex(path)}
+    elif not re.fullmatch("/[^?#]*", path):
+        raise ValueError(f"{path[:80]!r} is not a path")
+    elif given.path.type == "Exact":
+        match = {"path": path}
+    else:
+        match = {"path_separated_prefix": path.rstrip("/")} if path.strip("/") else {"prefix": "/"}
+    headers = _fields([msgspec.structs.replace(e, name=e.name.lower()) for e in given.headers])
+    if given.method:
+        headers.append({"name": ":method", "string_match": {"exact": given.method}})
+    return match | {"headers": headers, "query_parameters": _fields(given.query_params)}
+
+
+def _fields(given: Sequence[Value]) -> list[Json]:
+    """Of several with one name, the first counts."""
+    return [
+        {
+            "name": parts.token(each.name),
+            "string_match": {"safe_regex": parts.regex(each.value)}
+            if each.type == "RegularExpression"
+            else {"exact": each.value},
+        }
+        for each in {each.name: each for each in reversed(given)}.values()
+    ]
+
+
+def _handling(rule: RouteRule, match: Json, clusters: list[str]) -> Json:
+    if rule.session_persistence:
+        raise ValueError("sessionPersistence is not supported in the mesh")
+    urls = {
+        each.type: each for each in rule.filters if each.type in ("RequestRedirect", "URLRewrite")
+    }
+    changes = _headers([each for each in rule.filters if each.type not in urls])
+    if redirect := urls.get("RequestRedirect"):
+        return {"redirect": _redirect(redirect.request_redirect, match), **changes}
+    shares = [
+        {"name": cluster, "weight": each.weight, **_headers(each.filters)}
+        for cluster, each in zip(clusters, rule.backend_refs, strict=True)
+        if each.weight > 0
+    ]
+    if not shares:
+        return _FAILURE
+    action = parts.action(shares, missing="INTERNAL_SERVER_ERROR") | _limits(rule)
+    if rewrite := urls.get("URLRewrite"):
+        action |= _new_path(rewrite.url_rewrite.path, match)
+        if host := rewrite.url_rewrite.hostname:
+            action["host_rewrite_literal"] = parts.line(host)
+    return {"route": action, **changes}
+
+
+def _limits(rule: RouteRule) -> Json:
+    policy = parts.retry_policy(2, parts.SAFE_RETRIES)
+    if rule.retry is not None:
+        retry = msgspec.convert(rule.retry, _Retry)  # a ValidationError is a ValueError
+        policy = parts.retry_policy(retry.attempts, f"{parts.SAFE_RETRIES},reset", retry.codes)
+        if float((pause := parts.seconds(retry.backoff))[:-1]):
+            policy["retry_back_off"] = {"base_interval": pause}
+    if each_try := rule.timeouts.get("backendRequest"):
+        policy["per_try_timeout"] = parts.seconds(each_try)
+    return {"timeout": parts.seconds(rule.timeouts.get("request", "0s")), "retry_policy": policy}
+
+
+def _headers(filters: Sequence[Filter]) -> Json:
+    found: Json = {}
+    for each in filters:
+        if each.type == "RequestHeaderModifier":
+            found |= _modifier("request", each.request_header_modifier)
+        elif each.type == "ResponseHeaderModifier":
+            found |= _modifier("response", each.response_header_modifier)
+        else:
+            raise ValueError(f"the filter {each.type} is not supported here")
+    return found
+
+
+def _modifier(side: str, of: HeaderModifier) -> Json:
+    set_, add = ([(each.name, each.value) for each in given] for given in (of.set, of.add))
+    return parts.header_changes(side, set_, add, of.remove)
+
+
+def _redirect(to: UrlModifier, match: Json) -> Json:
+    if to.status_code not in _REDIRECTS:
+        raise ValueError(f"{to.status_code} is not the status of a redirect")
+    given = {"scheme_redirect": to.scheme, "host_redirect": to.hostname, "port_redirect": to.port}
+    found = {key: value for key, value in given.items() if value}
+    return found | _new_path(to.path, match) | {"response_code": _REDIRECTS[to.status_code]}
+
+
+def _new_path(to: PathModifier | None, match: Json) -> Json:
+    if to is None:
+        return {}
+    if to.replace_full_path is not None:
+        old, new = "^.*$", to.replace_full_path
+    elif "path" in match or "safe_regex" in match:
+        raise ValueError("replacePrefixMatch needs a match of the type PathPrefix")
+    else:
+        prefix = re.escape(match.get("path_separated_prefix", ""))
+        new = to.replace_prefix_match.rstrip("/")
+        old, new = (f"^{prefix}", new) if new else (f"^{prefix}/?", "/")
+    substitution = parts.line(new).replace("\\", "\\\\")
+    return {"regex_rewrite": {"pattern": parts.regex(old), "substitution": substitution}}

@@ -1,0 +1,207 @@
+"""What routes of both kinds are made of. Text of users is checked here, or Envoy would refuse it. Pure."""
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+import re2
+
+from wherry.addons.mesh.envoy import REPEATABLE, RETRY_HEADER
+from wherry.addons.mesh.objects import Objects
+from wherry.addons.mesh.views import DESTINATION_RULE, DestinationRule
+from wherry.api.duration import parse_duration
+from wherry.api.kinds import Kind
+from wherry.api.objects import ObjectMeta, Service
+from wherry.xds.bootstrap import REGEX_SIZE
+from wherry.xds.resource import Json, extension
+
+UNRESOLVED: Final = "unresolved"
+"""A cluster that does not exist, for the share of a destination that does not."""
+SAFE_RETRIES: Final = "connect-failure,refused-stream,reset-before-request,retriable-headers"
+"""Failures after which no application has seen the request."""
+_TOKEN: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]{1,256}")
+_LONGEST_S: Final = 365 * 86400
+
+
+class Target(NamedTuple):
+    """A port of a Service, or of one of its subsets. As text it is the name of a cluster."""
+
+    service: str
+    port: int
+    subset: str = ""
+
+    def __str__(self) -> str:
+        return f"outbound|{self.port}|{self.subset}|{self.service}"
+
+    @classmethod
+    def parse(cls, cluster: str) -> "Target | None":
+        """Return None for a cluster of another kind."""
+        found = re.fullmatch(r"outbound\|([0-9]{1,5})\|([-\w]*)\|([-\w]+/[-\w]+)", cluster)
+        return cls(found[3], int(found[1]), found[2]) if found else None
+
+
+@dataclass(slots=True)
+class Translation:
+    """The routes of one object for one port.
+
+    Attributes:
+        routes: Each is named `KIND/NAMESPACE/NAME/RULE`.
+        invalid: Why a rule answers 500, by its index.
+        unresolved: What is wrong with destinations.
+    """
+
+    routes: list[Json] = field(default_factory=list)
+    invalid: dict[int, str] = field(default_factory=dict)
+    unresolved: list[str] = field(default_factory=list)
+
+    def cluster(self, objects: Objects, target: Target) -> str:
+        """Return the cluster of a destination; take note if there is none."""
+        service, rule = objects.service(target.service), destination_rule(objects, target.service)
+        if service is None:
+            why = "is not found"
+        elif service.spec.type == "ExternalName":
+            why = "is an ExternalName, which cannot be a destination"
+        elif target.port not in tcp_ports(service):
+            why = f"has no TCP port {target.port}"
+        elif target.subset and target.subset not in (
+            e.name for e in (rule.subsets if rule else ())
+        ):
+            why = f"has no DestinationRule with the subset {target.subset}"
+        else:
+            return str(target)
+        self.unresolved.append(f"Service {target.service} {why}")
+        return UNRESOLVED
+
+
+def route_name(kind: Kind, meta: ObjectMeta, rule: int) -> str:
+    """Return the name by which `wherry why` finds the object behind a route."""
+    return f"{kind.kind}/{meta.key}/{rule}"
+
+
+def tcp_ports(service: Service) -> list[int]:
+    """Return the ports that sidecars handle."""
+    return [each.port for each in service.spec.ports if each.protocol == "TCP"]
+
+
+def destination_rule(objects: Objects, service: str) -> DestinationRule | None:
+    """Return the oldest DestinationRule of a Service."""
+    return next((each.spec for each in objects.oldest_first(DESTINATION_RULE.kind, service)), None)
+
+
+def action(shares: list[Json], *, missing: str = "SERVICE_UNAVAILABLE") -> Json:
+    """Return a route's action for clusters with weights, without a timeout and with safe retries."""
+    plain = len(shares) == 1 and shares[0].keys() == {"name", "weight"}
+    to = {"cluster": shares[0]["name"]} if plain else {"weighted_clusters": {"clusters": shares}}
+    retry = retry_policy(2, SAFE_RETRIES)
+    return to | {"timeout": "0s", "retry_policy": retry, "cluster_not_found_response_code": missing}
+
+
+def retry_policy(attempts: int, on: str, statuses: Iterable[int] = ()) -> Json:
+    """Return retries, which prefer an endpoint that has not failed yet."""
+    codes = list(statuses)
+    other_host = "retry.host.previous_hosts.v3.PreviousHostsPredicate"
+    return {
+        "num_retries": attempts,
+        "retry_on": on + ",retriable-status-codes" * bool(codes),
+        "retriable_status_codes": codes,
+        "retriable_headers": [{"name": RETRY_HEADER, "present_match": True}],
+        "retry_host_predicate": [extension("previous_hosts", other_host)],
+        "host_selection_retry_max_attempts": 5,
+    }
+
+
+def with_repeats(route: Json) -> list[Json]:
+    """Put a copy before a route with the default retries, which also repeats a GET that was cut off.
+
+    A pod's sidecar ends right after its application, and with it the idle connections of its callers.
+    A request that was just sent on one of them cannot be told from one that was served.
+    """
+    retry = route.get("route", {}).get("retry_policy")
+    if retry != retry_policy(2, SAFE_RETRIES):
+        return [route]
+    match = route["match"] | {"headers": [*route["match"].get("headers", ()), REPEATABLE]}
+    more = route["route"] | {"retry_policy": retry_policy(2, f"{SAFE_RETRIES},reset")}
+    return [route | {"match": match, "route": more}, route]
+
+
+def seconds(text: str) -> str:
+    """Return a duration as protobuf writes it.
+
+    Raises:
+        ValueError: it is none, or out of range.
+    """
+    value = parse_duration(text)
+    if value and not 0.001 <= value <= _LONGEST_S:
+        raise ValueError(f"the duration {text} is not between 1ms and a year")
+    return f"{value:.3f}s"
+
+
+def regex(text: str) -> Json:
+    """Return a regular expression.
+
+    Raises:
+        ValueError: RE2 refuses it, or it is too large.
+    """
+    options = re2.Options()
+    options.log_errors = False
+    try:
+        size = re2.compile(text, options).programsize
+    except re2.error as error:
+        why = error.args[0].decode(errors="replace")
+        raise ValueError(f"regular expression {text[:80]!r}: {why}") from error
+    if not text or size > REGEX_SIZE // 2:
+        raise ValueError(f"regular expression {text[:80]!r} is empty or too large")
+    return {"regex": text}
+
+
+def token(name: str) -> str:
+    """Return the name of a header or of a query parameter.
+
+    Raises:
+        ValueError: HTTP does not allow it.
+    """
+    if not _TOKEN.fullmatch(name):
+        raise ValueError(f"{name[:80]!r} is not the name of a header or parameter")
+    return name
+
+
+def line(text: str) -> str:
+    """Return the value of a header, a path or a host.
+
+    Raises:
+        ValueError: it has a control character, or is too long.
+    """
+    if re.search(r"[\x00-\x08\x0a-\x1f\x7f]", text) or len(text) > 4096:
+        raise ValueError(f"{text[:80]!r} has a control character or is too long")
+    return text
+
+
+def header_changes(
+    side: str, set_: Iterable[tuple[str, str]], add: Iterable[tuple[str, str]], remove: list[str]
+) -> Json:
+    """Return the fields that change the headers of a `request` or a `response`.
+
+    Raises:
+        ValueError: a name or a value is not allowed.
+    """
+    added = [
+        {
+            "header": {"key": _changeable(name), "value": line(value).replace("%", "%%")},
+            "append_action": how,
+            "keep_empty_value": True,
+        }
+        for how, pairs in (("OVERWRITE_IF_EXISTS_OR_ADD", set_), ("APPEND_IF_EXISTS_OR_ADD", add))
+        for name, value in pairs
+    ]
+    removed = [_changeable(each) for each in remove]
+    if len(added) > 1000:
+        raise ValueError("more than 1000 headers are changed")
+    found = {f"{side}_headers_to_add": added, f"{side}_headers_to_remove": removed}
+    return {key: value for key, value in found.items() if value}
+
+
+def _changeable(name: str) -> str:
+    if token(name).lower() == "host":
+        raise ValueError("the header Host is changed by a rewrite only")
+    return name.lower()

@@ -1,0 +1,136 @@
+"""Translates a VirtualService. Rules keep their order; one that is invalid answers 500. Pure."""
+
+from wherry.addons.mesh.objects import Objects, service_key
+from wherry.addons.mesh.routes import parts
+from wherry.addons.mesh.routes.parts import Target, Translation
+from wherry.addons.mesh.views import (
+    VIRTUAL_SERVICE,
+    Config,
+    Destination,
+    Fault,
+    Headers,
+    HttpMatch,
+    HttpRule,
+    Percent,
+    Retries,
+    StringMatch,
+)
+from wherry.xds.resource import Json, typed
+
+
+def translate(objects: Objects, config: Config, port: int) -> Translation:
+    """Return the routes for requests to that port of the VirtualService's hosts."""
+    found = Translation()
+    for index, rule in enumerate(config.spec.http):
+        matches = []
+        for given in rule.match or [HttpMatch()]:
+            try:
+                matches += [_match(given)] if given.port in (None, port) else []
+            except ValueError as error:
+                found.invalid[index] = str(error)
+        if not matches:
+            continue
+        try:
+            targets = [_target(objects, config, each.destination, port) for each in rule.route]
+            what = _handling(rule, [found.cluster(objects, each) for each in targets])
+        except ValueError as error:
+            found.invalid[index] = str(error)
+            what = {"direct_response": {"status": 500}}
+        name = parts.route_name(VIRTUAL_SERVICE, config.metadata, index)
+        found.routes += [{"name": name, "match": each, **what} for each in matches]
+    return found
+
+
+def _target(objects: Objects, config: Config, to: Destination, port: int) -> Target:
+    """Without a port: the Service's only one, or else that which the request was sent to."""
+    key = service_key(to.host, config.metadata.namespace)
+    service = objects.service(key)
+    ports = parts.tcp_ports(service) if service else []
+    number = to.port.number if to.port else ports[0] if len(ports) == 1 else port
+    return Target(key, number, to.subset or "")
+
+
+def _match(given: HttpMatch) -> Json:
+    ((how, value),) = (_text(given.uri) or {"prefix": "/"}).items()
+    own = {":method": given.method, ":authority": given.authority}
+    headers = [_field(name, each) for name, each in own.items() if each]
+    headers += [_field(parts.token(name).lower(), each) for name, each in given.headers.items()]
+    for name, each in given.without_headers.items():
+        without = {"invert_match": True, "treat_missing_header_as_empty": bool(_text(each))}
+        headers.append(_field(parts.token(name).lower(), each) | without)
+    return {
+        "path" if how == "exact" else how: value,
+        "case_sensitive": not given.ignore_uri_case,
+        "headers": headers,
+        "query_parameters": [_field(parts.token(n), e) for n, e in given.query_params.items()],
+    }
+
+
+def _field(name: str, given: StringMatch) -> Json:
+    text = _text(given)
+    return {"name": name} | ({"string_match": text} if text else {"present_match": True})
+
+
+def _text(given: StringMatch) -> Json:
+    if [given.exact, given.prefix, given.regex].count(None) < 2:
+        raise ValueError("a match has more than one of exact, prefix and regex")
+    if given.regex is not None:
+        return {"safe_regex": parts.regex(given.regex)}
+    if given.exact is not None:
+        return {"exact": given.exact}
+    return {"prefix": given.prefix} if given.prefix else {}
+
+
+def _handling(rule: HttpRule, clusters: list[str]) -> Json:
+    shares = [
+        {"name": cluster, "weight": each.weight or 1, **_headers(each.headers)}
+        for cluster, each in zip(clusters, rule.route, strict=True)
+        if each.weight or len(clusters) == 1
+    ]
+    if not shares:
+        raise ValueError("all destinations have the weight 0")
+    action = parts.action(shares)
+    if rule.timeout:
+        action["timeout"] = parts.seconds(rule.timeout)
+    if rule.retries:
+        action["retry_policy"] = _retries(rule.retries)
+    if rule.rewrite:
+        new = {"prefix_rewrite": rule.rewrite.uri, "host_rewrite_literal": rule.rewrite.authority}
+        action |= {key: parts.line(value) for key, value in new.items() if value}
+    faults = {"typed_per_filter_config": {"fault": _fault(rule.fault)}} if rule.fault else {}
+    return {"route": action, **faults, **_headers(rule.headers)}
+
+
+def _headers(given: Headers) -> Json:
+    found: Json = {}
+    for side, of in (("request", given.request), ("response", given.response)):
+        found |= parts.header_changes(side, of.set.items(), of.add.items(), of.remove)
+    return found
+
+
+def _retries(given: Retries) -> Json | None:
+    if not given.attempts:
+        return None
+    words = (given.retry_on or "unavailable,cancelled").replace(" ", "").split(",")
+    on = ",".join([parts.SAFE_RETRIES, *(each for each in words if not each.isdigit())])
+    policy = parts.retry_policy(given.attempts, on, (int(each) for each in words if each.isdigit()))
+    if given.per_try_timeout:
+        policy["per_try_timeout"] = parts.seconds(given.per_try_timeout)
+    return policy
+
+
+def _fault(given: Fault) -> Json:
+    fault = typed("filters.http.fault.v3.HTTPFault")
+    if given.delay:
+        delay = parts.seconds(given.delay.fixed_delay)
+        if not float(delay[:-1]):
+            raise ValueError("fixedDelay is 0")
+        fault["delay"] = {"fixed_delay": delay, "percentage": _share(given.delay.percentage)}
+    if given.abort:
+        share = _share(given.abort.percentage)
+        fault["abort"] = {"http_status": given.abort.http_status, "percentage": share}
+    return fault
+
+
+def _share(percent: Percent) -> Json:
+    return {"numerator": round(percent.value * 10_000), "denominator": "MILLION"}

@@ -1,0 +1,91 @@
+"""Keeps Envoy's resources in step with the objects, and redoes only what a change concerns. Pure.
+
+The work is cut into units, each named by the topic that it is about: a Service, a pod, a pod's address,
+an identity, the settings. A unit is translated again when a topic changes that it has read.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from wherry.addons.mesh import envoy, inbound, outbound, status
+from wherry.addons.mesh.objects import Objects, Topic
+from wherry.addons.mesh.settings import options
+from wherry.api import mesh
+from wherry.api.kinds import Kind
+from wherry.xds.resource import CLUSTER, SECRET, Json, Key
+
+_UNITS: Final = ("service", "pod", "address", "identity", "settings", "object")
+_BASE: Final = ("base",)
+
+
+@dataclass(slots=True)
+class Output:
+    """What a unit is now. With `node`, only that node may have the resources."""
+
+    resources: dict[Key, Json] = field(default_factory=dict)
+    node: str = ""
+    report: status.Report | None = None
+
+
+class Translator:
+    """Takes changes by `put`, and gives the units that they concern by `changes`."""
+
+    def __init__(self, identity_dir: str = mesh.IDENTITY_DIR) -> None:
+        self.objects = Objects()
+        self._identity_dir = identity_dir
+        self._stale: set[Topic] = {_BASE}
+        self._reads: dict[Topic, set[Topic]] = {}
+        self._readers: dict[Topic, set[Topic]] = {}
+
+    def put(self, kind: Kind, old: Any, new: Any) -> None:
+        """Replace a view; None means absent."""
+        for topic in self.objects.put(kind, old, new):
+            self._stale.update(self._readers.get(topic, ()))
+            if topic[0] in _UNITS:
+                self._stale.add(topic)
+
+    def changes(self) -> Iterator[tuple[Topic, Output]]:
+        """Translate until no unit is stale; `put` may be called between two."""
+        while self._stale:
+            unit = self._stale.pop()
+            self.objects.read = set()
+            exists = unit in self.objects or unit == _BASE
+            output = self._translate(unit) if exists else Output()
+            self._remember(unit, self.objects.read - {unit})
+            yield unit, output
+
+    def _remember(self, unit: Topic, read: set[Topic]) -> None:
+        for topic in self._reads.pop(unit, set()) - read:
+            self._readers[topic].remove(unit)
+            if not self._readers[topic]:
+                del self._readers[topic]
+        for topic in read:
+            self._readers.setdefault(topic, set()).add(unit)
+        if read:
+            self._reads[unit] = read
+
+    def _translate(self, unit: Topic) -> Output:
+        objects, found = self.objects, Output()
+        uid, resources = "", list[tuple[str, Json]]()
+        match unit:
+            case ("service", key) if service := objects.service(key):
+                resources += outbound.of_service(objects, service)
+            case ("pod", key) if (pod := objects.pod(key)) and pod.meshed and pod.node:
+                uid, found.node = pod.metadata.uid, pod.node
+                resources += inbound.resources(objects, pod)
+            case ("address", ip) if (pod := objects.pod_at(ip)) and pod.meshed:
+                resources += outbound.of_address(objects, ip, pod)
+            case ("identity", identity):
+                resources += outbound.of_identity(identity)
+            case ("settings",):
+                resources += outbound.of_collector(objects, options(objects))
+                found.report = status.of_settings(objects)
+            case ("object", *_):
+                found.report = status.of_object(objects, *objects.find(*unit))
+            case ("base",):
+                resources += [(SECRET, each) for each in envoy.secrets(self._identity_dir)]
+                resources.append((CLUSTER, envoy.original_destination(inbound.PASSTHROUGH)))
+        for kind, each in resources:
+            found.resources[Key(uid, kind, each.get("name") or each["cluster_name"])] = each
+        return found
