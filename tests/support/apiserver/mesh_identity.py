@@ -31,7 +31,7 @@ async def prepare(w: World) -> None:
     text = (installed()["mesh"] / "manifests/injection.yaml").read_text()
     for obj in yaml.safe_load_all(text.replace("$image", "envoy")):
         row = w.registry.catalogue.find(obj["apiVersion"], obj["kind"])
-        await w.create(row.kind, obj["metadata"].get("namespace", ""), **obj)
+        await w.api.create(row.kind, orjson.dumps(obj), obj["metadata"].get("namespace", ""))
 
 
 @asynccontextmanager

@@ -96,6 +96,7 @@ def test_what_would_not_work_is_refused_or_warned_of():
             assert "sidecar.istio.io/proxyCPU has no effect" in warning
 
             await w.api.delete(kinds.POD_TEMPLATE, "wherry-mesh-sidecar", "kube-system")
+            await w.objects(kinds.POD_TEMPLATE)  # a list waits for the cache
             with pytest.raises(StatusError, match="wherry-mesh"):
                 await create_pod(w)
 
