@@ -3,6 +3,8 @@
 import asyncio
 import errno
 import importlib.util
+import os
+import platform
 import signal
 import socket
 import threading
@@ -54,7 +56,7 @@ def command(port: int | None, no_browser: bool, kubeconfig: Path | None, context
         click.echo(
             f"The dashboard is at {url}\nWhoever has this URL has your rights. Ctrl-C ends it."
         )
-        if not no_browser:  # a browser in the terminal would block
+        if not no_browser and _has_screen():  # some browsers' commands do not return
             threading.Thread(target=webbrowser.open, args=(once,), daemon=True).start()
 
     flags = ["--kubeconfig", str(kubeconfig)] if kubeconfig else []
@@ -63,6 +65,12 @@ def command(port: int | None, no_browser: bool, kubeconfig: Path | None, context
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     with _listen(port) as listener, suppress(KeyboardInterrupt):
         asyncio.run(serve(partial(load, kubeconfig, context), flags, listener, ready))
+
+
+def _has_screen() -> bool:
+    """Tell whether there is a graphical browser; without one, Python would start lynx."""
+    named = ("BROWSER", "DISPLAY", "WAYLAND_DISPLAY")
+    return platform.system() != "Linux" or any(map(os.environ.get, named))
 
 
 def _listen(port: int | None) -> socket.socket:

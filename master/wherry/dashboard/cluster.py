@@ -11,6 +11,7 @@ import orjson
 from wherry.api.clock import Clock
 from wherry.api.discovery import AGGREGATED, PATHS, parse_served
 from wherry.api.errors import (
+    ConfigError,
     ForbiddenError,
     InternalError,
     NotFoundError,
@@ -76,6 +77,11 @@ class Cluster:
     async def connect(self) -> None:
         """Read what the frame shows. Raises the errors of `RestApi`."""
         await self.discover()
+        if not self.kinds:
+            raise ConfigError(
+                f"{self.api.config.server} has no aggregated discovery: the dashboard needs "
+                "Wherry, or Kubernetes 1.30 or later"
+            )
         with suppress(UnavailableError):  # the page says so, and shows what it can
             await self._pulse()
         with suppress(StatusError):
@@ -158,8 +164,9 @@ class Cluster:
             pass
         except (InternalError, ServiceUnavailableError) as error:
             raise UnavailableError(f"{self.api.config.server} is not ready") from error
-        self.span = await history.span(self.api)
         self.trouble = ""
+        with suppress(WherryError):  # the present can be shown without the past
+            self.span = await history.span(self.api)
         with suppress(ValueError):
             # The header has whole seconds: a smaller difference is no difference of the clocks.
             ahead_s = parsedate_to_datetime(self.api.date).timestamp() + 0.5 - self.clock.now()
@@ -176,7 +183,8 @@ def _lets_list(rule: dict[str, Any], kind: Kind) -> bool:
 def _verbs(document: bytes) -> dict[str, list[str]]:
     """Return the verbs of each resource in aggregated discovery, by its qualified name."""
     return {
-        f"{entry['resource']}.{group['metadata'].get('name') or ''}".rstrip("."): entry["verbs"]
+        f"{entry['resource']}.{group['metadata'].get('name') or ''}".rstrip("."): entry.get("verbs")
+        or []
         for group in orjson.loads(document).get("items", ())
         for version in reversed(group["versions"])
         for entry in version.get("resources", ())

@@ -77,14 +77,13 @@ def _application(cluster: Cluster) -> FastAPI:
     @ui.page("/{_path:path}")
     async def page(client: Client, _path: str) -> None:
         """Send the empty page. All else follows on its socket, which the guard has let in."""
-        urls: asyncio.Queue[str] = asyncio.Queue()
+        urls: asyncio.Queue[str | None] = asyncio.Queue()
         ui.on("place", lambda event: urls.put_nowait(str(event.args)))
+        ui.on("left", lambda: urls.put_nowait(None))
+        client.on_delete(lambda: urls.put_nowait(None))
         await client.connected()
-        async with asyncio.TaskGroup() as tasks:
-            running = tasks.create_task(_run_frame(cluster, client, urls))
-            client.on_delete(lambda: running.cancel())
-            if client.is_deleted:
-                running.cancel()
+        if first := await urls.get():
+            await _run_frame(Frame(cluster, client, first), client, urls)
 
     outer = FastAPI(openapi_url=None)
     ui.run_with(
@@ -101,14 +100,15 @@ def _application(cluster: Cluster) -> FastAPI:
     return outer
 
 
-async def _run_frame(cluster: Cluster, client: Client, urls: asyncio.Queue[str]) -> None:
-    frame = Frame(cluster, client, await urls.get())
+async def _run_frame(frame: Frame, client: Client, urls: asyncio.Queue[str | None]) -> None:
+    """Run the frame, and hand it the browser's URLs; None ends it."""
 
     async def run() -> None:
         with client:
             await frame.run()
 
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(run())
-        while True:
-            frame.arrived(await urls.get())
+        running = tasks.create_task(run())
+        while url := await urls.get():
+            frame.arrived(url)
+        running.cancel()

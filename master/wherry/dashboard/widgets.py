@@ -7,6 +7,7 @@ which `:name=...` is code.
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import zip_longest
 from typing import Any, Final, Literal
 
 from nicegui import ui
@@ -24,7 +25,12 @@ from wherry.dashboard.source import PASSING
 
 Cell = str | Callable[[], object]
 """Text, or a function that draws."""
-_ICONS: Final = {"fine": "check_circle", "waiting": "schedule", "broken": "error", "plain": "info"}
+_ICONS: Final = {
+    "fine": "check_circle",
+    "waiting": "schedule",
+    "broken": "error_outline",
+    "plain": "info",
+}
 
 
 def box(classes: str = "", tag: str = "div", **attributes: Any) -> ui.element:
@@ -137,15 +143,15 @@ def table(head: Sequence[str], rows: Iterable[Sequence[Cell]]) -> None:
         with box(tag="tbody"):
             for row in rows:
                 with box(tag="tr"):
-                    for value in row:
-                        _cell(value, "td")
+                    for name, value in zip_longest(head, row, fillvalue=""):
+                        _cell(value, "td", data_column=name)
 
 
-def _cell(value: Cell, tag: str) -> None:
+def _cell(value: Cell, tag: str, **attributes: Any) -> None:
     if isinstance(value, str):
-        text(value, tag=tag)
+        text(value, tag=tag, **attributes)
     else:
-        with box(tag=tag):
+        with box(tag=tag, **attributes):
             value()
 
 

@@ -27,7 +27,8 @@ def parse_served(document: bytes) -> Iterator[Served]:
         name = group["metadata"].get("name") or ""
         for version in group["versions"]:
             for entry in version.get("resources", ()):
-                yield _served(name, version["version"], entry)
+                if (entry.get("responseKind") or {}).get("kind"):  # else it only has subresources
+                    yield _served(name, version["version"], entry)
 
 
 def _served(group: str, version: str, entry: Mapping[str, Any]) -> Served:

@@ -51,6 +51,9 @@
     announce();
   }
   addEventListener("popstate", announce);
+  // Watches and shells end with the tab, not only when the server gives up on its socket.
+  addEventListener("pagehide", () => window.socket?.connected && emitEvent("left"));
+  addEventListener("pageshow", (event) => event.persisted && location.reload());
 
   /** Return this URL with other parameters; an empty one is removed. */
   function changed(parameters, path = location.pathname) {

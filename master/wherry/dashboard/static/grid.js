@@ -73,6 +73,9 @@ export default {
         return { ...column, index, px: Math.ceil(Math.min(most, Math.max(content, ruler.measureText(column.name).width + 8))) + 20 };
       });
       let room = this.width - 36 - all.reduce((sum, column) => sum + (column.wide ? 0 : column.px), 0);
+      const widest = all.reduce((a, b) => (!b.wide && b.px > a.px ? b : a), { px: 0 });
+      if (room < 0 && widest.index) widest.px = Math.min(widest.px, Math.max(200, widest.px + room)); // a message gives way
+      if (this.width < 600) all.sort((a, b) => (a.name === "Namespace") - (b.name === "Namespace"));
       return all.filter((column) => !column.wide || (column.longest && column.px <= room && (room -= column.px) >= 0));
     },
     layout() {

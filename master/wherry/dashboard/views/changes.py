@@ -1,14 +1,10 @@
 """The tab with an object's history: who changed what, as diffs."""
 
 import asyncio
-import difflib
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import islice
 from typing import Final
-
-import orjson
 
 from wherry.api.history import Change
 from wherry.api.times import format_micro_time
@@ -17,12 +13,11 @@ from wherry.dashboard.extension import Subject
 from wherry.dashboard.rows import Tone
 from wherry.dashboard.session import Session
 from wherry.dashboard.source import PASSING
-from wherry.dashboard.views.manifest import to_yaml
 from wherry.dashboard.widgets import Moment, badge, box, diff, icon, link, state, text
+from wherry.explain.changes import diff as diff_of
 
 MOST_CHANGES: Final = 100
 MOST_LINES: Final = 400
-_NOISE: Final = ("managedFields", "resourceVersion", "generation")
 _OPEN: Final = 3
 """How many of the newest changes that are not of the status show their diffs at once."""
 
@@ -40,7 +35,7 @@ async def show_changes(session: Session, subject: Subject) -> None:
     last = changes[0] if total > MOST_CHANGES else None
     changes = changes[-MOST_CHANGES:]
     while True:
-        opened = [c for c in changes if c.type == "MODIFIED" and c.subresource != "status"][-_OPEN:]
+        opened = [c for c in changes if c.type == "MODIFIED" and not c.subresource][-_OPEN:]
         for change in changes:
             with place:  # the style sheet reverses the order
                 _show_change(session, last, change, opened=change in opened)
@@ -79,25 +74,11 @@ async def _read(
             return list(kept), total
 
 
-def diff_of(before: Change | None, change: Change) -> list[str]:
-    """Return the lines of the unified diff that leads to a change."""
-
-    def lines(each: Change | None) -> list[str]:
-        if each is None or each.type == "DELETED":
-            return []
-        return to_yaml(orjson.loads(bytes(each.object)), without=_NOISE).splitlines()
-
-    old = lines(before) if change.type != "ADDED" else []
-    found = list(islice(difflib.unified_diff(old, lines(change), n=2), 3, MOST_LINES + 4))
-    found = ["@@" if line.startswith("@@") else line for line in found]
-    return [*found[:MOST_LINES], "@@ The rest is left out."] if len(found) > MOST_LINES else found
-
-
 def _what(change: Change) -> tuple[str, Tone]:
     if change.type == "DELETED":
         return "deleted", "broken"
     if change.found:
-        return "found", "plain"
+        return "first seen" if change.type == "ADDED" else "found so", "plain"
     if change.type == "ADDED":
         return "created", "fine"
     return (
@@ -111,7 +92,10 @@ def _show_change(session: Session, before: Change | None, change: Change, *, ope
     def fill() -> None:
         if len(entry.default_slot.children) == 1:
             with entry:
-                diff(diff_of(before, change) or ["@@ Nothing changed that is recorded."])
+                lines = diff_of(before, change)
+                if len(lines) > MOST_LINES:
+                    lines[MOST_LINES:] = ["@@ wherry history shows the rest"]
+                diff(lines or ["@@ No field of the manifest changed"])
 
     # The state right after a deletion has no object to show.
     at = change.time - 1e-6 * (change.type == "DELETED")
@@ -120,9 +104,9 @@ def _show_change(session: Session, before: Change | None, change: Change, *, ope
         Moment(change.time).classes("w-muted")
         badge(*_what(change))
         user = (change.impersonated or change.user).removeprefix("system:serviceaccount:")
-        text(user or ("" if change.found else "the API server"), "w-name", title=change.user)
-        text(change.manager if change.manager not in user else "", "w-muted")
-        text(", ".join(change.fields), "w-muted w-mono w-fields")
+        text(user or ("" if change.found else "unknown"), "w-name", title=change.user)
+        text(change.manager if change.manager not in user else "", "w-muted w-wide")
+        text(", ".join(change.fields), "w-muted w-mono w-fields w-wide")
         link("View then", session.place.changed(at=format_micro_time(at), tab="").url)
     entry.on("toggle", fill, [])
     if opened:

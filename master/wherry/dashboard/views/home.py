@@ -103,10 +103,11 @@ async def show_home(session: Session) -> None:
         "Home", f"namespace {session.namespace}" if session.namespace else "all namespaces"
     ):
         pass
+    note = f"pods and requests of {session.namespace}" if session.namespace else ""
     tiles = box("w-tiles")
     with box("w-home"):
         problems = box("w-part w-loading")
-        with box("w-part") as right, card("Nodes", flush=True):
+        with box("w-part") as right, card("Nodes", note, flush=True):
             nodes = Nodes()
             nodes.props["nodes"] = []
             more = link("", session.url_of(k.NODE), "w-more")
@@ -147,7 +148,7 @@ def _node(session: Session, placed: Placed, usage: Mapping[str, Resources]) -> d
                 if placed.name in usage
                 else None
             )
-            by = f"{asked}% requested" + " here" * bool(session.namespace)
+            by = f"{asked}% requested"
             load.append((title, used, asked, by if used is None else f"{used}% used, {by}"))
     return {
         "name": placed.name or "Not scheduled",

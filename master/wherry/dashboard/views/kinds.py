@@ -11,7 +11,7 @@ def title_of(kind: Kind) -> str:
     """Return the plural with the kind's capitals, such as `NetworkPolicies`."""
     pairs = zip(kind.kind.lower(), kind.plural, strict=False)
     shared = next((at for at, (a, b) in enumerate(pairs) if a != b), len(kind.kind))
-    return kind.kind[:shared] + kind.plural[shared:] if shared else kind.plural
+    return kind.kind[:shared] + kind.plural[shared:] if shared >= len(kind.kind) - 1 else kind.kind
 
 
 def is_custom(kind: Kind) -> bool:

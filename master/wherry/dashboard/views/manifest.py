@@ -16,7 +16,8 @@ HIDDEN: Final = "(hidden)"
 
 def to_yaml(obj: Json, *, without: tuple[str, ...] = ("managedFields",)) -> str:
     """Return an object's YAML without some fields of its metadata, its status last."""
-    meta = {name: value for name, value in obj["metadata"].items() if name not in without}
+    names = sorted(obj["metadata"], key=lambda name: (not name.startswith("name"), name))
+    meta = {name: obj["metadata"][name] for name in names if name not in without}
     head = {name: obj[name] for name in ("apiVersion", "kind") if name in obj} | {"metadata": meta}
     rest = sorted(obj.keys() - head.keys(), key=lambda name: (name == "status", name))
     return encode_all([head | {name: obj[name] for name in rest}], allow_unicode=True)

@@ -28,9 +28,9 @@ async def show_overview(session: Session, subject: Subject) -> None:
     with box("w-columns"):
         about = box("w-part")
         session.part(partial(show_tree, session, subject))
-    below = box("w-part")
     if pods := _pods_of(subject):
         session.part(partial(show_table, session, pods, "Pods"), "w-part w-card")
+    below = box("w-part")
     async with aclosing(subject.versions()) as versions:
         async for obj in versions:
             cells = await _cells(session, subject)

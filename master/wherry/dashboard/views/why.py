@@ -8,7 +8,7 @@ from wherry.api.errors import NotFoundError
 from wherry.control.explanation import Ref
 from wherry.dashboard.extension import Subject
 from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import box, button, icon, link, table, text, tone_icon
+from wherry.dashboard.widgets import box, button, link, table, text, tone_icon
 from wherry.explain.answer import Answer, sentence
 from wherry.explain.ask import ask
 
@@ -33,9 +33,9 @@ def show_answer(session: Session, answer: Answer, *, top: bool = True, where: bo
             for cause in answer.because:
                 show_answer(session, cause, top=False)
             if answer.helps:
-                with box("w-remedy", "p"):
-                    icon("build")
-                    text(sentence(answer.helps[0].upper() + answer.helps[1:]))
+                with box(tag="p"):
+                    text("What helps: ", "w-name")
+                    text(sentence(answer.helps))
             if answer.next and top and not where:
                 text(f"What comes next: {sentence(answer.next)}", "w-muted", "p")
 
