@@ -9,14 +9,17 @@ from typing import Any
 import click
 
 from wherry.api.discovery import find_kind
-from wherry.api.errors import ConfigError
+from wherry.api.errors import ConfigError, NotFoundError
+from wherry.api.times import format_time
 from wherry.client.clock import SystemClock
 from wherry.client.kubeconfig import load
 from wherry.control.explanation import Json, Ref
 from wherry.explain.answer import format_text, to_json
 from wherry.explain.ask import ask, parse_object
+from wherry.explain.changes import format_moment
 from wherry.explain.packet.path import Request, follow
 from wherry.explain.packet.text import format_path, parse_target, path_json
+from wherry.explain.past_reader import reader_at
 from wherry.explain.reader import CachedReader
 from wherry.explain.rest_reader import RestReader
 from wherry.explain.survey import format_survey, survey, survey_json
@@ -34,6 +37,7 @@ class _Flags:
     method: str | None
     path: str | None
     header: tuple[str, ...]
+    at: str | None
     verbose: bool
     output: str
     kubeconfig: Path | None
@@ -75,6 +79,9 @@ class _Flags:
     help="Of the HTTP request, for a mesh; may be repeated.",
 )
 @click.option(
+    "--at", metavar="TIME", help="Explain the past: 10m (ago), 03:00 or 2026-11-20T03:00:00Z."
+)
+@click.option(
     "-v",
     "--verbose",
     is_flag=True,
@@ -106,9 +113,12 @@ def command(**given: Any) -> None:
     _check(flags)
     config = load(flags.kubeconfig, flags.context)
     namespace = flags.namespace or config.namespace
-    with closing(RestReader(config, SystemClock())) as server:
+    with closing(reader_at(config, SystemClock(), flags.at)) as server:
         answer = _object if flags.object_ else _connection if flags.source else _everything
         text, document = answer(flags, namespace, server)
+        if flags.at is not None:
+            text = f"At {format_moment(server.now, None)}:\n{text}"
+            document["at"] = format_time(server.now)
     click.echo(json.dumps(document, indent=2) + "\n" if flags.output == "json" else text, nl=False)
 
 
@@ -128,7 +138,14 @@ def _check(flags: _Flags) -> None:
 def _object(flags: _Flags, namespace: str, server: RestReader) -> tuple[str, Json]:
     word, name = parse_object(flags.object_)
     reader = CachedReader(server, thorough=flags.verbose or flags.output == "json")
-    answer = ask(find_kind(word, server.served()), name, namespace, reader)
+    kind = find_kind(word, server.served())
+    try:
+        answer = ask(kind, name, namespace, reader)
+    except NotFoundError as error:
+        if flags.at is None:
+            raise
+        hint = f"wherry history {word}/{name} shows when it existed"
+        raise NotFoundError(f"at that time, {error.message}; {hint}") from error
     return format_text(answer, verbose=flags.verbose), to_json(answer)
 
 

@@ -1,6 +1,6 @@
 """Broken situations from public questions, rebuilt with manifests of our own.
 
-The questions are GitHub threads, and each address is the credit for its situation. They were found
+`thread` is an address below https://github.com/, and the credit for its situation. They were found
 by searches for symptoms, before `wherry why` was changed for them; those were kept whose cause can
 be told from the thread and can be made with API objects. The causes are model-labelled.
 
@@ -11,13 +11,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from wherry.api.kinds import Kind
-from wherry.explain.references import GATEWAY, GATEWAY_CLASS
+from wherry.explain.references import GATEWAY, GATEWAY_CLASS, HTTP_ROUTE
 from wherry.testing import Cluster
 
 Json = dict[str, Any]
 _VERSIONS = {
-    "apps/v1": "Deployment StatefulSet",
+    "apps/v1": "Deployment ReplicaSet StatefulSet",
     "apiextensions.k8s.io/v1": "CustomResourceDefinition",
+    "rbac.authorization.k8s.io/v1": "RoleBinding",
     "batch/v1": "Job CronJob",
     "autoscaling/v2": "HorizontalPodAutoscaler",
     "storage.k8s.io/v1": "StorageClass",
@@ -41,7 +42,6 @@ class Question:
     names: tuple[str, ...]
     objects: list[Json]
     later: tuple[Json, ...] = ()
-    deleted: str = ""
 
 
 def made(
@@ -260,7 +260,7 @@ QUESTIONS = (
         "cilium/microscope/issues/54",
         "the command ends by itself after some minutes, and is started again",
         "pod/sleeper",
-        ("exit code 0", "3 restarts"),
+        ("exit code 0",),
         [pod("sleeper", hollow={"run-seconds": "200"})],
     ),
     Question(
@@ -413,9 +413,6 @@ QUESTIONS = (
 )
 
 
-HTTP_ROUTE = Kind(GATEWAY.group, "v1", "HTTPRoute", "httproutes")
-
-
 def _definition(kind: Kind) -> Json:
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     spec = {
@@ -442,8 +439,6 @@ def build(cluster: Cluster, questions: tuple[Question, ...]) -> None:
             cluster.apply(objects, namespace=each.name)
     cluster.advance(630)
     for each in questions:
-        if each.deleted:
-            cluster.delete(each.deleted, namespace=each.name)
         if each.later:
             cluster.apply(list(each.later), namespace=each.name)
     cluster.advance(15)

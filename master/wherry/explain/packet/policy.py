@@ -19,6 +19,7 @@ from wherry.proxy.policy.isolation import EGRESS, INGRESS, Allow, isolate
 from wherry.proxy.policy.views import NetworkPolicy, Peer, Snapshot
 
 _MOST_NAMED: Final = 3
+_DNS_PORT: Final = 53
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +164,8 @@ def _terms(selector: LabelSelector) -> Iterator[str]:
 
 def _remedy(found: Sequence[Isolating], direction: str, peer: End, reader: CachedReader) -> str:
     address = parse_range(peer.address)
-    if address and any(contains(a.peers, address) for each in found for a in each.allowed):
+    others = (a for each in found for a in each.allowed if a.first != _DNS_PORT)
+    if address and any(contains(a.peers, address) for a in others):
         return "add this port to the rule; a policy sees the pod's port, not the Service's"
     if peer.pod is None or peer.pod.spec.host_network:
         after = "; a policy sees the endpoint, not the cluster IP" * (direction == EGRESS)

@@ -1,0 +1,365 @@
+"""`wherry why` on claims, Services, routes, autoscalers and CronJobs, and on a whole cluster."""
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from support.controllers import why_objects as o
+from support.controllers.why_questions import (
+    MOUNTS,
+    autoscaler,
+    claim,
+    ingress,
+    job,
+    made,
+    pod,
+    policy,
+    route,
+    volume,
+    workload,
+)
+from support.controllers.why_reader import NOW, MemoryReader
+from wherry.api.kinds import KINDS, Kind
+from wherry.api.times import format_time
+from wherry.explain.answer import format_text, to_json
+from wherry.explain.ask import ask
+from wherry.explain.reader import CachedReader
+from wherry.explain.references import GATEWAY, HTTP_ROUTE
+from wherry.explain.survey import format_survey, survey
+
+Json = dict[str, Any]
+BY_NAME = {kind.kind: kind for kind in (*KINDS, GATEWAY, HTTP_ROUTE)}
+WEB = o.running("web", "10.244.2.7", "b", 8080)
+PROXY = o.running("proxy", "10.244.1.2", "a", 8080)
+ADDRESS = {"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.80"}]}}}
+FREE = {"status": {"phase": "Available"}}
+OLD_CLAIM = {"namespace": "shop", "name": "data", "uid": "old"}
+PROBED = o.running(
+    "web",
+    "10.244.2.7",
+    "b",
+    containers=[
+        {
+            "name": "main",
+            "ports": [{"containerPort": 9090}],
+            "readinessProbe": {"httpGet": {"port": 8080}},
+        }
+    ],
+)
+
+
+def scaling(kind: str, status: str, reason: str, message: str = "") -> list[Json]:
+    condition = {"type": kind, "status": status, "reason": reason, "message": message}
+    return [
+        autoscaler("web") | {"status": {"conditions": [condition], "desiredReplicas": 3}},
+        workload("web"),
+    ]
+
+
+def cron(schedule: str = "0 0 1 1 *", **spec: Any) -> Json:
+    return made("CronJob", "task", {"schedule": schedule, "jobTemplate": {"spec": job()}, **spec})
+
+
+def event(about: str, reason: str, message: str) -> Json:
+    return made(
+        "Event",
+        reason,
+        involvedObject={"name": about},
+        reason=reason,
+        message=message,
+        type="Warning",
+    )
+
+
+def parent(kind: str, status: str, reason: str) -> Json:
+    conditions = [{"type": kind, "status": status, "reason": reason}]
+    return route("web", "edge", 80) | {
+        "status": {"parents": [{"parentRef": {"name": "edge"}, "conditions": conditions}]}
+    }
+
+
+def entrance(*pods: Json) -> list[Json]:
+    balancer, endpoints = o.served("proxy", *pods, type="LoadBalancer")
+    return [
+        ingress("web") | ADDRESS,
+        balancer | ADDRESS,
+        endpoints,
+        *pods,
+        WEB,
+        *o.served("web", WEB),
+    ]
+
+
+FAILED = {
+    "status": {"conditions": [{"type": "Failed", "status": "True", "reason": "DeadlineExceeded"}]}
+}
+BEHIND = [made("Gateway", "edge"), WEB, *o.served("web", WEB)]
+CASES: dict[str, tuple[list[Json], str, str]] = {
+    "a released volume": (
+        [
+            claim("v"),
+            volume("v", claimRef=OLD_CLAIM) | {"status": {"phase": "Released"}},
+            made("StorageClass", "v", provisioner="kubernetes.io/no-provisioner"),
+        ],
+        "broken NoMatchingVolume",
+        "persistentvolume/v is Released",
+    ),
+    "a small volume": (
+        [claim(""), volume("v", storageClassName="", capacity={"storage": "1Mi"}) | FREE],
+        "broken NoMatchingVolume",
+        "has 1Mi, while the claim asks for 1Gi",
+    ),
+    "a volume of another class": (
+        [claim(""), volume("v") | FREE],
+        "broken NoMatchingVolume",
+        'has class "v"',
+    ),
+    "a volume with other labels": (
+        [claim("", selector={"matchLabels": {"a": "b"}}), volume("v", storageClassName="") | FREE],
+        "broken NoMatchingVolume",
+        "selector",
+    ),
+    "a silent provisioner": (
+        [claim("c"), made("StorageClass", "c", provisioner="nfs.example.com")],
+        "broken ProvisionerNotFound",
+        "nfs.example.com",
+    ),
+    "a failing provisioner": (
+        [
+            claim("c"),
+            made("StorageClass", "c", provisioner="nfs.example.com"),
+            event("data", "ProvisioningFailed", "export is full"),
+        ],
+        "broken ClaimPending",
+        "export is full",
+    ),
+    "a pod with a nodeName": (
+        [
+            claim("c"),
+            made("StorageClass", "c", provisioner="x", volumeBindingMode="WaitForFirstConsumer"),
+            pod("p", nodeName="a", volumes=MOUNTS),
+        ],
+        "broken WaitForFirstConsumer",
+        "instead of nodeName",
+    ),
+    "a claim in use": (
+        [
+            made(
+                "PersistentVolumeClaim",
+                "data",
+                meta={
+                    "deletionTimestamp": o.LONG_AGO,
+                    "finalizers": ["kubernetes.io/pvc-protection"],
+                },
+            ),
+            pod("p", volumes=MOUNTS),
+        ],
+        "waiting Terminating",
+        "still there: pod/p",
+    ),
+    "a Service behind deny-all": (
+        [*o.served("web", WEB), WEB, policy("none")],
+        "broken NetworkPolicyDenies",
+        "networkpolicy/none",
+    ),
+    "a Service that some may reach": (
+        [
+            *o.served("web", WEB),
+            WEB,
+            policy("none"),
+            policy("some", ingress=[{"from": [{"namespaceSelector": {}}]}]),
+        ],
+        "fine Ready",
+        "leads to 1",
+    ),
+    "a pod that declares no port": (
+        [*o.served("web", WEB), o.running("web", "10.244.2.7", "b")],
+        "fine Ready",
+        "leads to 1",
+    ),
+    "a port that is only probed": ([*o.served("web", WEB), PROBED], "fine Ready", "leads to 1"),
+    "an Ingress that works": (entrance(PROXY), "fine Ready", "is served at 192.0.2.80"),
+    "an ingress controller without pods": (
+        entrance(),
+        "broken BackendNotReady",
+        "service/proxy has no endpoints",
+    ),
+    "a policy against the ingress controller": (
+        [
+            *entrance(PROXY),
+            policy(
+                "p",
+                podSelector={"matchLabels": {"app": "web"}},
+                ingress=[{"from": [{"podSelector": {"matchLabels": {"app": "x"}}}]}],
+            ),
+        ],
+        "broken BackendNotReady",
+        "keeps the ingress controller out",
+    ),
+    "an accepted route": (
+        [parent("Accepted", "True", "Accepted"), *BEHIND],
+        "fine Ready",
+        "is accepted at edge",
+    ),
+    "a refused route": (
+        [parent("Accepted", "False", "NotAllowedByListeners"), *BEHIND],
+        "broken NotAccepted",
+        "allowedRoutes",
+    ),
+    "a status of another shape": (
+        [route("web", "edge", 80) | {"status": {"parents": [3], "listeners": "x"}}, *BEHIND],
+        "waiting NotObserved",
+        "not accepted",
+    ),
+    "at maxReplicas": (
+        scaling("ScalingLimited", "True", "TooManyReplicas"),
+        "waiting TooManyReplicas",
+        "raise spec.maxReplicas",
+    ),
+    "at minReplicas": (
+        scaling("ScalingLimited", "True", "TooFewReplicas"),
+        "fine Ready",
+        "its minReplicas",
+    ),
+    "no adapter": (
+        scaling("ScalingActive", "False", "FailedGetPodsMetric"),
+        "broken NoMetrics",
+        "install an adapter",
+    ),
+    "a schedule in UTC": ([cron()], "fine Scheduled", "0 0 1 1 * in UTC"),
+    "February 30": ([cron("0 0 30 2 *")], "broken InvalidSchedule", "never due"),
+    "a deadline of no time": (
+        [cron("* * * * *", startingDeadlineSeconds=0)],
+        "broken MissSchedule",
+        "startingDeadlineSeconds",
+    ),
+    "a refused Job": (
+        [cron(), event("task", "FailedCreate", "exceeded quota: jobs, requested")],
+        "broken FailedCreate",
+        "resourcequota -n shop jobs",
+    ),
+    "a failed Job": (
+        [cron(), o.owned(made("Job", "task-1", job()) | FAILED, "CronJob", "task")],
+        "broken JobFailed",
+        "job/task-1 has failed",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_state_reason_and_cause(name: str) -> None:
+    objects, verdict, said = CASES[name]
+    kind, meta = BY_NAME[objects[0]["kind"]], objects[0]["metadata"]
+    answer = ask(kind, meta["name"], "shop", o.reader(*objects))
+    assert f"{answer.state} {answer.reason}" == verdict
+    assert said in format_text(answer)
+
+
+def test_json_keeps_its_keys_and_has_full_references() -> None:
+    answer = to_json(
+        ask(BY_NAME["Service"], "web", "shop", o.reader(*CASES["a Service behind deny-all"][0]))
+    )
+    assert answer.keys() >= {"subject", "cause", "helps", "next", "because", "details"}
+    assert answer["object"] == {
+        "apiVersion": "v1",
+        "kind": "Service",
+        "namespace": "shop",
+        "name": "web",
+        "uid": "Service-web",
+    }
+    assert answer["culprit"]["apiVersion"] == "networking.k8s.io/v1"
+
+
+@pytest.mark.parametrize(("ago_s", "state"), [(100, "broken"), (500, "fine")])
+def test_a_restarted_container_is_cured_by_running_longer(ago_s: int, state: str) -> None:
+    end = {
+        "exitCode": 1,
+        "startedAt": format_time(NOW - ago_s - 200),
+        "finishedAt": format_time(NOW - ago_s),
+    }
+    obj = o.owned(o.running("web", "10.244.2.7", "b"), "ReplicaSet", "web")
+    obj["status"]["containerStatuses"][0] |= {"restartCount": 5, "lastState": {"terminated": end}}
+    reader = o.reader(obj, workload("web", kind="ReplicaSet"), o.node("b"))
+    assert ask(BY_NAME["ReplicaSet"], "web", "shop", reader).state == state
+
+
+NO_CONFIG = {"waiting": {"reason": "CreateContainerConfigError", "message": "not found"}}
+NEEDS = [{"name": "main", "envFrom": [{"configMapRef": {"name": "settings"}}]}]
+
+
+def application(name: str, pods: int) -> list[Json]:
+    """Return a ReplicaSet whose pods lack a ConfigMap, and its Service."""
+    each = (
+        o.running(f"{name}-{n}", "10.244.1.1", "a", app=name, containers=NEEDS) for n in range(pods)
+    )
+    return [
+        workload(name, kind="ReplicaSet", replicas=pods, containers=NEEDS),
+        *o.served(name),
+        *(o.owned(o.stuck(one, NO_CONFIG), "ReplicaSet", name) for one in each),
+    ]
+
+
+def test_one_line_for_each_cause() -> None:
+    on_dead = [o.running(f"db-{n}", "10.244.2.1", "b") | {"status": {}} for n in range(2)]
+    crashed = o.stuck(
+        o.running("x", "10.244.1.1", "a", imagePullSecrets=[{"name": "login"}]),
+        {"terminated": {"exitCode": 2}},
+    )
+    expired = made(
+        "Lease", "kube-scheduler", {"renewTime": o.LONG_AGO}, {"namespace": "kube-system"}
+    ) | {"apiVersion": "coordination.k8s.io/v1"}
+    reader = o.reader(
+        o.node("a"),
+        o.node("b", "Unknown"),
+        *on_dead,
+        crashed,
+        expired,
+        cron(suspend=True),
+        *application("web", 3),
+    )
+    found = survey(reader, "shop")
+    assert [
+        (str(p.answer.about), p.answer.state, [str(ref) for ref in p.affected])
+        for p in found.problems
+    ] == [
+        ("node/b", "broken", ["pod/db-0", "pod/db-1"]),
+        ("lease/kube-scheduler", "broken", []),
+        (
+            "configmap/settings",
+            "broken",
+            ["replicaset/web", "service/web", "pod/web-0", "pod/web-1", "pod/web-2"],
+        ),
+        ("pod/x", "broken", []),
+        ("secret/login", "broken", ["pod/x"]),
+        ("cronjob/task", "waiting", []),
+    ]
+    lines = format_survey(found, "shop").splitlines()
+    assert len(lines) == 6
+    assert lines[2].endswith("Affects replicaset/web, service/web, 3 pods.")
+
+
+class Counting:
+    """A `Reader` that counts the requests for each kind."""
+
+    def __init__(self, reader: MemoryReader) -> None:
+        self._reader, self.now, self.requests = reader, reader.now, Counter[str]()
+
+    def get(self, kind: Kind, name: str, namespace: str = "") -> bytes:
+        self.requests[kind.kind] += 1
+        return self._reader.get(kind, name, namespace)
+
+    def list(self, kind: Kind, namespace: str = "", fields: str = "") -> Sequence[bytes]:
+        self.requests[kind.kind] += 1
+        return self._reader.list(kind, namespace, fields)
+
+
+def test_more_objects_need_no_more_requests() -> None:
+    def requests(size: int) -> Counter[str]:
+        objects = [obj for n in range(size) for obj in application(f"web{n}", size)]
+        counting = Counting(o.memory(o.node("a"), *objects))
+        assert len(survey(CachedReader(counting)).problems) == 1
+        return counting.requests
+
+    assert requests(12) == requests(1)
