@@ -15,6 +15,7 @@ value.
 """
 
 import difflib
+import json
 from typing import Any, Final
 
 from wherry.api.errors import BadRequestError
@@ -22,7 +23,13 @@ from wherry.api.yaml_text import encode_all
 from wherry.dashboard.actions.manifests import from_yaml
 
 Json = dict[str, Any]
-_OF_THE_SERVER: Final = ("managedFields", "resourceVersion", "generation", "creationTimestamp", "uid")
+_OF_THE_SERVER: Final = (
+    "managedFields",
+    "resourceVersion",
+    "generation",
+    "creationTimestamp",
+    "uid",
+)
 _ABSENT: Final = object()
 
 
@@ -51,7 +58,7 @@ def _sorted(value: Any) -> Any:
 
 
 def merge_edit(read: Json, text: str, current: Json) -> tuple[Json, list[str]]:
-    """Return the object to write, and the paths of the conflicts, in which the edit has won.
+    """Return the object to write, and a sentence for each conflict, in which the edit has won.
 
     Raises:
         BadRequestError: the text is not this object, or the object was replaced by another.
@@ -96,7 +103,8 @@ def _merge(read: Any, edited: Any, current: Any, path: str, conflicts: list[str]
             _merge(r, e, c, f"{path}[{r['name']}]", conflicts)
             for r, e, c in zip(*sides, strict=True)
         ]
-    conflicts.append(path.removeprefix("."))
+    theirs = "removed it" if current is _ABSENT else f"set it to {json.dumps(current)}"
+    conflicts.append(f"{path.removeprefix('.')}: while you edited, somebody else {theirs}")
     return edited
 
 

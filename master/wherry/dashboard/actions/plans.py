@@ -51,9 +51,12 @@ class Revision:
     holder: Json
 
 
-def command_line(flags: Sequence[str], arguments: Sequence[str], stdin: str = "") -> str:
-    """Return a `kubectl` command for a POSIX shell; `stdin` becomes a here-document."""
-    line = shlex.join(["kubectl", *flags, *arguments])
+def command_line(
+    flags: Sequence[str], arguments: Sequence[str], stdin: str = "", *, program: str = "kubectl"
+) -> str:
+    """Return a command for a POSIX shell; `stdin` becomes a here-document."""
+    end_of_flags = [*arguments, "--"].index("--")
+    line = shlex.join([program, *arguments[:end_of_flags], *flags, *arguments[end_of_flags:]])
     if not stdin:
         return line
     end, lines = "EOF", stdin.removesuffix("\n").split("\n")

@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -103,13 +103,13 @@ def _title(obj: Json) -> str:
 
 
 async def edit(
-    api: RestApi, kind: Kind, read: Json, text: str, *, dry_run: bool, overwrite: Sequence[str] = ()
+    api: RestApi, kind: Kind, read: Json, text: str, overwrite: Set[str], *, dry_run: bool
 ) -> Outcome:
-    """Write an edit of the object `read`; a conflict stops it unless its path is in `overwrite`."""
+    """Write an edit of the object `read`; a conflict stops it unless it is in `overwrite`."""
     for tries_left in reversed(range(_TRIES)):
         current = await _get(api, kind, read)
         merged, conflicts = merge_edit(read, text, current)
-        if not set(conflicts) <= set(overwrite):
+        if not set(conflicts) <= overwrite:
             diff = difference(editable(current), editable(merged))
             return Outcome(_title(read), "conflict", diff, conflicts)
         try:
@@ -148,7 +148,9 @@ async def deploy(
         except StatusError as error:
             if dry_run and waits and isinstance(error, NotFoundError):
                 note = "The dry run cannot check this before its Namespace or definition exists."
-                outcomes.append(Outcome(_title(given), "unchecked", difference(None, given), [note]))
+                outcomes.append(
+                    Outcome(_title(given), "unchecked", difference(None, given), [note])
+                )
             else:
                 result = "conflict" if isinstance(error, ConflictError) else "refused"
                 outcomes.append(Outcome(_title(given), result, notes=[error.message]))
@@ -173,7 +175,9 @@ def _needs(obj: Json, namespace: str, earlier: Json) -> bool:
     name: str = earlier["metadata"]["name"]
     if earlier["kind"] == "CustomResourceDefinition":
         return bool(name.partition(".")[2] == obj["apiVersion"].rpartition("/")[0])
-    return earlier["kind"] == "Namespace" and name == (obj["metadata"].get("namespace") or namespace)
+    return earlier["kind"] == "Namespace" and name == (
+        obj["metadata"].get("namespace") or namespace
+    )
 
 
 async def _find_kind(api: RestApi, obj: Json, *, patient: bool) -> Kind:

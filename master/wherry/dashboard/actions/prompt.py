@@ -1,0 +1,105 @@
+"""The dialog before each action: what will happen, the `kubectl` command, and two buttons."""
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+
+from nicegui import ui
+
+from wherry.api.errors import BadRequestError, UnavailableError, WherryError
+from wherry.dashboard.actions.plans import Plan, command_line
+from wherry.dashboard.actions.writes import send
+from wherry.dashboard.controls import notice
+from wherry.dashboard.session import Session
+from wherry.dashboard.widgets import box, button, command, text, toast
+
+
+class Prompt:
+    """An open dialog; the action draws its fields into `body`."""
+
+    def __init__(self, session: Session, title: str, verb: str, *, danger: bool) -> None:
+        self._session = session
+        self._answer: asyncio.Future[bool] | None = None
+        self.closed = asyncio.Event()
+        self.dialog = ui.dialog(value=True).props("transition-duration=100")
+        self.dialog.on_value_change(self._close)
+        with self.dialog, ui.card().classes("w-prompt"):
+            text(title, tag="h2")
+            self.body = box("w-stack")
+            self._command = command("")
+            self._problem = box()
+            with box("w-prompt-buttons"):
+                self.cancel = button("Cancel", self._close)
+                self._go = button(verb, self.confirm, look="danger" if danger else "primary")
+        # Enter alone never destroys.
+        (self.cancel if danger else self._go).props("data-autofocus")
+
+    def confirm(self) -> None:
+        """Take the user's yes, if it is being waited for."""
+        if self._answer and not self._answer.done() and not self._go.props.get("disabled"):
+            self._answer.set_result(True)
+
+    def _close(self) -> None:
+        self.closed.set()
+        if self._answer and not self._answer.done():
+            self._answer.set_result(False)
+
+    def offer(self, arguments: Sequence[str], *, enabled: bool = True) -> None:
+        """Show the command of the action as it is set now."""
+        self._command.text = command_line(self._session.cluster.flags, arguments)
+        self._go.props["disabled"] = not enabled
+        self._problem.clear()
+
+    def refuse(self, error: WherryError) -> None:
+        """Show why the action was not done."""
+        self._problem.clear()
+        with self._problem:
+            notice(explained(error))
+
+    def preview(self, plan: Callable[[], Plan]) -> None:
+        """Show the command of a plan, or why there is none."""
+        try:
+            self.offer(plan().arguments)
+        except BadRequestError as error:
+            self._go.props["disabled"] = True
+            self.refuse(error)
+
+    async def confirmed(self) -> bool:
+        """Wait for the user; False if the dialog is closed."""
+        self._answer = asyncio.get_running_loop().create_future()
+        self._go.props["aria-busy"] = "false"
+        answer = not self.closed.is_set() and await self._answer
+        self._go.props["aria-busy"] = "true"
+        return answer
+
+    async def perform(self, plan: Callable[[], Plan], done: str) -> bool:
+        """Send the plan when the user confirms; after a refusal the user may try again."""
+        self.preview(plan)
+        while await self.confirmed():
+            try:
+                _, warnings = await send(self._session.api, plan())
+            except WherryError as error:
+                self.refuse(error)
+            else:
+                toast(" ".join([done, *warnings]), "waiting" if warnings else "fine")
+                return True
+        return False
+
+
+@contextmanager
+def prompt(session: Session, title: str, verb: str, *, danger: bool = False) -> Iterator[Prompt]:
+    """Show a dialog for as long as the block runs; what is drawn in it goes into its body."""
+    asking = Prompt(session, title, verb, danger=danger)
+    try:
+        with asking.body:
+            yield asking
+    finally:
+        if not asking.dialog.is_deleted:
+            asking.dialog.delete()
+
+
+def explained(error: WherryError) -> str:
+    """Return the message of a write's failure."""
+    if isinstance(error, UnavailableError):
+        return f"{error}. The change may have been made: look before you try again."
+    return str(error)

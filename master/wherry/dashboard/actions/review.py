@@ -1,0 +1,110 @@
+"""The two steps of the editor and of a deployment: a dry run with its diff, and then the write."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+from wherry.api.errors import WherryError
+from wherry.dashboard.actions.prompt import explained
+from wherry.dashboard.actions.writes import Outcome
+from wherry.dashboard.controls import notice
+from wherry.dashboard.session import Session
+from wherry.dashboard.widgets import Tone, badge, box, button, diff, state, text
+
+MOST_DIFF_LINES: Final = 1500
+_TONES: Final[dict[str, Tone]] = {
+    "created": "fine",
+    "configured": "fine",
+    "unchecked": "waiting",
+    "conflict": "broken",
+    "refused": "broken",
+}
+
+
+class Review:
+    """A card with the dry run's result and the buttons. Only what was reviewed can be written.
+
+    Args:
+        session: The view's.
+        verb: The text of the button that writes.
+        write: Writes what the user has entered now; its argument says whether as a dry run.
+        written: Is called after a write of which nothing was refused.
+        on_conflict: Draws what the user can do about a conflict.
+    """
+
+    def __init__(
+        self,
+        session: Session,
+        verb: str,
+        write: Callable[[bool], Awaitable[Sequence[Outcome]]],
+        written: Callable[[Sequence[Outcome]], object],
+        on_conflict: Callable[[Outcome], object] = lambda _: None,
+    ) -> None:
+        self._session = session
+        self._write, self._written, self._on_conflict = write, written, on_conflict
+        self._edits = 0
+        self._busy = False
+        with box("w-card w-review", "section"):
+            with box("w-toolbar"):
+                text("Changes", "w-grow", "h2")
+                button("Dry run", self.check, symbol="rule")
+                self._go = button(verb, lambda: self._start(dry_run=False), look="primary")
+            self._result = box("w-review-result", aria_live="polite")
+        self._blank = False
+        self.outdated()
+
+    def outdated(self) -> None:
+        """Take note that the user has changed the input."""
+        self._edits += 1
+        if not self._blank:
+            self._blank = self._go.props["disabled"] = True
+            with self._result.clear():
+                detail = (
+                    "The API server checks your input and stores nothing. Its diff appears here."
+                )
+                state("difference", "Begin with a dry run", detail)
+
+    def check(self) -> None:
+        """Start a dry run."""
+        self._start(dry_run=True)
+
+    def _start(self, *, dry_run: bool) -> None:
+        if not self._busy and (dry_run or not self._go.props["disabled"]):
+            self._busy = self._go.props["disabled"] = True
+            self._session.spawn(self._run(self._edits, dry_run=dry_run))
+
+    async def _run(self, edits: int, *, dry_run: bool) -> None:
+        try:
+            if edits != self._edits:
+                return
+            outcomes = await self._write(dry_run)
+        except WherryError as error:
+            self._blank = False
+            with self._result.clear(), box("w-outcome-notes"):
+                notice(str(error) if dry_run else explained(error))
+            return
+        finally:
+            self._busy = False
+        failed = any(each.failed for each in outcomes)
+        if not (dry_run or failed):
+            self._written(outcomes)
+        elif edits == self._edits or not dry_run:
+            self._blank = False
+            self._go.props["disabled"] = failed or not dry_run
+            with self._result.clear():
+                for each in outcomes:
+                    self._draw(each, MOST_DIFF_LINES // len(outcomes), dry_run=dry_run)
+
+    def _draw(self, outcome: Outcome, most_lines: int, *, dry_run: bool) -> None:
+        with box("w-outcome"):
+            text(outcome.title, "w-grow")
+            would = dry_run and outcome.result in ("created", "configured")
+            badge("will be " * would + outcome.result, _TONES.get(outcome.result, "plain"))
+        if outcome.notes:
+            with box("w-outcome-notes"):
+                for note in outcome.notes:
+                    notice(note, broken=outcome.failed)
+                if outcome.result == "conflict":
+                    self._on_conflict(outcome)
+        if outcome.diff:
+            rest = len(outcome.diff) - most_lines
+            diff([*outcome.diff[:most_lines], *[f"@@ and {rest} more lines @@"] * (rest > 0)])

@@ -1,0 +1,57 @@
+"""Puts the state of the store's members, and its changes, into words. Pure."""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from wherry.api.history import Member, Raft
+
+Tone = Literal["fine", "waiting", "broken", "plain"]
+
+
+@dataclass(frozen=True, slots=True)
+class News:
+    """A change between two answers of `/raft`."""
+
+    state: Tone
+    text: str
+
+
+def role(member: Member, raft: Raft) -> tuple[Tone, str]:
+    """Return what a member is at the moment."""
+    if member.problem:
+        return "broken", "Down"
+    if member.name == raft.leader:
+        return "fine", "Leader"
+    if member.learner:
+        return "plain", "Learner"
+    return ("plain", "Follower") if member.leader else ("waiting", "No leader")
+
+
+def quorum(raft: Raft) -> tuple[Tone, str]:
+    """Say whether the store takes writes, and how many more failures it survives."""
+    voters = [member for member in raft.members if not member.learner]
+    up, needed = sum(not member.problem for member in voters), len(voters) // 2 + 1
+    count = f"{up} of {len(voters)} voting members answer, and a write needs {needed}."
+    if up < needed:
+        return "broken", f"{count} The store takes no writes; pods keep running."
+    if not raft.leader:
+        return "waiting", f"{count} They are electing a leader."
+    spare = f"{up - needed} more may fail." if up > needed else "None may fail."
+    return "fine" if up == len(voters) else "waiting", f"{count} {spare}"
+
+
+def news(before: Raft | None, now: Raft) -> list[News]:
+    """Return what has changed, causes first."""
+    was = {member.name: member.problem for member in before.members} if before else {}
+    told = [
+        News("broken", f"{member.name} does not answer")
+        if member.problem
+        else News("fine", f"{member.name} answers again")
+        for member in now.members
+        if bool(member.problem) != bool(was.get(member.name))
+    ]
+    if now.leader and (not before or (before.leader, before.term) != (now.leader, now.term)):
+        told.append(News("fine", f"{now.leader} leads in term {now.term}"))
+    elif not now.leader and (not before or before.leader):
+        told.append(News("waiting", "No member leads"))
+    return told

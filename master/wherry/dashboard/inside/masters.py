@@ -1,0 +1,112 @@
+"""The page Masters: the store's members with leader, term and lag, and who else leads."""
+
+import asyncio
+from collections import deque
+from contextlib import suppress
+from datetime import datetime
+from typing import Final
+from urllib.parse import urlsplit
+
+from nicegui import ui
+
+from wherry.api.errors import ForbiddenError, NotFoundError
+from wherry.api.history import Member, Raft
+from wherry.api.kinds import LEASE
+from wherry.client import history
+from wherry.dashboard.extension import Page
+from wherry.dashboard.inside.elections import News, news, quorum, role
+from wherry.dashboard.session import Session
+from wherry.dashboard.source import PASSING
+from wherry.dashboard.widgets import badge, box, card, facts, heading, icon, state, text, tone_icon
+
+POLL_S: Final = 0.5
+_LEASES: Final = {"kube-scheduler": "Scheduler", "kube-controller-manager": "Controller manager"}
+
+
+async def _masters(session: Session) -> None:
+    with heading("Masters"):
+        pass
+    now = await history.raft(session.api)
+    if now is None:
+        detail = "Its store is etcd or in memory, or it is another Kubernetes."
+        state("lan", "This cluster does not show its store's members", detail)
+        return
+    summary, members = box("w-row w-quorum", role="status"), box("w-members")
+    with box("w-columns"):
+        with card("Elections and failures", "since this page was opened") as journal:
+            pass
+        with card("Who else leads", "by a Lease in kube-system") as leaders:
+            session.spawn(_leases(session, leaders))
+    seen: deque[tuple[float, News]] = deque(maxlen=30)
+    before: Raft | None = None
+    server = ""
+    while True:
+        if now and (now, session.api.config.server) != (before, server):
+            told = news(before, now)
+            if server not in ("", session.api.config.server):
+                told.append(News("waiting", f"The dashboard uses {session.api.config.server} now"))
+            seen.extendleft((session.now, each) for each in told)
+            before, server = now, session.api.config.server
+            with summary.clear():
+                tone, sentence = quorum(now)
+                tone_icon(tone)
+                text(sentence)
+            with members.clear():
+                for member in now.members:
+                    _member(member, now, server)
+            if told:
+                with journal.clear():
+                    _journal(seen)
+        await asyncio.sleep(POLL_S)
+        with suppress(*PASSING):  # the frame says that the API server is away
+            now = None
+            now = await history.raft(session.api)
+        members.classes(**{"remove" if now else "add": "w-stale"})
+
+
+def _member(member: Member, raft: Raft, server: str) -> None:
+    tone, word = role(member, raft)
+    with box(f"w-card w-member w-member-{word.split()[0].lower()}", "section"):
+        with box("w-row"):
+            icon("dns", "w-muted")
+            text(member.name, "w-grow", "h2")
+            badge(word, tone)
+        here = urlsplit(server).hostname == member.address.rpartition(":")[0].strip("[]")
+        text(member.address + " · serves this page" * here, "w-muted")
+        if member.problem:
+            text(member.problem, "w-broken w-member-problem")
+            return
+        numbers = {"Term": member.term, "Log index": member.index, "Applied": member.applied}
+        with box("w-numbers", "dl"):
+            for name, value in (numbers | {"Lag": member.lag}).items():
+                with box():
+                    text(name, "w-muted", "dt")
+                    text(f"{value:,}", "w-amount", "dd")
+
+
+def _journal(seen: deque[tuple[float, News]]) -> None:
+    for time, each in seen:
+        with box("w-news"):
+            text(f"{datetime.fromtimestamp(time).astimezone():%H:%M:%S}", "w-muted w-mono")
+            tone_icon(each.state)
+            text(each.text)
+
+
+async def _leases(session: Session, place: ui.element) -> None:
+    shown = None
+    while True:
+        try:
+            leases = [await session.get(LEASE, name, "kube-system") for name in _LEASES]
+            holders = [each["spec"].get("holderIdentity") or "nobody" for each in leases]
+        except (ForbiddenError, NotFoundError) as error:
+            holders = [str(error)] * len(_LEASES)
+        except PASSING:
+            holders = shown or []
+        if holders != shown:
+            shown = holders
+            with place.clear():
+                facts(zip(_LEASES.values(), holders, strict=False))
+        await asyncio.sleep(2)
+
+
+MASTERS: Final = Page("/inside/masters", "Masters", "lan", _masters, group="Inside")

@@ -1,0 +1,167 @@
+"""The page Packet: the path of a connection from a pod to a Service, as `wherry why --from --to`."""
+
+from collections.abc import Sequence
+from functools import partial
+from itertools import groupby
+from typing import Final
+
+from wherry.api.errors import BadRequestError, WherryError
+from wherry.api.kinds import POD, SERVICE, Kind
+from wherry.control.explanation import Ref, Step
+from wherry.dashboard.actions.plans import command_line
+from wherry.dashboard.controls import choice, labelled
+from wherry.dashboard.extension import Page
+from wherry.dashboard.session import Session
+from wherry.dashboard.source import OBJECTS, Json, Query
+from wherry.dashboard.widgets import (
+    box,
+    command,
+    failure,
+    heading,
+    icon,
+    link,
+    state,
+    text,
+    tone_icon,
+)
+from wherry.explain.packet.path import Path, follow
+
+_STAGES: Final = {
+    "client": ("Client", "output"),
+    "dns": ("DNS", "menu_book"),
+    "service": ("Service", "call_split"),
+    "egress": ("Egress policies", "shield"),
+    "overlay": ("Pod network", "route"),
+    "ingress": ("Ingress policies", "shield"),
+    "port": ("Server", "input"),
+}
+
+
+async def _some(session: Session, kind: Kind) -> list[Json]:
+    """Return the first page of a list, which is enough to choose from."""
+    pages = session.source.pages(Query(kind, session.namespace, accept=OBJECTS))
+    try:
+        return (await anext(pages)).get("items") or []
+    finally:
+        await pages.aclose()
+
+
+def _key(obj: Json) -> str:
+    return "{namespace}/{name}".format_map(obj["metadata"])
+
+
+async def _packet(session: Session) -> None:
+    with heading(
+        "The path of a packet", "through DNS, the Service's rules, policies and the overlay"
+    ):
+        pass
+    pods = [pod for pod in await _some(session, POD) if pod.get("status", {}).get("podIP")]
+    if not pods:
+        state("route", "No pod has an address", "A packet's path begins in a running pod.")
+        return
+    services = sorted(await _some(session, SERVICE), key=lambda s: _key(s) == "default/kubernetes")
+    sources = [_key(pod) for pod in pods]
+    targets = [
+        f"svc/{_key(s)}:{port['port']}" for s in services for port in s["spec"].get("ports", ())
+    ]
+    targets += [
+        f"pod/{_key(pod)}:{port['containerPort']}"
+        for pod in pods
+        for container in pod["spec"]["containers"]
+        for port in container.get("ports") or ()
+    ]
+    query = session.place.query
+    source, target = query.get("from", sources[0]), query.get("to", targets[0] if targets else "")
+
+    def change(name: str, value: str) -> None:
+        if value:
+            session.go(session.place.changed(**{name: value}).url)
+
+    with box("w-ends"):
+        for label, name, value, known in (
+            ("From the pod", "from", source, sources),
+            ("To", "to", target, targets),
+        ):
+            with labelled(label):
+                options = {each: each for each in (value, *known) if each}
+                choice(label, options, value, partial(change, name), typed=True)
+    try:
+        client, server, port = _ends(source, target)
+        path = await session.read(lambda reader: follow(reader, client, server, port))
+    except WherryError as error:
+        failure(error)
+        return
+    _picture(session, path)
+    text("The rules are those that the nodes would write, not read from their kernels.", "w-muted")
+    words = ["why", "-n", client.namespace, "--from", str(client)]
+    words += ["--to", f"{server}:{port}".removesuffix(":")]
+    if isinstance(server, Ref) and server.namespace != client.namespace:
+        words += ["--to-namespace", server.namespace]
+    command(command_line(session.cluster.flags, words, program="wherry"))
+
+
+def _ends(source: str, target: str) -> tuple[Ref, Ref | str, str]:
+    """Read `NAMESPACE/POD`, and `svc/NAMESPACE/NAME:PORT`, `pod/NAMESPACE/NAME:PORT` or `HOST:PORT`."""
+    namespace, _, pod = source.partition("/")
+    host, colon, port = target.rpartition(":")
+    match (host if colon else port).split("/"):
+        case ["svc" | "pod" as word, where, name] if pod:
+            server: Ref | str = Ref(SERVICE if word == "svc" else POD, name, where)
+        case [server] if pod and server:
+            pass
+        case _:
+            raise BadRequestError(
+                "Enter NAMESPACE/POD, and svc/NAMESPACE/NAME:PORT, pod/NAMESPACE/NAME:PORT or HOST:PORT."
+            )
+    return Ref(POD, pod, namespace), server, port if colon else ""
+
+
+def _picture(session: Session, path: Path) -> None:
+    with box("w-card w-path", "section"):
+        with box("w-toolbar", role="status"):
+            tone_icon(path.state)
+            text(path.summary, "w-grow")
+        with box("w-path-body"):
+            _chain(session, [step for step in path.steps if not step.endpoint])
+            branches = [
+                list(steps) for end, steps in groupby(path.steps, lambda s: s.endpoint) if end
+            ]
+            with box("w-forks"):
+                for steps in branches:
+                    with box("w-fork"):
+                        text(f"{steps[0].share:.0%} to {steps[0].endpoint}", "w-fork-share w-mono")
+                        _chain(session, steps)
+
+
+def _chain(session: Session, steps: Sequence[Step]) -> None:
+    with box("w-chain", "ol"):
+        for step in steps:
+            title, symbol = _STAGES.get(step.stage, (step.stage.capitalize(), "hub"))
+            with box(f"w-hop w-hop-{step.state}", "li"):
+                icon("block" if step.state == "broken" else symbol, "w-hop-icon")
+                with box("w-hop-text"):
+                    with box("w-row"):
+                        text(title, tag="h3")
+                        text(step.node and f"on {step.node}", "w-muted")
+                    text(step.text)
+                    if step.helps:
+                        text(step.helps, "w-hop-help")
+                    _details(session, step)
+
+
+def _details(session: Session, step: Step) -> None:
+    if step.objects:
+        with box("w-row"):
+            for ref in step.objects:
+                link(str(ref), session.url_of(ref.kind, ref.name, ref.namespace))
+    if step.rules:
+        with box(tag="details"):
+            text(
+                f"{len(step.rules)} iptables rule{'s' * (len(step.rules) > 1)}",
+                "w-muted",
+                "summary",
+            )
+            text("\n".join(step.rules), tag="pre")
+
+
+PACKET: Final = Page("/inside/packet", "Packet", "route", _packet, group="Inside", past=True)

@@ -1,0 +1,181 @@
+"""The page Apply: the way of one command through controllers, scheduler and agents."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import datetime
+from typing import Final
+
+import orjson
+
+from wherry.api.errors import StatusError
+from wherry.api.history import Change
+from wherry.api.kinds import Kind
+from wherry.api.times import format_micro_time
+from wherry.client import history
+from wherry.dashboard.extension import Page
+from wherry.dashboard.inside.causes import Json, actor, commands, consequences, describe
+from wherry.dashboard.session import Session
+from wherry.dashboard.widgets import box, card, heading, link, state, text
+
+MOST_CHANGES: Final = 20_000
+MOST_COMMANDS: Final = 30
+MOST_STEPS: Final = 150
+_WINDOWS_S: Final = (60, 600, 3600, 6 * 3600, 86_400)
+_LANES: Final = {
+    "user": "User",
+    "controller": "Controllers",
+    "scheduler": "Scheduler",
+    "agent": "Agents",
+}
+
+
+async def _between(session: Session, since: float, until: float) -> list[Change] | None:
+    """Return the changes of a time, without Events; None if there are too many."""
+    found: list[Change] = []
+    token = ""
+    while len(found) <= MOST_CHANGES:
+        page = await history.timeline(
+            session.api, session.namespace, since=since, until=until, continue_token=token
+        )
+        found += [change for change in page.items if change.kind != "Event"]
+        if not (token := page.continue_token):
+            return found
+    return None
+
+
+async def _recent(session: Session, recorded_since: float, until: float) -> list[Change]:
+    """Read backwards until there are enough commands, or too many changes."""
+    known: dict[int, Change] = {}
+    end = until
+    for window_s in _WINDOWS_S:
+        start = max(until - window_s, recorded_since)
+        earlier = await _between(session, start, end) if start < end else None
+        if earlier is None or len(known) + len(earlier) > MOST_CHANGES:
+            break
+        known, end = {change.revision: change for change in earlier} | known, start
+        if len(commands(list(known.values()))) >= MOST_COMMANDS:
+            break
+    return [known[revision] for revision in sorted(known)]
+
+
+async def _timeline(session: Session) -> None:
+    with heading("The way of an apply", "from a user's write to running pods"):
+        pass
+    recorded = await history.span(session.api)
+    if recorded is None:
+        state("history", "This cluster records no history", "The timeline is drawn from it.")
+        return
+    until = session.at or recorded.until
+    changes = await _recent(session, recorded.since, until)
+    place, objects, drawn = box("w-timeline-page"), dict[int, Json | None](), None
+    while True:
+        given = commands(changes)[:MOST_COMMANDS]
+        wanted = session.place.query.get("write")
+        chosen = next((c for c in given if str(c[0].revision) == wanted), given[0] if given else [])
+        steps = consequences(chosen, changes)
+        if (now := ([c[-1].revision for c in given], len(steps))) != drawn:
+            drawn = now
+            objects = await _objects(session, steps[:MOST_STEPS], objects)
+            with place.clear():
+                if given:
+                    _commands(session, given, chosen)
+                    _steps(session, steps, objects)
+                else:
+                    state("timeline", "No user has written lately", "Deploy something, and watch.")
+        if session.at is not None:
+            return
+        await asyncio.sleep(1)
+        last, since = (changes[-1].revision, changes[-1].time) if changes else (0, until)
+        new = await _between(session, since, 0)
+        if new is None:
+            changes = await _recent(session, recorded.since, until := session.now)
+        else:
+            changes = [*changes, *(each for each in new if each.revision > last)][-MOST_CHANGES:]
+
+
+def _kind(change: Change) -> Kind:
+    group, _, version = change.api_version.rpartition("/")
+    return Kind(group, version, change.kind, change.resource, bool(change.namespace))
+
+
+async def _objects(
+    session: Session, steps: Sequence[Change], known: dict[int, Json | None]
+) -> dict[int, Json | None]:
+    """Return the object after each step, by revision."""
+    found = {step.revision: known[step.revision] for step in steps if step.revision in known}
+    for step in steps:
+        if step.revision not in found:
+            with suppress(StatusError):  # then the step is described by its fields
+                page = await history.changes(
+                    session.api,
+                    _kind(step),
+                    step.name,
+                    step.namespace,
+                    since=step.time - 0.001,
+                    until=steps[-1].time + 0.001,
+                    limit=MOST_STEPS,
+                )
+                found |= {each.revision: orjson.loads(bytes(each.object)) for each in page.items}
+            found.setdefault(step.revision, None)
+    return found
+
+
+def _title(command: Sequence[Change]) -> str:
+    first = next((each for each in command if each.api_version == "apps/v1"), command[0])
+    more = f" and {len(command) - 1} more" * (len(command) > 1)
+    return f"{first.kind} {first.name}{more}"
+
+
+def _commands(
+    session: Session, given: Sequence[Sequence[Change]], chosen: Sequence[Change]
+) -> None:
+    verbs = {"ADDED": "created", "MODIFIED": "changed", "DELETED": "deleted"}
+    with card("Writes of users", flush=True), box("w-writes", "nav"):
+        for command in given:
+            first = command[0]
+            url = session.url("/inside/apply", write=str(first.revision))
+            with box("w-write", "a", href=url, aria_current=str(command is chosen).lower()):
+                text(_title(command))
+                time = datetime.fromtimestamp(first.time).astimezone()
+                text(f"{time:%H:%M:%S} · {verbs[first.type]} by {actor(first)[1]}", "w-muted")
+
+
+def _steps(session: Session, steps: Sequence[Change], objects: dict[int, Json | None]) -> None:
+    start = steps[0].time
+    note = f"{len(steps)} write{'s' * (len(steps) > 1)} in {_span(steps[-1].time - start)}"
+    with card(_title([step for step in steps if actor(step)[0] == "user"]), note, flush=True):
+        with box("w-step w-step-head", aria_hidden="true"):
+            text("")
+            with box("w-lanes"):
+                for title in _LANES.values():
+                    text(title)
+        before = 0
+        for step in steps[:MOST_STEPS]:
+            lane, who = actor(step)
+            at = list(_LANES).index(lane)
+            with box("w-step"):
+                text(f"+{_span(step.time - start)}", "w-muted w-mono")
+                ends = f"--from: {min(at, before)}; --to: {max(at, before)}; --at: {at}"
+                box(f"w-lanes w-lane-{lane}").style(ends)
+                with box("w-step-text"):
+                    text(step.kind, "w-muted")
+                    link(step.name, _url_then(session, step))
+                    text(describe(step, objects.get(step.revision)))
+                text(who, "w-muted w-step-who")
+            before = at
+        if len(steps) > MOST_STEPS:
+            text(f"and {len(steps) - MOST_STEPS:,} more", "w-muted w-step", "div")
+
+
+def _url_then(session: Session, step: Change) -> str:
+    """Return the URL of the object right after the step, or right before its removal."""
+    time = step.time - (0.000_002 if step.type == "DELETED" else 0)
+    return session.url_of(_kind(step), step.name, step.namespace, at=format_micro_time(time))
+
+
+def _span(seconds: float) -> str:
+    return f"{seconds * 1000:.0f} ms" if seconds < 1 else f"{seconds:.1f} s"
+
+
+TIMELINE: Final = Page("/inside/apply", "Apply", "timeline", _timeline, group="Inside", past=True)

@@ -1,0 +1,191 @@
+"""The tab Metrics: CPU and memory over time, of a node, a pod's containers, or a workload's pods."""
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Final
+
+from nicegui import ui
+
+from wherry.api.kinds import NODE, POD
+from wherry.api.quantity import parse_quantity
+from wherry.dashboard.actions.plans import command_line
+from wherry.dashboard.extension import Subject, Tab
+from wherry.dashboard.observe.pods import has_pods, selector_of
+from wherry.dashboard.observe.sampler import (
+    MOST_LINES,
+    NODE_METRICS,
+    PERIOD_S,
+    POD_METRICS,
+    Sample,
+    Target,
+)
+from wherry.dashboard.session import Session
+from wherry.dashboard.widgets import box, command, failure, state, text
+
+_COLOURS: Final = (
+    *("#3b82f6", "#d97706", "#14a38b", "#a855f7"),
+    *("#e0559b", "#65a30d", "#0ea5c9", "#e5624a"),
+)
+"""Those of the classes `w-series-N`; a canvas cannot read the page's variables."""
+_LEAST_SPAN_S: Final = 120
+
+
+@dataclass(frozen=True, slots=True)
+class _Resource:
+    name: str
+    title: str
+    index: int
+    unit: str
+    per_unit: float
+
+    def format(self, amount: float) -> str:
+        units = amount / self.per_unit
+        return f"{units:,.{1 if 0 < units < 10 else 0}f} {self.unit}"
+
+
+_RESOURCES: Final = (
+    _Resource("cpu", "CPU", 0, "m", 0.001),
+    _Resource("memory", "Memory", 1, "Mi", 2**20),
+)
+
+
+class _Chart:
+    def __init__(self, resource: _Resource, subject: Subject) -> None:
+        self._resource, self._subject = resource, subject
+        with box("w-card", "section"):
+            with box("w-toolbar"):
+                text(resource.title, tag="h2")
+                self._now = text("", "w-amount")
+                self._bounds = text("", "w-muted")
+            self._plot = ui.uplot(self._options([]), [[]]).classes("w-chart")
+
+    def _options(self, names: Sequence[str]) -> dict[str, Any]:
+        unit = self._resource.unit
+        line = {"width": 1.5, ":value": f"(_, v) => v == null ? '' : v.toFixed(1) + ' {unit}'"}
+        lines = [
+            line
+            | {"label": name, "stroke": colour}
+            | ({"fill": f"{colour}1a"} if len(names) == 1 else {})
+            for name, colour in zip(names, _COLOURS, strict=False)
+        ]
+        clock = "new Date(t * 1000).toTimeString().slice(0, 8)"
+        return {
+            "series": [{"label": "Time", ":value": f"(_, t) => t == null ? '' : {clock}"}, *lines],
+            "scales": {
+                "x": {":range": f"(_, min, max) => [Math.min(min, max - {_LEAST_SPAN_S}), max]"},
+                "y": {":range": "(_, min, max) => [0, Math.max(max * 1.2, 1)]"},
+            },
+            "axes": [
+                {"space": 90, "size": 30, ":values": f"(_, ts) => ts.map((t) => {clock})"},
+                {"size": 64, ":values": f"(_, vs) => vs.map((v) => v + ' {unit}')"},
+            ],
+            "cursor": {"y": False, "drag": {"x": False}},
+            "padding": [12, 28, 0, 0],
+        }
+
+    def show(self, samples: Sequence[Sample]) -> None:
+        resource = self._resource
+        newest_first = dict.fromkeys(name for each in reversed(samples) for name in each.parts)
+        names = sorted(list(newest_first)[:MOST_LINES])
+        self._plot.options = self._options(names)
+        self._plot.data = [
+            [each.time for each in samples],
+            *(
+                [
+                    usage[resource.index] / resource.per_unit if usage else None
+                    for usage in (each.parts.get(name) for each in samples)
+                ]
+                for name in names
+            ),
+        ]
+        total = samples[-1].total
+        self._now.text = resource.format(total[resource.index]) if total else ""
+        self._bounds.text = " · ".join(
+            f"{word} {resource.format(amount)}"
+            for word, amount in _bounds(self._subject, resource.name).items()
+            if amount
+        )
+
+
+def _bounds(subject: Subject, resource: str) -> dict[str, float]:
+    """Return what the usage is to be compared with."""
+    obj = subject.obj
+    if subject.kind == NODE:
+        amount = obj.get("status", {}).get("allocatable", {}).get(resource, "0")
+        return {"of": float(parse_quantity(amount))}
+    each = "" if subject.kind == POD else "each pod: "
+    pod = obj["spec"].get("template", obj)["spec"]
+    given = [container.get("resources") or {} for container in pod.get("containers", ())]
+    requests, limits = (
+        [float(parse_quantity((one.get(key) or {}).get(resource, "0"))) for one in given]
+        for key in ("requests", "limits")
+    )
+    limit = f"{'' if sum(requests) else each}limit"
+    return {f"{each}request": sum(requests), limit: sum(limits) if all(limits) else 0}
+
+
+def _target(subject: Subject) -> tuple[Target, tuple[str, ...]]:
+    """Return what to sample, and the arguments of kubectl for it."""
+    name, namespace = subject.name, subject.namespace
+    if subject.kind == NODE:
+        return Target(NODE_METRICS, name=name), ("top", "node", name)
+    if subject.kind == POD:
+        arguments = ("top", "pod", name, "-n", namespace, "--containers")
+        return Target(POD_METRICS, namespace, name), arguments
+    labels = selector_of(subject.kind, subject.obj)
+    return Target(POD_METRICS, namespace, labels=labels), (
+        "top",
+        "pod",
+        "-n",
+        namespace,
+        "-l",
+        labels,
+    )
+
+
+async def _metrics(session: Session, subject: Subject) -> None:
+    target, arguments = _target(subject)
+    if target.kind.qualified not in session.cluster.kinds:
+        state("insights", "This cluster has no metrics", "It does not serve metrics.k8s.io.")
+        return
+    empty = box("w-state-place")
+    with box("w-columns") as columns:
+        charts = [_Chart(resource, subject) for resource in _RESOURCES]
+    columns.visible = False
+    note = text("", "w-muted")
+    command(command_line(session.cluster.flags, arguments))
+    drawn = None
+    while True:
+        series = await session.cluster.usage.want(target)
+        samples = [each for each in series.samples if session.at is None or each.time <= session.at]
+        if (latest := samples[-1].time if samples else 0) != drawn:
+            drawn = latest
+            columns.visible = any(each.total for each in samples)
+            with empty.clear():
+                if columns.visible:
+                    for chart in charts:
+                        chart.show(samples)
+                elif series.problem:
+                    failure(series.problem)
+                else:
+                    state("insights", "Nothing is measured", "Only running containers are.")
+            since = datetime.fromtimestamp(series.samples[0].time).astimezone()
+            note.text = f"The dashboard has sampled this every {PERIOD_S:g} s since {since:%H:%M:%S}, and keeps an hour."
+        await asyncio.sleep(1)
+
+
+async def _may_read(session: Session, subject: Subject) -> bool:
+    target, _ = _target(subject)
+    return await session.may("get" if target.name else "list", target.kind, target.namespace)
+
+
+METRICS_TAB: Final = Tab(
+    "metrics",
+    "Metrics",
+    _metrics,
+    lambda s: s.kind == NODE or has_pods(s.kind, s.obj),
+    past=True,
+    allowed=_may_read,
+)

@@ -1,0 +1,108 @@
+"""The lines of the log view: how they are read, searched and bounded. Pure."""
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Final
+
+import re2
+
+from wherry.api.log_search import SECOND
+from wherry.api.times import parse_time
+
+MOST_LINES: Final = 5000
+MOST_CHARACTERS: Final = 2_000_000
+LINE_CHARACTERS: Final = 8000
+_LATE_NS: Final = 2 * SECOND
+_STAMPED: Final = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[-+]\d\d:\d\d) ?")
+_CONTROL: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|[\x00-\x08\x0b-\x1f\x7f]")
+_TIME: Final = attrgetter("time_ns")
+
+
+@dataclass(frozen=True, slots=True)
+class Line:
+    """A line of a container; `time_ns` is 0 if it came without a time."""
+
+    time_ns: int
+    pod: str
+    container: str
+    text: str
+
+
+def plain(text: str) -> str:
+    """Return a line without colours and control characters, of a bounded length."""
+    return _CONTROL.sub("", text[:LINE_CHARACTERS]) + "…" * (len(text) > LINE_CHARACTERS)
+
+
+def parse_line(stamped: str, pod: str, container: str) -> Line:
+    """Read a line of `kubectl logs --timestamps`."""
+    with suppress(ValueError):
+        if stamp := _STAMPED.match(stamped):
+            seconds, nanos = int(parse_time(stamp[1] + stamp[3])), (stamp[2] or "").ljust(9, "0")
+            return Line(
+                seconds * SECOND + int(nanos), pod, container, plain(stamped[stamp.end() :])
+            )
+    return Line(0, pod, container, plain(stamped))
+
+
+class Search:
+    """What the user typed, as an RE2 pattern that ignores case; as plain text if it is no pattern."""
+
+    def __init__(self, typed: str) -> None:
+        options = re2.Options()
+        options.log_errors = False
+        self.pattern = f"(?i){typed}" if typed else ""
+        try:
+            self._compiled = re2.compile(self.pattern, options)
+        except re2.error:
+            self.pattern = f"(?i){re2.escape(typed)}"
+            self._compiled = re2.compile(self.pattern, options)
+
+    def parts(self, text: str) -> list[str] | None:
+        """Split a text so that every second part is a match; None if nothing matches."""
+        if not self.pattern:
+            return [text]
+        parts, end = [], 0
+        for _, match in zip(range(20), self._compiled.finditer(text), strict=False):
+            parts += [text[end : match.start()], match.group()]
+            end = match.end()
+        return [*parts, text[end:]] if parts else None
+
+
+class Tail:
+    """The newest lines of several containers, by time; `dropped` if there were older ones."""
+
+    def __init__(self) -> None:
+        self.lines: list[Line] = []
+        self.dropped = False
+        self._new: list[Line] = []
+
+    def add(self, lines: Sequence[Line]) -> None:
+        """Take lines; `flush` puts them in their place."""
+        self._new += lines
+        if len(self._new) > 2 * MOST_LINES:
+            self._new = self._newest(sorted(self._new, key=_TIME))
+
+    def flush(self) -> tuple[list[Line], bool]:
+        """Return the lines that came since the last call, and whether they belong at the end.
+
+        The clocks of nodes differ a little, so a line that is a moment late counts as the last.
+        """
+        new, self._new = self._newest(sorted(self._new, key=_TIME)), []
+        if not new:
+            return [], True
+        at_end = not self.lines or new[0].time_ns > self.lines[-1].time_ns - _LATE_NS
+        self.lines = self._newest(
+            self.lines + new if at_end else sorted(self.lines + new, key=_TIME)
+        )
+        return new, at_end
+
+    def _newest(self, lines: list[Line]) -> list[Line]:
+        start, room = len(lines), MOST_CHARACTERS
+        while start > max(len(lines) - MOST_LINES, 0) and room > 0:
+            start -= 1
+            room -= len(lines[start].text)
+        self.dropped |= start > 0
+        return lines[start:]

@@ -1,0 +1,128 @@
+"""Reads lines into a `Tail`: from running containers, from crashed ones, or from the nodes' archives."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing
+from typing import Final
+
+from wherry.api.errors import (
+    BadGatewayError,
+    BadRequestError,
+    InternalError,
+    NotFoundError,
+    StatusError,
+    UnavailableError,
+)
+from wherry.api.log_search import SECOND, LogLine, LogQuery
+from wherry.api.times import format_time
+from wherry.client.interactive.pod_streams import read_log
+from wherry.client.log_search import search
+from wherry.client.rest import RestApi
+from wherry.dashboard.observe.log_lines import Line, Tail, parse_line, plain
+from wherry.dashboard.observe.pods import Container
+from wherry.dashboard.source import PASSING
+
+MOST_CONTAINERS: Final = 20
+TAIL_LINES: Final = 1000
+MOST_SEARCHED: Final = 200_000
+"""Matching lines after which a search of the archives is given up."""
+_RETRY_S: Final = 2.0
+Report = Callable[[str, str], None]
+"""Is told what lines are missing from, and why; "" when they no longer are."""
+
+
+class Follower:
+    """Follows containers as they come, restart and go; no line is shown twice."""
+
+    def __init__(self, api: RestApi, namespace: str, tail: Tail, report: Report) -> None:
+        self._api, self._namespace, self._tail, self._report = api, namespace, tail, report
+        self._wanted: dict[tuple[str, str], Container] = {}
+
+    async def run(self, containers: AsyncGenerator[Sequence[Container], None]) -> None:
+        """Follow the first `MOST_CONTAINERS` that have a log, until cancelled."""
+        reading: dict[tuple[str, str], asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as tasks, aclosing(containers):
+            async for present in containers:
+                ran = [each for each in present if each.has_run]
+                ran.sort(key=lambda each: (each.uid, each.name) not in self._wanted)
+                self._wanted = {(each.uid, each.name): each for each in ran[:MOST_CONTAINERS]}
+                self._report("", _too_many(len(ran)))
+                reading = {key: task for key, task in reading.items() if not task.done()}
+                for key in self._wanted.keys() - reading.keys():
+                    reading[key] = tasks.create_task(self._follow(key))
+
+    async def _follow(self, key: tuple[str, str]) -> None:
+        last_ns, finished, source = 0, None, ""
+        while container := self._wanted.get(key):
+            source = f"{container.pod}/{container.name}"
+            if container != finished:
+                try:
+                    async with aclosing(self._lines(container, last_ns)) as batches:
+                        async for lines in batches:
+                            last_ns = max([last_ns, *(line.time_ns for line in lines)])
+                            self._tail.add(lines)
+                            self._report(source, "")
+                    finished = None if container.running else container
+                    self._report(source, "")
+                except (*PASSING, BadGatewayError, BadRequestError, InternalError) as error:
+                    self._report(source, str(error))
+                except NotFoundError:  # the pod is gone, or its node has not heard of it yet
+                    pass
+            await asyncio.sleep(_RETRY_S)
+        if source:
+            self._report(source, "")
+
+    async def _lines(self, of: Container, after_ns: int) -> AsyncGenerator[list[Line], None]:
+        options: dict[str, str | int] = {"container": of.name, "tailLines": TAIL_LINES}
+        options |= {"timestamps": "true", "follow": "true"}
+        options |= {"sinceTime": format_time(after_ns // SECOND)} if after_ns else {}
+        async with aclosing(read_log(self._api, self._namespace, of.pod, options)) as batches:
+            async for batch in batches:
+                lines = (parse_line(text, of.pod, of.name) for text in batch)
+                yield [line for line in lines if line.time_ns > after_ns]
+                await asyncio.sleep(0)  # a flood must not starve the other tabs
+
+
+async def read_previous(
+    api: RestApi, namespace: str, containers: Sequence[Container], tail: Tail, report: Report
+) -> None:
+    """Read the run before the last restart of each container."""
+    crashed = [each for each in containers if each.crashed]
+    report("", _too_many(len(crashed)))
+    for each in crashed[:MOST_CONTAINERS]:
+        options = {"container": each.name, "timestamps": "true", "previous": "true"}
+        try:
+            batches = read_log(api, namespace, each.pod, {**options, "tailLines": TAIL_LINES})
+            async with aclosing(batches):
+                async for batch in batches:
+                    tail.add([parse_line(text, each.pod, each.name) for text in batch])
+        except (StatusError, UnavailableError) as error:
+            report(f"{each.pod}/{each.name}", str(error))
+
+
+class _EnoughError(UnavailableError):
+    """Ends a search."""
+
+
+async def read_archive(
+    api: RestApi, namespace: str, query: LogQuery, tail: Tail, report: Report
+) -> None:
+    """Search on the nodes, which also have the logs of deleted pods."""
+    count = 0
+
+    async def show(lines: Sequence[LogLine]) -> None:
+        nonlocal count
+        tail.add([Line(x.time_ns, x.pod, x.container, plain(x.text)) for x in lines])
+        count += len(lines)
+        if count > MOST_SEARCHED:
+            raise _EnoughError
+
+    try:
+        await search(api, namespace, query, show, lambda node, why: report(f"Node {node}", why))
+    except _EnoughError:
+        advice = "Newer ones are missing: search for more, or in a shorter time."
+        report("", f"The search stopped after {MOST_SEARCHED:,} lines. {advice}")
+
+
+def _too_many(count: int) -> str:
+    return f"Only {MOST_CONTAINERS} of {count} containers are shown." * (count > MOST_CONTAINERS)

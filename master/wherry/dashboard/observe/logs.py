@@ -1,0 +1,294 @@
+"""The tab Logs of a pod or workload, and the page Logs of a namespace."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from functools import partial
+from typing import Any, Final
+
+from nicegui import ui
+
+from wherry.api.errors import WherryError
+from wherry.api.kinds import CRON_JOB, POD, SERVICE
+from wherry.api.log_search import SECOND, LogQuery
+from wherry.api.times import format_time
+from wherry.dashboard.actions.plans import command_line
+from wherry.dashboard.controls import choice, entry, notice
+from wherry.dashboard.extension import Page, Subject, Tab
+from wherry.dashboard.observe.log_lines import MOST_LINES, Line, Search, Tail
+from wherry.dashboard.observe.log_sources import TAIL_LINES, Follower, read_archive, read_previous
+from wherry.dashboard.observe.pods import Container, containers_of, has_pods, pod_query
+from wherry.dashboard.session import Session
+from wherry.dashboard.widgets import box, command, failure, heading, state, text
+
+_ARCHIVES: Final = {"15m": 900, "1h": 3600, "24h": 86_400, "168h": 604_800}
+_MODES: Final = {
+    "live": "Live",
+    "previous": "Before the last crash",
+    "15m": "15 minutes, deleted pods too",
+    "1h": "1 hour, deleted pods too",
+    "24h": "24 hours, deleted pods too",
+    "168h": "7 days, deleted pods too",
+}
+_BLOCK_LINES: Final = 100
+_COLOURS: Final = 8
+
+
+class _Block(ui.element, component="log_block.js"):
+    """Up to `_BLOCK_LINES` lines as one element: thousands of elements would be slow."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Scope:
+    """Whose logs: `pods` selects the present ones (None: nothing can), `query` those of all times."""
+
+    namespace: str
+    pods: dict[str, str] | None
+    query: LogQuery
+    prefix: str = ""
+    """What the names of the pods begin with, and the view leaves out."""
+    containers: Sequence[str] = field(default_factory=tuple)
+
+
+class _Screen:
+    """The lines. Its scroll position stays at the end unless the user scrolls up."""
+
+    def __init__(self, scope: _Scope) -> None:
+        self._scope = scope
+        self._colours: dict[str, int] = {}
+        self._blocks: list[tuple[_Block, int]] = []
+        with box("w-log", role="log", tabindex="0", aria_label="Log lines", aria_live="off"):
+            self._lines = box()
+            self.placeholder = box("w-log-placeholder")
+
+    @property
+    def count(self) -> int:
+        return sum(count for _, count in self._blocks)
+
+    def clear(self) -> None:
+        self._lines.clear()
+        self._blocks.clear()
+
+    def append(self, lines: Sequence[Line], search: Search, most: int) -> None:
+        rows = [self._row(line, parts) for line in lines if (parts := search.parts(line.text))]
+        if rows and self._blocks and (room := _BLOCK_LINES - self._blocks[-1][1]):
+            block = self._blocks[-1][0]
+            block.props["lines"] = (*block.props["lines"], *rows[:room])
+            self._blocks[-1], rows = (block, len(block.props["lines"])), rows[room:]
+        for start in range(0, len(rows), _BLOCK_LINES):
+            with self._lines:
+                block = _Block()
+            block.props["lines"] = tuple(rows[start : start + _BLOCK_LINES])
+            self._blocks.append((block, len(block.props["lines"])))
+        while self._blocks and self.count - self._blocks[0][1] >= most:
+            self._blocks.pop(0)[0].delete()
+
+    def _row(self, line: Line, parts: list[str]) -> tuple[Any, ...]:
+        scope = self._scope
+        pod = "" if scope.query.owner.startswith("Pod/") else line.pod.removeprefix(scope.prefix)
+        container = line.container if len(scope.containers) != 1 else ""
+        source = " ".join(filter(None, (pod, container)))
+        if len(self._colours) > MOST_LINES:
+            self._colours.clear()
+        colour = self._colours.setdefault(source, len(self._colours) % _COLOURS)
+        time = datetime.fromtimestamp(line.time_ns / SECOND).astimezone()
+        return f"{time:%b %d %H:%M:%S}", source, colour, parts
+
+
+class _Logs:
+    """The toolbar, the lines and the command; each change of a setting starts the reading anew."""
+
+    def __init__(self, session: Session, scope: _Scope) -> None:
+        self._session, self._scope = session, scope
+        live = session.at is None and scope.pods is not None
+        modes = {key: title for key, title in _MODES.items() if live or key in _ARCHIVES}
+        query = session.place.query
+        self._settings = {name: query.get(name, "") for name in ("logs", "container", "grep")}
+        if self._settings["logs"] not in modes:
+            self._settings["logs"] = "live" if live else "1h"
+        self._changed = asyncio.Event()
+        self._problems: dict[str, str] = {}
+        with box("w-card w-fill", "section"):
+            with box("w-toolbar"):
+                choice("Which logs", modes, self._settings["logs"], partial(self._set, "logs"))
+                if len(scope.containers) > 1:
+                    names = {"": "All containers"} | {name: name for name in scope.containers}
+                    chosen = self._settings["container"]
+                    choice("Container", names, chosen, partial(self._set, "container"))
+                grep = self._settings["grep"]
+                box_ = entry("Search", grep, partial(self._set, "grep"), "Search, as in error|warn")
+                box_.props("debounce=250 maxlength=500 data-key=/").classes("w-grep")
+                self._count = text("", "w-muted w-log-count")
+            self._notices = box("w-outcome-notes")
+            self._screen = _Screen(scope)
+        self._command = command("")
+
+    def _set(self, name: str, value: str) -> None:
+        self._settings[name] = value
+        self._session.remember(**{name: value})
+        if name != "grep" or self._settings["logs"] in _ARCHIVES:
+            self._changed.set()
+
+    def _report(self, source: str, problem: str) -> None:
+        if self._problems.get(source, "") != problem:
+            self._problems = {k: v for k, v in (self._problems | {source: problem}).items() if v}
+            with self._notices.clear():
+                for source, problem in list(self._problems.items())[:3]:
+                    notice(f"{source}: {problem}" if source else problem, broken=False)
+
+    async def run(self) -> None:
+        while True:
+            self._changed.clear()
+            self._problems.clear()
+            self._notices.clear()
+            self._screen.clear()
+            self._command.text = self._command_line()
+            tail = Tail()
+            async with asyncio.TaskGroup() as tasks:
+                reading = tasks.create_task(self._read(tail))
+                drawing = tasks.create_task(self._draw(tail, reading))
+                await self._changed.wait()
+                reading.cancel()
+                drawing.cancel()
+
+    async def _read(self, tail: Tail) -> WherryError | None:
+        api, namespace, mode = self._session.api, self._scope.namespace, self._settings["logs"]
+        failed = None
+        try:
+            if mode == "live":
+                await Follower(api, namespace, tail, self._report).run(self._containers())
+            elif mode == "previous":
+                async with aclosing(self._containers()) as containers:
+                    await read_previous(api, namespace, await anext(containers), tail, self._report)
+            else:
+                await read_archive(api, namespace, self._query(), tail, self._report)
+        except* WherryError as errors:
+            failed = errors.exceptions[0]
+        return failed if isinstance(failed, WherryError) else None
+
+    async def _containers(self) -> AsyncGenerator[list[Container], None]:
+        wanted, scope = self._settings["container"], self._scope
+        following = self._session.follow(POD, scope.namespace, **(scope.pods or {}))
+        async with aclosing(following):
+            async for pods in following:
+                yield [c for pod in pods for c in containers_of(pod) if wanted in ("", c.name)]
+
+    def _query(self) -> LogQuery:
+        now, at = self._session.now, self._session.at
+        return replace(
+            self._scope.query,
+            container=self._settings["container"],
+            pattern=Search(self._settings["grep"]).pattern,
+            since_ns=int(now - _ARCHIVES[self._settings["logs"]]) * SECOND,
+            until_ns=0 if at is None else int(at * SECOND),
+        )
+
+    async def _draw(self, tail: Tail, reading: asyncio.Task[WherryError | None]) -> None:
+        grep, said = None, None
+        while True:
+            await asyncio.sleep(0.2)
+            new, at_end = tail.flush()
+            if grep != self._settings["grep"] or not at_end:
+                grep, new = self._settings["grep"], tail.lines
+                search = Search(grep)
+                self._screen.clear()
+            self._screen.append(new, search, len(tail.lines))  # type: ignore[possibly-undefined]
+            shown = min(self._screen.count, len(tail.lines))
+            newest = "the newest " * tail.dropped
+            of = f" of {newest}{len(tail.lines):,}" if shown < len(tail.lines) else ""
+            self._count.text = (
+                f"{'' if of else newest}{shown:,}{of} line{'s' * (shown != 1 or bool(of))}"
+            )
+            now = (bool(shown), reading.done(), grep)
+            if now != said:
+                said = now
+                with self._screen.placeholder.clear():
+                    if reading.done() and (error := reading.result()):
+                        failure(error)
+                    elif not shown:
+                        self._say_nothing(done=reading.done())
+
+    def _say_nothing(self, *, done: bool) -> None:
+        mode = self._settings["logs"]
+        if mode != "live" and not done:
+            state("hourglass_empty", "Reading")
+        elif self._settings["grep"]:
+            state("search_off", "No line matches")
+        elif mode == "live":
+            state("notes", "No lines yet", "They appear here as the containers write them.")
+        elif mode == "previous":
+            state("notes", "No container has crashed", "Or it wrote nothing before it did.")
+        else:
+            state("notes", "No lines in this time")
+
+    def _command_line(self) -> str:
+        scope, flags = self._scope, self._session.cluster.flags
+        container = self._settings["container"]
+        words = ["-n", scope.namespace, *(("-c", container) if container else ())]
+        if self._settings["logs"] in _ARCHIVES:
+            query = self._query()
+            words += [query.owner.lower()] if query.owner else []
+            words += ["-l", query.labels] if query.labels else []
+            words += ["--grep", query.pattern] if query.pattern else []
+            if query.until_ns:
+                words += ["--since", format_time(query.since_ns // SECOND)]
+                words += ["--until", format_time(query.until_ns // SECOND)]
+            else:
+                words += ["--since", self._settings["logs"]]
+            return command_line(flags, ["logs", *words], program="wherry")
+        labels = (scope.pods or {}).get("labels")
+        if not (labels or scope.query.owner):  # kubectl has no word for all pods
+            return command_line(flags, ["logs", *words, "--follow"], program="wherry")
+        pods = ["-l", labels, "--prefix"] if labels else [scope.query.owner.lower()]
+        words += [] if container or len(scope.containers) == 1 else ["--all-containers"]
+        words += ["--follow" if self._settings["logs"] == "live" else "--previous"]
+        return command_line(flags, ["logs", *pods, *words, f"--tail={TAIL_LINES}"])
+
+
+async def _of_object(session: Session, subject: Subject) -> None:
+    kind, spec = subject.kind, subject.obj["spec"]
+    pods = pod_query(kind, subject.obj) if has_pods(kind, subject.obj) else None
+    query = LogQuery(f"{kind.kind}/{subject.name}")
+    if kind == SERVICE and pods:
+        query = LogQuery(labels=pods["labels"])
+    for key in ("jobTemplate", "template"):
+        spec = spec[key].get("spec", {}) if key in spec else spec
+    lists = ("containers", "initContainers", "ephemeralContainers")
+    names = [each["name"] for key in lists for each in spec.get(key) or ()]
+    await _Logs(session, _Scope(subject.namespace, pods, query, f"{subject.name}-", names)).run()
+
+
+def _namespace(session: Session) -> str:
+    return session.namespace or session.api.config.namespace
+
+
+async def _of_namespace(session: Session) -> None:
+    namespace = _namespace(session)
+    with heading("Logs", f"of the namespace {namespace}"):
+        pass
+    await _Logs(session, _Scope(namespace, {}, LogQuery())).run()
+
+
+async def _may_read(session: Session, subject: Subject) -> bool:
+    name = subject.name if subject.kind == POD else ""
+    return await session.may("get", POD, subject.namespace, "log", name)
+
+
+LOGS_TAB: Final = Tab(
+    "logs",
+    "Logs",
+    _of_object,
+    lambda s: s.kind == CRON_JOB or has_pods(s.kind, s.obj),
+    past=True,
+    allowed=_may_read,
+)
+LOGS_PAGE: Final = Page(
+    "/logs",
+    "Logs",
+    "notes",
+    _of_namespace,
+    past=True,
+    allowed=lambda session: session.may("get", POD, _namespace(session), "log"),
+)

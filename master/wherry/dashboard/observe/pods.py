@@ -1,0 +1,70 @@
+"""The pods and containers that an object stands for. Pure."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+from wherry.api import kinds
+from wherry.api.kinds import Kind
+from wherry.api.selectors import format_selector
+
+Json = dict[str, Any]
+WORKLOADS: Final = (
+    kinds.DEPLOYMENT,
+    kinds.STATEFUL_SET,
+    kinds.DAEMON_SET,
+    kinds.REPLICA_SET,
+    kinds.JOB,
+)
+_SELECTING: Final = (kinds.SERVICE, kinds.REPLICATION_CONTROLLER)
+
+
+@dataclass(frozen=True, slots=True)
+class Container:
+    """A container of a pod; `has_run` if it has a log, `crashed` if an earlier run has one."""
+
+    pod: str
+    uid: str
+    name: str
+    restarts: int
+    running: bool
+    has_run: bool
+    crashed: bool
+
+
+def selector_of(kind: Kind, obj: Json) -> str:
+    """Return the label selector of an object's pods; "" if it selects none."""
+    selector = obj["spec"].get("selector") if kind in (*WORKLOADS, *_SELECTING) else None
+    return format_selector({"matchLabels": selector} if kind in _SELECTING else selector or {})
+
+
+def has_pods(kind: Kind, obj: Json) -> bool:
+    """Tell whether an object is a pod or selects some."""
+    return kind == kinds.POD or bool(selector_of(kind, obj))
+
+
+def pod_query(kind: Kind, obj: Json) -> dict[str, str]:
+    """Return `labels` or `fields` for a list of an object's pods."""
+    if kind == kinds.POD:
+        return {"fields": f"metadata.name={obj['metadata']['name']}"}
+    return {"labels": selector_of(kind, obj)}
+
+
+def containers_of(pod: Json) -> Iterator[Container]:
+    """Yield a pod's containers, first the one that kubectl would take."""
+    meta, status = pod["metadata"], pod.get("status") or {}
+    lists = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
+    names = [each["name"] for each in pod["spec"]["containers"]]
+    first = (meta.get("annotations") or {}).get("kubectl.kubernetes.io/default-container", names[0])
+    statuses = [each for name in lists for each in status.get(name) or ()]
+    for each in sorted(statuses, key=lambda each: each["name"] != first):
+        state, crashed = each.get("state") or {}, "terminated" in (each.get("lastState") or {})
+        yield Container(
+            meta["name"],
+            meta["uid"],
+            each["name"],
+            each.get("restartCount", 0),
+            running="running" in state,
+            has_run=crashed or "running" in state or "terminated" in state,
+            crashed=crashed,
+        )

@@ -1,0 +1,143 @@
+"""The tab Shell: a terminal in a container."""
+
+import asyncio
+import codecs
+from contextlib import aclosing
+from typing import Final
+
+from nicegui import events, ui
+
+from wherry.api.errors import WherryError
+from wherry.api.kinds import POD, SERVICE
+from wherry.client.interactive.pod_streams import Terminal, terminal
+from wherry.dashboard.actions.plans import command_line
+from wherry.dashboard.controls import choice
+from wherry.dashboard.extension import Subject, Tab
+from wherry.dashboard.observe.pods import Container, containers_of, has_pods, pod_query
+from wherry.dashboard.session import Session
+from wherry.dashboard.widgets import Tone, badge, box, button, command, state, text
+
+SHELL: Final = ("sh", "-c", "export TERM=xterm; command -v bash >/dev/null && exec bash; exec sh")
+_MOST_CHOICES: Final = 100
+_WRITE_S: Final = 600.0
+_OPTIONS: Final = {
+    "fontFamily": 'ui-monospace, "SF Mono", Menlo, Consolas, "DejaVu Sans Mono", monospace',
+    "fontSize": 12,
+    "lineHeight": 1.2,
+    "scrollback": 5000,
+    "theme": {"background": "#0d1015", "foreground": "#dfe5ec", "selectionBackground": "#3c4654"},
+}
+
+
+class _Console:
+    """The terminal in the browser, connected to one container at a time."""
+
+    def __init__(self, session: Session, namespace: str) -> None:
+        self._session, self._namespace = session, namespace
+        self._shell: Terminal | None = None
+        self._size = (80, 24)
+        self._mounted = asyncio.Event()
+        with box("w-terminal"):
+            self._screen = ui.xterm(_OPTIONS, on_data=self._typed, on_resize=self._resized)
+            ui.element("q-resize-observer").on("resize", self._fit, [])
+
+    def _fit(self) -> None:
+        self._screen.fit()
+        self._mounted.set()
+
+    def _typed(self, event: events.XtermDataEventArguments) -> None:
+        if self._shell:
+            self._shell.type(event.data.encode(errors="replace"))
+
+    def _resized(self, event: events.XtermResizeEventArguments) -> None:
+        self._size = (event.cols, event.rows)
+        if self._shell:
+            self._shell.resize(*self._size)
+
+    async def connect(self, to: Container, status: ui.element) -> None:
+        """Run a shell to its end, and say in `status` how it is."""
+
+        def say(word: str, tone: Tone, detail: str = "") -> None:
+            with status.clear():
+                badge(word, tone)
+                text(detail, "w-muted")
+
+        say("Connecting", "waiting")
+        await self._mounted.wait()
+        self._screen.run_terminal_method("reset")
+        try:
+            async with terminal(
+                self._session.api, self._namespace, to.pod, to.name, SHELL
+            ) as shell:
+                self._shell = shell
+                shell.resize(*self._size)
+                self._screen.run_terminal_method("focus")
+                say("Connected", "fine")
+                await self._copy(shell)
+        except (WherryError, TimeoutError) as error:
+            say("Not connected", "broken", str(error))
+        else:
+            if shell.exit_code is None:
+                say("No shell", "broken", shell.failure)
+            else:
+                say("Ended", "plain", f"with exit code {shell.exit_code}")
+        finally:
+            self._shell = None
+
+    async def _copy(self, shell: Terminal) -> None:
+        decoder = codecs.getincrementaldecoder("utf-8")(errors="replace")
+        async with aclosing(shell.output()) as output:
+            async for piece in output:
+                # Waiting for the browser slows a flood down, instead of piling it up here.
+                await self._screen.run_method("write", decoder.decode(piece), timeout=_WRITE_S)
+
+
+async def _running(session: Session, subject: Subject) -> dict[str, Container]:
+    """Return the running containers by their titles; if there is none, say so and wait for one."""
+    following = session.follow(POD, subject.namespace, **pod_query(subject.kind, subject.obj))
+    waiting = box("w-state-place")
+    async with aclosing(following):
+        async for pods in following:
+            pods = sorted(pods, key=lambda pod: "deletionTimestamp" in pod["metadata"])
+            if found := [each for pod in pods for each in containers_of(pod) if each.running]:
+                waiting.delete()
+                return {f"{each.pod} / {each.name}": each for each in found[:_MOST_CHOICES]}
+            with waiting.clear():
+                state("terminal", "No container is running", "The shell opens when one starts.")
+    raise AssertionError("the present is followed for ever")
+
+
+async def _shell(session: Session, subject: Subject) -> None:
+    containers = await _running(session, subject)
+    changed = asyncio.Event()
+    with box("w-card w-fill", "section"):
+        with box("w-toolbar"):
+            titles = {title: title for title in containers}
+            chosen = choice("Container", titles, "", lambda _: changed.set())
+            status = box("w-row w-grow", role="status")
+            button("New shell", lambda: session.go(session.place.url), symbol="refresh")
+        console = _Console(session, subject.namespace)
+    shown = command("")
+    while True:
+        changed.clear()
+        to = containers[str(chosen.value)]
+        arguments = ("exec", "-it", to.pod, "-n", subject.namespace, "-c", to.name, "--", *SHELL)
+        shown.text = command_line(session.cluster.flags, arguments)
+        connected = session.spawn(console.connect(to, status))
+        await changed.wait()
+        connected.cancel()
+        await asyncio.wait([connected])
+
+
+async def _may_exec(session: Session, subject: Subject) -> bool:
+    name = subject.name if subject.kind == POD else ""
+    return await session.may("create", POD, subject.namespace, "exec", name)
+
+
+SHELL_TAB: Final = Tab(
+    "shell",
+    "Shell",
+    _shell,
+    lambda s: s.kind != SERVICE and has_pods(s.kind, s.obj),
+    allowed=_may_exec,
+)

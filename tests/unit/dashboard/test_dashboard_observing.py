@@ -1,0 +1,109 @@
+"""Log lines, the store's members and the way of a write, as the dashboard works them out."""
+
+import pytest
+
+from wherry.api.history import Change, Member, Raft
+from wherry.api.log_search import SECOND
+from wherry.dashboard.inside.causes import commands, consequences
+from wherry.dashboard.inside.elections import news, quorum
+from wherry.dashboard.observe.log_lines import (
+    LINE_CHARACTERS,
+    MOST_CHARACTERS,
+    MOST_LINES,
+    Line,
+    Search,
+    Tail,
+    parse_line,
+)
+
+
+@pytest.mark.parametrize(
+    ("stamped", "time_ns", "text"),
+    [
+        ("1970-01-01T00:00:01.000000002Z  a", SECOND + 2, " a"),
+        ("1970-01-01T01:00:01.5+01:00 \x1b[31mred\x1b[0m\r", SECOND * 3 // 2, "red"),
+        ("no time", 0, "no time"),
+        ("2026-13-45T00:00:00Z a", 0, "2026-13-45T00:00:00Z a"),
+    ],
+)
+def test_a_line_has_its_time_and_no_control_characters(stamped, time_ns, text) -> None:
+    assert parse_line(stamped, "p", "c") == Line(time_ns, "p", "c", text)
+
+
+@pytest.mark.parametrize(
+    ("typed", "parts"),
+    [
+        ("", ["é Error [1"]),
+        ("err|warn", ["é ", "Err", "or [1"]),
+        ("[1", ["é Error ", "[1", ""]),
+        ("fine", None),
+    ],
+)
+def test_a_search_is_a_pattern_or_else_text(typed, parts) -> None:
+    assert Search(typed).parts("é Error [1") == parts
+
+
+@pytest.mark.parametrize(
+    ("text", "kept"),
+    [("a", MOST_LINES), ("a" * LINE_CHARACTERS, MOST_CHARACTERS // LINE_CHARACTERS)],
+    ids=["short lines", "long lines"],
+)
+def test_the_tail_keeps_the_newest_lines(text, kept) -> None:
+    tail = Tail()
+    for start in range(0, 30_000, 1000):
+        tail.add([Line(time, "p", "c", text) for time in range(start, start + 1000)])
+    tail.flush()
+    assert [line.time_ns for line in tail.lines] == list(range(30_000 - kept, 30_000))
+    assert tail.dropped
+
+
+def test_the_old_lines_of_another_pod_are_sorted_in() -> None:
+    tail = Tail()
+    at_end = []
+    for second in (10, 20, 19, 15):
+        tail.add([Line(second * SECOND, "p", "c", "")])
+        at_end.append(tail.flush()[1])
+    assert at_end == [True, True, True, False]
+    assert [line.time_ns // SECOND for line in tail.lines] == [10, 15, 19, 20]
+
+
+def raft(leader: str, term: int, down: str = "") -> Raft:
+    return Raft(leader, term, tuple(Member(n, n, problem="gone" * (n in down)) for n in "abc"))
+
+
+def test_an_election_is_told_step_by_step() -> None:
+    states = [raft("a", 1), raft("", 1, "a"), raft("b", 2, "a"), raft("b", 2), raft("b", 2)]
+    told = [[n.text for n in news(*pair)] for pair in zip([None, *states], states, strict=False)]
+    assert told == [
+        ["a leads in term 1"],
+        ["a does not answer", "No member leads"],
+        ["b leads in term 2"],
+        ["a answers again"],
+        [],
+    ]
+    tones = [quorum(each)[0] for each in (*states[:3], raft("", 2, "ab"))]
+    assert tones == ["fine", "waiting", "waiting", "broken"]
+
+
+def test_a_command_is_followed_by_ownership_until_the_next_one() -> None:
+    controller = "system:serviceaccount:kube-system:some-controller"
+    writes = [
+        (0, "ann", "deployment", ""),
+        (0.1, "ann", "service", ""),
+        (0.2, controller, "set", "deployment"),
+        (0.3, "bob", "other", ""),
+        (0.4, controller, "other-set", "other"),
+        (0.5, controller, "pod", "set"),
+        (0.6, "system:kube-scheduler", "pod", "set"),
+        (0.7, "system:node:one", "pod", "set"),
+        (0.8, controller, "slice", "service"),
+        (1.0, "ann", "deployment", ""),
+        (1.1, controller, "set", "deployment"),
+        (900, "system:node:one", "pod", "set"),
+    ]
+    changes = [
+        Change("MODIFIED", time, revision, "v1", "K", "ks", uid, uid=uid, owner=owner, user=user)
+        for revision, (time, user, uid, owner) in enumerate(writes)
+    ]
+    ways = [[c.revision for c in consequences(each, changes)] for each in commands(changes)]
+    assert ways == [[9, 10], [3, 4], [0, 1, 2, 5, 6, 7, 8]]
