@@ -65,6 +65,8 @@ def test_which_pods_get_a_sidecar():
             for namespace, meta, spec, expected in (
                 ("shop", {}, {}, True),
                 ("shop", {"labels": YES}, {}, True),
+                ("shop", {}, {"terminationGracePeriodSeconds": 0}, True),
+                ("shop", {}, {"terminationGracePeriodSeconds": 1}, True),
                 ("shop", {"labels": NO}, {}, False),
                 ("shop", {"annotations": NO}, {}, False),
                 ("shop", {"labels": YES, "annotations": NO}, {}, True),

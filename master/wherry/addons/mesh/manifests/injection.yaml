@@ -76,6 +76,10 @@ spec:
   variables:
     - name: at
       expression: object.spec.?initContainers.orValue([]).map(c, c.name).indexOf('istio-proxy')
+    - name: drain  # validation refuses a sleep that outlasts the pod's grace period
+      expression: >-
+        [int(params.template.spec.containers[0].lifecycle.preStop.sleep.seconds),
+         int(object.spec.?terminationGracePeriodSeconds.orValue(30))].min()
     - name: injected  # also a copy of a pod, as `kubectl debug --copy-to` makes it
       expression: >-
         variables.at >= 0 && object.spec.?volumes.orValue([]).exists(v, v.name == 'wherry-identity')
@@ -93,6 +97,8 @@ spec:
             ] : [
               JSONPatch{op: 'add', path: '/spec/initContainers/0', value: params.template.spec.containers[0]},
               JSONPatch{op: 'add', path: '/spec/initContainers/0/restartPolicy', value: 'Always'},
+              JSONPatch{op: 'add', path: '/spec/initContainers/0/lifecycle/preStop/sleep/seconds',
+                        value: variables.drain},
               JSONPatch{op: 'add', path: '/spec/volumes/-', value: params.template.spec.volumes[0]}
             ])
           + [JSONPatch{op: 'add', path: '/metadata/labels/wherry.io~1sidecar', value: 'true'}]
