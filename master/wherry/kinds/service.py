@@ -85,7 +85,7 @@ class ServiceStrategy(Strategy):
 
     create_on_update = True
 
-    check_name = staticmethod(names.dns1035_label)
+    check_name = staticmethod(names.dns1123_label)
 
     def prepare_create(self, obj: Object) -> None:
         """Begin without a load balancer."""
@@ -108,7 +108,7 @@ class ServiceStrategy(Strategy):
         if was.get("type") == "LoadBalancer" and spec.get("type") != "LoadBalancer":
             _drop_same(spec, was, *_BALANCER_ONLY)
             new["status"] = {**new.get("status", {}), "loadBalancer": {}}
-        if was.get("type") in _OUTSIDE and spec.get("type") not in _OUTSIDE:
+        if _is_outside(was) and not _is_outside(spec):
             _drop_same(spec, was, "externalTrafficPolicy")
 
     def default(self, obj: Object) -> None:
@@ -192,7 +192,7 @@ def _node_ports(spec: Object, was: Object) -> None:
         return
     now, before = _numbers(spec), _numbers(was)
     if spec.get("type", "ClusterIP") not in _OUTSIDE:
-        if now == before:
+        if now <= before:
             for port in spec.get("ports", ()):
                 port.pop("nodePort", None)
         return

@@ -129,6 +129,18 @@ def test_what_was_asked_for_and_cannot_be_had(spec: dict[str, Any], message: str
     in_world(run)
 
 
+def test_a_service_may_lose_a_port_together_with_its_type() -> None:
+    async def run(w: World) -> None:
+        ports = [{"name": "http", "port": 80}, {"name": "https", "port": 443}]
+        made = await service(w, "s", type="NodePort", ports=ports)
+        made["spec"] |= {"type": "ClusterIP", "ports": made["spec"]["ports"][1:]}
+        raw = await w.api.update(kinds.SERVICE, "s", orjson.dumps(made), "default")
+        assert "nodePort" not in orjson.loads(raw)["spec"]["ports"][0]
+        await check_invariant(w)
+
+    in_world(run)
+
+
 def test_a_service_that_changes_its_type_gives_its_port_back() -> None:
     async def run(w: World) -> None:
         made = await service(w, "s", type="NodePort")

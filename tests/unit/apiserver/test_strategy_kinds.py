@@ -343,7 +343,8 @@ def test_string_data_of_a_secret_is_folded_into_its_data() -> None:
     ("kind", "name", "good"),
     [
         (kinds.SERVICE, "web", True),
-        (kinds.SERVICE, "1web", False),
+        (kinds.SERVICE, "1web", True),
+        (kinds.SERVICE, "web.a", False),
         (kinds.NAMESPACE, "a.b", False),
         (kinds.POD, "a.b", True),
         (kinds.SUBNET_LEASE, "10.244.1.0-24", True),
