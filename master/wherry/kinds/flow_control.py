@@ -55,7 +55,7 @@ class FlowSchemaStrategy(Strategy):
     generation = True
     status_metadata = ()
     first_status: ClassVar[Object] = {}
-    defaults = Defaults(made={"spec": Defaults(absent={"matchingPrecedence": 1000})})
+    defaults = Defaults(made={"spec": Defaults(empty={"matchingPrecedence": 1000})})
     rules = Rules(
         (
             "spec.matchingPrecedence",

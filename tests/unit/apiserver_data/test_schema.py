@@ -40,11 +40,17 @@ def test_every_row_and_every_body_has_a_definition() -> None:
 
 
 def pod(**spec: Any) -> dict[str, Any]:
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec}
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": "p"},
+        "spec": spec,
+        "status": {},
+    }
 
 
 def container(**fields: Any) -> dict[str, Any]:
-    return pod(containers=[{"name": "c", **fields}])
+    return pod(containers=[{"name": "c", "resources": {}, **fields}])
 
 
 @pytest.mark.parametrize(
@@ -158,14 +164,14 @@ def test_wrong_types_are_refused_as_upstream_words_it(
 )
 def test_normal_forms(given_obj: dict[str, Any], stored: dict[str, Any]) -> None:
     before = repr(given_obj)
-    assert normalize(kinds.POD, given_obj, "Ignore") == (stored, [])
+    assert normalize(kinds.POD, given_obj, "Ignore") == ({"spec": {}, "status": {}} | stored, [])
     assert repr(given_obj) == before
 
 
 def test_micro_times_get_six_digits() -> None:
     obj, _ = normalize(kinds.LEASE, {"spec": {"renewTime": "2026-01-02T03:04:05Z"}})
-    assert obj == {"spec": {"renewTime": "2026-01-02T03:04:05.000000Z"}}
-    early = {"spec": {"renewTime": "0001-01-01T00:00:02.000000Z"}}
+    assert obj == {"metadata": {}, "spec": {"renewTime": "2026-01-02T03:04:05.000000Z"}}
+    early = {"metadata": {}, "spec": {"renewTime": "0001-01-01T00:00:02.000000Z"}}
     assert normalize(kinds.LEASE, early) == (early, [])
 
 

@@ -2,58 +2,69 @@
 
 Other patches are in `bodies/patch.py` and `bodies/strategic.py`.
 
-The result has the configuration's fields in the configuration's order. Fields that only the object
-has keep their place between them. A field that the applier owned and does not name any more is
-removed, unless another manager owns it.
+A field that the applier owned and does not name any more is removed, unless another manager owns it.
+Null is a value: it replaces a scalar, and adds nothing to a map or a list that has owners inside.
+
+Source: structured-merge-diff `typed/merge.go`, `merge/update.go`.
 """
 
+from collections import deque
 from typing import Any
 
-from wherry.apiserver.apply.fieldset import SELF, FieldSet, Node, is_member
-from wherry.apiserver.apply.types import Shape, Type
-from wherry.apiserver.apply.walk import index_list, step_of
-
-_GONE = object()
+from wherry.apiserver.apply.fieldset import (
+    LEAF,
+    SELF,
+    FieldSet,
+    Node,
+    difference,
+    intersection,
+    is_member,
+    union,
+)
+from wherry.apiserver.apply.types import Type
+from wherry.apiserver.apply.walk import fields_of, index_list, is_granular, step_of
 
 
 def merge(live: Any, config: Any, typ: Type) -> Any:
     """Return `live` with the fields of `config`."""
-    if config is None or live is None:
+    if not live or not is_granular(live, typ):
         return config
-    if isinstance(live, dict) and isinstance(config, dict) and typ.shape is not Shape.LEAF:
-        out = dict(live)
-        for name, value in config.items():
-            below = typ.child(name)
-            old = live.get(name)
-            out[name] = value if below is None or old is None else merge(old, value, below)
-        return out
-    both_lists = isinstance(live, list) and isinstance(config, list)
-    if both_lists and typ.element is not None and typ.shape in (Shape.KEYED, Shape.SET):
-        return _merge_lists(live, config, typ, typ.element)
-    return config
+    if config is None:
+        return live
+    if type(config) is not type(live):
+        return config
+    if isinstance(live, list):
+        return _merge_lists(live, config, typ)
+    out = dict(live)
+    for name, value in config.items():
+        below = typ.child(name)
+        out[name] = value if below is None else merge(live.get(name), value, below)
+    return out
 
 
-def _merge_lists(live: list[Any], config: list[Any], typ: Type, element: Type) -> list[Any]:
+def _merge_lists(live: list[Any], config: list[Any], typ: Type) -> list[Any]:
+    """Put the configuration's elements in its order, and the others where they were.
+
+    An element of both lists is placed when the walk along `live` meets it, if it is the next shared one
+    of the configuration; else it waits. So `a b c` and `c d a` give `b c d a`: a waits, b stays, c is next.
+    """
     had, wanted = index_list(live, typ), index_list(config, typ)
+    shared = deque(step for step in wanted if step in had)
     coming = iter(wanted.items())
-    done: set[str] = set()
     out: list[Any] = []
 
     def take_until(stop: str | None) -> None:
-        """Append what the configuration names, up to the element `stop`."""
-        while stop not in done:
-            step, item = next(coming, (None, None))
-            if step is None:
+        for step, item in coming:
+            out.append(merge(had.get(step), item, typ.element or typ))
+            if step == stop:
                 return
-            out.append(merge(had[step], item, element) if step in had else item)
-            done.add(step)
 
     for item in live:
         step = step_of(item, typ)
-        if step is None or step not in wanted:
+        if step not in wanted:
             out.append(item)
-        else:
-            take_until(step)
+        elif shared and step == shared[0]:
+            take_until(shared.popleft())
     take_until(None)
     return out
 
@@ -61,53 +72,56 @@ def _merge_lists(live: list[Any], config: list[Any], typ: Type, element: Type) -
 def prune(merged: dict[str, Any], last: FieldSet, owned: FieldSet, typ: Type) -> dict[str, Any]:
     """Return the object without what only `last` had.
 
+    Who owns anything in a field of a struct holds that field. So a probe whose port was given up goes as a
+    whole, with the defaults in it that nobody owns; it stays if another manager owns its `periodSeconds`.
+    Elements of lists and keys of maps belong only to who owns them as such.
+
     Args:
         merged: The object with the new configuration in it.
         last: What the applier owned before.
         owned: What anybody owns now, the applier included.
         typ: The type of the object.
     """
-    pruned = _prune_fields(merged, last, owned, typ)
-    return pruned if isinstance(pruned, dict) else {}
+    if not difference(last, owned):
+        return merged
+
+    def held(obj: dict[str, Any]) -> FieldSet:
+        return _with_structs(fields_of(obj, typ), typ)
+
+    def without(fields: FieldSet) -> dict[str, Any]:
+        # The metadata has the name in it, which nobody owns.
+        left: dict[str, Any] = _remove(merged, difference(fields, {"f:metadata": LEAF}), typ)
+        return left
+
+    everything, last = held(merged), _with_structs(last, typ)
+    kept = union(held(without(last)), _with_structs(owned, typ))
+    gone = difference(everything, held(without(difference(everything, kept))))
+    return without(intersection(gone, last))
 
 
-def _prune_fields(value: dict[str, Any], last: Node, owned: Node, typ: Type) -> Any:
-    out = {}
-    for name, item in value.items():
-        step = f"f:{name}"
-        below = typ.child(name)
-        kept = item
-        if step in last and below is not None:
-            kept = _prune_child(item, last[step], owned.get(step), below, typ.shape)
-        if kept is not _GONE:
-            out[name] = kept
-    return out if out or not value else _GONE
+def _with_structs(fields: Node, typ: Type) -> Node:
+    """Add to a set each field of a struct that has a member inside."""
+    out: Node = {}
+    for step, node in fields.items():
+        named = step.startswith("f:")
+        below = typ.child(step[2:]) if named else typ.element
+        inner = _with_structs(node, below) if node and below is not None else node
+        out[step] = {SELF: LEAF, **inner} if inner and named and typ.declares(step[2:]) else inner
+    return out
 
 
-def _prune_elements(value: list[Any], last: Node, owned: Node, typ: Type, element: Type) -> Any:
-    out = []
-    for item in value:
-        step = step_of(item, typ)
-        kept = item
-        if step is not None and step in last:
-            kept = _prune_child(item, last[step], owned.get(step), element, typ.shape)
-        if kept is not _GONE:
-            out.append(kept)
-    return out if out or not value else _GONE
-
-
-def _prune_child(item: Any, last: Node, owned: Node | None, typ: Type, parent: Shape) -> Any:
-    """Return what is left of a child, `_GONE` for nothing.
-
-    Elements of lists and keys of maps belong to who owns them as such; a field of a struct belongs also
-    to who owns anything in it.
-    """
-    held = owned is not None and (parent is Shape.STRUCT or is_member(owned))
-    if is_member(last) and not held:
-        return _GONE
-    under = owned if owned is not None else {}
-    if isinstance(item, dict) and typ.shape is not Shape.LEAF and set(last) - {SELF}:
-        return _prune_fields(item, last, under, typ)
-    if isinstance(item, list) and typ.element is not None and typ.shape in (Shape.KEYED, Shape.SET):
-        return _prune_elements(item, last, under, typ, typ.element)
-    return item
+def _remove(value: Any, fields: Node, typ: Type | None) -> Any:
+    """Return a value without the members of a set; a container that loses all stays, empty."""
+    if typ is None or not is_granular(value, typ):
+        return value
+    if isinstance(value, dict):
+        return {
+            name: item if node is None else _remove(item, node, typ.child(name))
+            for name, item in value.items()
+            if (node := fields.get(f"f:{name}")) is None or not is_member(node)
+        }
+    return [
+        item if node is None else _remove(item, node, typ.element)
+        for item in value
+        if (node := fields.get(step_of(item, typ) or "")) is None or not is_member(node)
+    ]

@@ -77,7 +77,7 @@ class Tracker(msgspec.Struct, frozen=True):
                 had = sent
         if not had:
             return []
-        diff = changes(old, new, self._type)
+        diff = changes(old, new, self._type, exact=self.custom is not None)
         if not diff.changed and not diff.removed:
             return had
         managed = _without(entries.decode(had) or {}, union(diff.changed, diff.removed))
@@ -106,7 +106,7 @@ class Tracker(msgspec.Struct, frozen=True):
             for each in managed.values():
                 owned = union(owned, each.fields)
             merged = prune(merged, last.fields, owned, typ)
-        diff = changes(live, merged, typ)
+        diff = changes(live, merged, typ, exact=self.custom is not None)
         others = {i: o for i, o in managed.items() if i != me.identity}
         if not force:
             self._check_conflicts(others, diff, live, typ)

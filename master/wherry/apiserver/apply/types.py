@@ -21,22 +21,10 @@ from wherry.kinds.custom.structural import PRESERVE
 from wherry.kinds.custom.version import CustomVersion
 from wherry.kinds.schema import GVK, Definitions, get_schema
 from wherry.kinds.schema.definitions import INT_OR_STRING, MICRO_TIME, QUANTITY, TIME
+from wherry.kinds.schema.zeros import get_zeros
 
 SCALARS = frozenset({INT_OR_STRING, MICRO_TIME, QUANTITY, TIME})
 """Types that are any scalar to apply."""
-_BY_VALUE = frozenset(
-    {
-        "metadata",
-        "spec",
-        "status",
-        "template",
-        "jobTemplate",
-        "strategy",
-        "updateStrategy",
-        "resources",
-    }
-)
-"""Structs that Go's types hold by value: they are there from the beginning, nobody adds them."""
 _KEY_DEFAULTS = {"protocol": "TCP"}
 """Keys of built-in kinds that may be left out: containers' and Services' ports are TCP."""
 
@@ -63,6 +51,7 @@ class Type:
     keys: tuple[str, ...] = ()
     key_defaults: Mapping[str, Any] = field(default_factory=dict)
     by_value: frozenset[str] = frozenset()
+    """Fields that Go's type holds by value: they are there from the beginning, nobody adds them."""
     fields: dict[str, "Type | None"] = field(default_factory=dict)
     _properties: dict[str, Any] = field(default_factory=dict)
     _compiler: "_Compiler | None" = None
@@ -75,6 +64,10 @@ class Type:
         if found is None and name in self._properties and self._compiler is not None:
             found = self.fields[name] = self._compiler.type_of(self._properties[name])
         return found or self.element
+
+    def declares(self, name: str) -> bool:
+        """Tell a field of a struct from a key of a map."""
+        return name in self._properties
 
 
 LEAF = Type(Shape.LEAF)
@@ -91,23 +84,17 @@ class _Compiler:
         found = self._named.get(name)
         if found is None:
             definition = self._definitions.types.get(name, {})
-            found = LEAF if name in SCALARS else self._struct(definition)
+            found = LEAF if name in SCALARS else self._struct(name, definition)
             self._named[name] = found
         return found
 
-    def _struct(self, definition: dict[str, Any]) -> Type:
+    def _struct(self, name: str, definition: dict[str, Any]) -> Type:
         if definition.get("x-kubernetes-map-type") == "atomic":
             return LEAF
         properties = definition.get("properties")
         if not properties:
             return self.type_of(definition)
-        required = definition.get("required", ())
-        by_value = frozenset(
-            name
-            for name, schema in properties.items()
-            if (name in _BY_VALUE and "$ref" in schema)
-            or (schema.get("type") == "array" and name in required)
-        )
+        by_value = frozenset(get_zeros().of(name).written or {"metadata"} & properties.keys())
         return Type(Shape.STRUCT, by_value=by_value, _properties=properties, _compiler=self)
 
     def type_of(self, schema: dict[str, Any]) -> Type:

@@ -1,12 +1,15 @@
 """Converts values to field sets: the fields of a configuration, and those that a write changed.
 
 Two rules for containers that are easily confused (both upstream's): a *configuration* owns the leaves, the
-empty maps, the keys of maps and the elements of lists that it names; a *write* owns also each container that it
+nulls, the empty maps, the keys of maps and the elements of lists that it names; a *write* owns also each container that it
 added, which shows as "." in it.
 
-Tracking runs on every write, so the walk leaves what is equal to Python's own comparison.
+Tracking runs on every write, so the walk leaves what is equal to Python's own comparison. To Python `true`
+equals 1, which matters only in custom kinds: their walk is `exact`.
 """
 
+from collections.abc import Callable
+from operator import ne
 from typing import Any
 
 import msgspec
@@ -14,6 +17,7 @@ import orjson
 
 from wherry.apiserver.apply.fieldset import LEAF, SELF, FieldSet, Node
 from wherry.apiserver.apply.types import Shape, Type
+from wherry.kinds.custom.validation import same
 
 _STRIPPED = frozenset(
     {
@@ -30,6 +34,8 @@ _STRIPPED = frozenset(
 """Fields of the metadata that nobody owns (upstream's stripMetaManager)."""
 _UNOWNED = frozenset({"apiVersion", "kind"})
 _CONTAINERS = (dict, list)
+_ABSENT: Any = object()
+"""Where a field is not there; null is a value."""
 
 
 class Changes(msgspec.Struct, frozen=True):
@@ -78,12 +84,22 @@ def _is_elements(value: Any, typ: Type) -> bool:
     return isinstance(value, list) and typ.shape in (Shape.KEYED, Shape.SET)
 
 
+def is_granular(value: Any, typ: Type) -> bool:
+    """Tell whether the parts of a value have owners of their own."""
+    return _is_struct(value, typ) or _is_elements(value, typ)
+
+
 # -- configurations -----------------------------------------------------------------------------
 
 
 def configured(config: dict[str, Any], typ: Type) -> FieldSet:
     """Return the paths that a configuration sets, without those that nobody owns."""
-    return _strip(_said(config, typ) or {})
+    return _strip(fields_of(config, typ))
+
+
+def fields_of(obj: dict[str, Any], typ: Type) -> FieldSet:
+    """Return all paths that an object would set as a configuration."""
+    return _said(obj, typ) or {}
 
 
 def _said(value: Any, typ: Type) -> Node | None:
@@ -103,10 +119,10 @@ def _said_fields(value: dict[str, Any], typ: Type) -> Node | None:
     out: Node = {}
     for name, item in value.items():
         below = typ.child(name)
-        if item is None or below is None:
+        if below is None:
             continue
         node = _said(item, below)
-        if typ.shape is not Shape.STRUCT:
+        if not typ.declares(name):
             node = _with_self(node)
         if node is not None:
             out[f"f:{name}"] = node
@@ -130,12 +146,17 @@ def _strip(fields: FieldSet) -> FieldSet:
 # -- writes -------------------------------------------------------------------------------------
 
 
-def changes(old: dict[str, Any], new: dict[str, Any], typ: Type) -> Changes:
+def changes(old: dict[str, Any], new: dict[str, Any], typ: Type, *, exact: bool = False) -> Changes:
     """Return what differs between two versions of an object, without what nobody owns."""
     changed: Node = {}
     removed: Node = {}
-    _compare_fields(_owned_part(old), _owned_part(new), typ, changed, removed)
+    walk = _Comparison(_differs if exact else ne)
+    walk.fields(_owned_part(old), _owned_part(new), typ, changed, removed)
     return Changes(changed, removed)
+
+
+def _differs(one: Any, other: Any) -> bool:
+    return not same(one, other)
 
 
 def _owned_part(obj: dict[str, Any]) -> dict[str, Any]:
@@ -145,71 +166,81 @@ def _owned_part(obj: dict[str, Any]) -> dict[str, Any]:
     return out
 
 
-def _compare_fields(
-    old: dict[str, Any], new: dict[str, Any], typ: Type, changed: Node, removed: Node
-) -> None:
-    known = typ.fields.get
-    for name, value in new.items():
-        before = old.get(name)
-        if value is None or before == value:
-            continue
-        below = known(name) or typ.child(name)
-        if below is None:
-            continue
-        if before is None and name in typ.by_value:
-            before = {} if isinstance(value, dict) else []
-        _note(f"f:{name}", before, value, below, changed, removed)
-    if len(old) > len(new) or not old.keys() <= new.keys() or None in new.values():
-        for name, before in old.items():
-            below = typ.child(name)
-            if before is None or new.get(name) is not None or below is None:
+class _Comparison:
+    """A walk along two versions; it adds to the nodes `changed` and `removed`."""
+
+    def __init__(self, differs: Callable[[Any, Any], bool]) -> None:
+        self._differs = differs
+
+    def fields(
+        self, old: dict[str, Any], new: dict[str, Any], typ: Type, changed: Node, removed: Node
+    ) -> None:
+        """Compare two structs or maps."""
+        known, differs = typ.fields.get, self._differs
+        for name, value in new.items():
+            before = old.get(name, _ABSENT)
+            if not differs(before, value):
                 continue
-            value = None
-            if name in typ.by_value:
-                value = {} if isinstance(before, dict) else []
-            _note(f"f:{name}", before, value, below, changed, removed)
+            below = known(name) or typ.child(name)
+            if below is None:
+                continue
+            if before is _ABSENT and name in typ.by_value:
+                if not value:
+                    continue
+                before = type(value)()
+            self._note(f"f:{name}", before, value, below, changed, removed)
+        if old.keys() <= new.keys():
+            return
+        for name, before in old.items():
+            if name not in new and (below := typ.child(name)) is not None:
+                value = type(before)() if name in typ.by_value else _ABSENT
+                if differs(before, value):
+                    self._note(f"f:{name}", before, value, below, changed, removed)
 
+    def _note(
+        self, step: str, before: Any, value: Any, typ: Type, changed: Node, removed: Node
+    ) -> None:
+        """Add one difference to the two sets."""
+        if before is _ABSENT:
+            changed[step] = _added(value, typ)
+            return
+        if value is _ABSENT:
+            removed[step] = _added(before, typ)
+            return
+        # Beside a container with content, null is an empty one.
+        if before is None and value and is_granular(value, typ):
+            before = type(value)()
+        elif value is None and before and is_granular(before, typ):
+            value = type(before)()
+        more: Node = {}
+        less: Node = {}
+        if _is_struct(before, typ) and _is_struct(value, typ):
+            self.fields(before, value, typ, more, less)
+        elif _is_elements(before, typ) and _is_elements(value, typ):
+            self._elements(before, value, typ, more, less)
+        else:
+            more = _added(value, typ)
+            changed[step] = more
+            less = {below: node for below, node in _added(before, typ).items() if below != SELF}
+        if more:
+            changed[step] = more
+        if less:
+            removed[step] = less
 
-def _note(step: str, before: Any, value: Any, typ: Type, changed: Node, removed: Node) -> None:
-    """Add one difference to the two sets."""
-    if before is None:
-        changed[step] = _added(value, typ)
-        return
-    if value is None:
-        removed[step] = _added(before, typ)
-        return
-    if not before and not value:
-        return  # nothing became nothing, where Go has the empty struct anyway
-    more: Node = {}
-    less: Node = {}
-    if _is_struct(before, typ) and _is_struct(value, typ):
-        _compare_fields(before, value, typ, more, less)
-    elif _is_elements(before, typ) and _is_elements(value, typ):
-        _compare_elements(before, value, typ, more, less)
-    elif _is_struct(before, typ) or _is_elements(before, typ):
-        less, changed[step] = _added(before, typ), LEAF
-    else:
-        changed[step] = _added(value, typ)
-    if more:
-        changed[step] = more
-    if less:
-        removed[step] = less
-
-
-def _compare_elements(
-    old: list[Any], new: list[Any], typ: Type, changed: Node, removed: Node
-) -> None:
-    was, now = index_list(old, typ), index_list(new, typ)
-    below = typ.element
-    if below is None:
-        return
-    for step, value in now.items():
-        before = was.get(step)
-        if before != value:
-            _note(step, before, value, below, changed, removed)
-    for step, before in was.items():
-        if step not in now:
-            removed[step] = _added(before, below)
+    def _elements(
+        self, old: list[Any], new: list[Any], typ: Type, changed: Node, removed: Node
+    ) -> None:
+        was, now = index_list(old, typ), index_list(new, typ)
+        below = typ.element
+        if below is None:
+            return
+        for step, value in now.items():
+            before = was.get(step, _ABSENT)
+            if self._differs(before, value):
+                self._note(step, before, value, below, changed, removed)
+        for step, before in was.items():
+            if step not in now:
+                removed[step] = _added(before, below)
 
 
 def _added(value: Any, typ: Type) -> Node:
@@ -230,7 +261,7 @@ def _added(value: Any, typ: Type) -> Node:
                 below = known(name) or typ.child(name)
                 if below is not None:
                     out[f"f:{name}"] = _added(item, below) if item else LEAF
-            elif item is not None:
+            else:
                 out[f"f:{name}"] = LEAF
     elif typ.element is not None and typ.shape in (Shape.KEYED, Shape.SET):
         for step, item in index_list(value, typ).items():

@@ -7,9 +7,10 @@ from typing import Any
 import msgspec
 import orjson
 
-from wherry.api.errors import AlreadyExistsError, InvalidError, NotFoundError
+from wherry.api.errors import AlreadyExistsError, NotFoundError
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Attempt, Operation
+from wherry.apiserver.bodies.patch import copy_json
 from wherry.apiserver.cache.storage import encode
 from wherry.apiserver.long_work import computed, is_large, validated
 from wherry.apiserver.plan import Current, Plan
@@ -21,6 +22,7 @@ from wherry.apiserver.registry.request import apply_patch, check_subresource, re
 from wherry.apiserver.registry.subresources import approval, ephemeral, resize, scale
 from wherry.apiserver.verbs import ApiRequest, Written
 from wherry.client.api import PatchType
+from wherry.kinds.custom.validation import same
 from wherry.kinds.resource import Resource
 from wherry.kinds.scale import SCALE_VIEW
 
@@ -29,6 +31,8 @@ Edit = Callable[[Object], Awaitable[Edited]]
 """Computes the changed object from the current one; called again after a conflict."""
 _APPLY_ATTEMPTS = 8
 """How often an object may appear and vanish under an apply."""
+_APART = frozenset({"apiVersion", "kind", "metadata", "status"})
+"""What is left of an object without these is its spec, or what stands for one."""
 _WHOLE = ("", "scale")
 """Subresources that are validated as a change of the whole object."""
 
@@ -120,6 +124,7 @@ async def _plan_part(
     sent = await computed(partial(_checked, request, edited), long=is_large(current.value))
     sent = await _mutated(parts, attempt, sent, old, partial(conformed, request.resource))
     prepare.check_part(request, sent, old)
+    stored, old = old, await _comparable(request, old, sent, current)
     match request.subresource:
         case "status":
             sent = approval.dated(request, sent, old, now=now)
@@ -135,7 +140,7 @@ async def _plan_part(
             new = _finalized(sent, old)
     attempt.object = managed.on_change(request, new, old, edited, now=now)
     await parts.admission.validate(attempt, parts)
-    return Plan(plan_of(request.resource, attempt.object, old, current).value, attempt.guards)
+    return Plan(_planned(request, attempt.object, old, stored, current).value, attempt.guards)
 
 
 async def _plan_whole(
@@ -152,10 +157,11 @@ async def _plan_whole(
         edited = await edit(old if request.applies else scale.scale_of(resource, old))
         made = edited.object if request.applies else _checked(request, edited)
         scale.check_uid(request, made, old)
-        new = made if request.applies else scale.scaled(request, old, made)
+        new = conformed(resource, made) if request.applies else scale.scaled(request, old, made)
     else:
         edited = await edit(old)
         new = await computed(partial(_checked, request, edited), long=is_large(current.value))
+    stored, old = old, await _comparable(request, old, new, current)
     sent = Edited(new, edited.managers, new["metadata"].get("managedFields"))
     prepare.begin_update(request, new, old)
     track = partial(managed.on_change, request, new, old, sent, now=now)
@@ -166,12 +172,10 @@ async def _plan_whole(
         new = scale.scaled(request, new, asked) if attempt.mutated else new
     else:
         new = await _mutated(parts, attempt, new, old, settle)
-    await validated(
-        partial(_finish_update, request, new, old, current), resource.strategy, new, old
-    )
+    await validated(partial(prepare.finish_update, request, new, old), resource.strategy, new, old)
     await parts.admission.validate(attempt, parts)
     allocation = await parts.addresses.allocate(resource, new, old, again=current.fresh)
-    plan = plan_of(resource, new, old, current)
+    plan = _planned(request, new, old, stored, current)
     also = parts.addresses.freed(resource, old) if plan.value is None else allocation.ops
     return Plan(plan.value, [*attempt.guards, *allocation.guards], also)
 
@@ -180,17 +184,61 @@ def _is_large(value: Any) -> bool:
     return is_large(orjson.dumps(value))
 
 
-def _finish_update(request: ApiRequest, new: Object, old: Object, current: Current) -> None:
-    """Validate the step. Losing a stored field that the schema no longer has is not a change."""
-    try:
-        prepare.finish_update(request, new, old)
-    except InvalidError:
-        if (
-            request.resource.custom
-            or (known := conformed(request.resource, current.decode())) == old
+async def _comparable(request: ApiRequest, old: Object, new: Object, current: Current) -> Object:
+    """Return the stored object in the form that `new` has, so that only real changes count.
+
+    Another release may have stored `hostNetwork: false`, or a field that the schema does not have. What
+    equals `new` has today's form, so only the fields that differ are looked at.
+    """
+    resource = request.resource
+    names = {"status"} if request.subresource == "status" else (old.keys() | new.keys()) - _APART
+    if resource.custom or all(old.get(name) == new.get(name) for name in names):
+        return old
+
+    def convert() -> Object:
+        if all(_is_conformed(resource, name, old.get(name), new.get(name)) for name in names):
+            return old
+        known = conformed(resource, {name: old[name] for name in names if name in old})
+        if request.subresource != "status":
+            known["metadata"] = copy_json(old["metadata"])
+            resource.strategy.default(known)
+        kept = {name: value for name, value in old.items() if name in known or name not in names}
+        return kept | {name: known[name] for name in names if name in known}
+
+    return await computed(convert, long=is_large(current.value))
+
+
+def _is_conformed(resource: Resource, name: str, old: Any, new: Any) -> bool:
+    """Tell whether a field of the stored object has today's form where it differs from the new one."""
+    if old == new:
+        return True
+    if name not in ("spec", "status") or old is None or new is None:
+        return bool(conformed(resource, {name: old}).get(name) == old)
+    differing = {
+        key: old.get(key) for key in old.keys() | new.keys() if old.get(key) != new.get(key)
+    }
+    known = conformed(resource, {name: differing})[name]
+    return all(known.get(key) == value for key, value in differing.items())
+
+
+def _planned(
+    request: ApiRequest, new: Object, old: Object, stored: Object, current: Current
+) -> Plan:
+    """Plan the write; `old` is `_comparable` of `stored`.
+
+    A spec or pod template that has not changed keeps its stored form. While masters are upgraded one by one,
+    a controller of the earlier release would take another form for another template, and roll it out.
+    """
+    if request.applies and not request.resource.custom and managed.only_times_differ(new, old):
+        return Plan(current.value)
+    if old is not stored and new != old and "spec" in new and "spec" in stored:
+        if new["spec"] == old["spec"]:
+            new = {**new, "spec": stored["spec"]}
+        elif (
+            "template" in stored["spec"] and new["spec"].get("template") == old["spec"]["template"]
         ):
-            raise
-        prepare.finish_update(request, new, known)
+            new = {**new, "spec": {**new["spec"], "template": stored["spec"]["template"]}}
+    return plan_of(request.resource, new, old, current)
 
 
 async def _mutated(
@@ -211,7 +259,7 @@ def _checked(request: ApiRequest, edited: Edited) -> Object:
 
 def plan_of(resource: Resource, new: Object, old: Object, current: Current) -> Plan:
     """Plan to store `new`, to remove it where its last finalizer went, or to leave all as it is."""
-    if new == old:
+    if same(new, old) if resource.custom else new == old:
         return Plan(current.value)
     if deletion.released(resource.kind, new):
         return Plan(None)

@@ -110,7 +110,7 @@ def check_absent(request: ApiRequest, config: Object) -> None:
 
 
 def configuration(request: ApiRequest, patch: Any) -> Object:
-    """Return the configuration of an apply, in the form of the kind's schema.
+    """Return the configuration of an apply, with its nulls and zero values: the applier owns them.
 
     Raises:
         InvalidError: the request names no field manager.
@@ -132,8 +132,24 @@ def configuration(request: ApiRequest, patch: Any) -> Object:
     if request.subresource == "scale":
         patch = _of_parent(request, patch)
     request.applies = True
-    config = prepare.check_types(request, patch)
-    return _part(request, config)
+    prepare.check_types(request, patch)
+    return _part(request, {**patch, "metadata": _member(patch, "metadata")})
+
+
+def only_times_differ(new: Object, old: Object) -> bool:
+    """Tell whether an apply has changed nothing but the times of managers.
+
+    `hostNetwork: false` is never stored, so each apply of it looks like a change to the tracker.
+    """
+    if any(value != old.get(name) for name, value in new.items() if name != "metadata"):
+        return False
+    return _timeless(new) == _timeless(old)
+
+
+def _timeless(obj: Object) -> Object:
+    managers = [{**each, "time": ""} for each in obj["metadata"].get("managedFields", ())]
+    managers.sort(key=lambda each: (each.get("manager", ""), each.get("subresource", "")))
+    return {**obj, "metadata": {**obj["metadata"], "managedFields": managers}}
 
 
 def _check_kind(patch: Object, kind: Kind) -> None:

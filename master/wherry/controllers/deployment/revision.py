@@ -12,7 +12,7 @@ from typing import Final
 from wherry.api.kinds import DEPLOYMENT, REPLICA_SET
 from wherry.control.framework import Json, controller_reference
 from wherry.controllers.views import Deployment, ReplicaSet, to_dict
-from wherry.controllers.workload.template import HASH_LABEL, normalized, template_hash
+from wherry.controllers.workload.template import HASH_LABEL, of_template, template_hash
 
 REVISION: Final = "deployment.kubernetes.io/revision"
 REVISION_HISTORY: Final = "deployment.kubernetes.io/revision-history"
@@ -40,9 +40,8 @@ _HISTORY_LIMIT: Final = 2000
 
 def find_new(d: Deployment, sets: Iterable[ReplicaSet]) -> ReplicaSet | None:
     """Return the ReplicaSet of the current template, the oldest where there are several."""
-    wanted = normalized(d.spec.template)
-    same = [rs for rs in sets if normalized(rs.spec.template) == wanted]
-    return min(same, key=by_age, default=None)
+    same, exactly = of_template(d.spec.template, sets, lambda rs: rs.spec.template)
+    return min(same, key=by_age) if exactly else max(same, key=revision_of, default=None)
 
 
 def by_age(rs: ReplicaSet) -> tuple[str, str]:

@@ -20,7 +20,7 @@ from wherry.api.objects import ObjectMeta
 from wherry.control.framework import Action, Create, Json, Patch, controller_reference
 from wherry.control.guarded import delete
 from wherry.controllers.views import ControllerRevision
-from wherry.controllers.workload.template import normalized, template_hash
+from wherry.controllers.workload.template import of_template, template_hash
 
 POD_REVISION: Final = "controller-revision-hash"
 """The pod label that names the revision from which the pod was made."""
@@ -50,9 +50,8 @@ class History:
 
 def read(template: Mapping[str, Any], revisions: Sequence[ControllerRevision]) -> History:
     """Sort the revisions that an owner controls by whether they are of its template."""
-    wanted = normalized(template)
     ordered = sorted(revisions, key=_by_number)
-    same = [r for r in ordered if normalized(template_of(r)) == wanted]
+    same, _ = of_template(template, ordered, template_of)
     return History(same[-1] if same else None, same, [r for r in ordered if r not in same])
 
 

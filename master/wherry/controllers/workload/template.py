@@ -1,15 +1,19 @@
 """Pod templates: the pod that a template describes, and the hash that identifies a template. Pure."""
 
 import hashlib
-from collections.abc import Mapping
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final, TypeVar
 
 import msgspec
 
 from wherry.api.kinds import POD, Kind
 from wherry.api.objects import ObjectMeta
 from wherry.control.framework import Json, controller_reference
+from wherry.kinds.schema import get_schema
+from wherry.kinds.schema.problem import Report
 
+T = TypeVar("T")
+_TEMPLATE: Final = "io.k8s.api.core.v1.PodTemplateSpec"
 HASH_LABEL: Final = "pod-template-hash"
 _ALPHABET: Final = "bcdfghjklmnpqrstvwxz2456789"
 """Without vowels and look-alikes, so that no name is a word (apimachinery `rand`)."""
@@ -72,6 +76,27 @@ def normalized(template: Mapping[str, Any]) -> Json:
             "labels": {k: v for k, v in labels.items() if k != HASH_LABEL},
         }
     return copy
+
+
+def of_template(
+    template: Mapping[str, Any], among: Iterable[T], template_of: Callable[[T], Mapping[str, Any]]
+) -> tuple[list[T], bool]:
+    """Return the ReplicaSets or revisions that hold a template, and whether they hold it in its very form.
+
+    Earlier releases stored zero values such as `value: ""`, and made a revision for each form. One of the
+    very form wins, so the current revision stays current. Without one, any form counts.
+    """
+    wanted = normalized(template)
+    forms = [(each, normalized(template_of(each))) for each in among]
+    if same := [each for each, form in forms if form == wanted]:
+        return same, True
+    wanted = _as_stored(wanted) if forms else wanted
+    return [each for each, form in forms if _as_stored(form) == wanted], False
+
+
+def _as_stored(template: Json) -> Json:
+    stored: Json = get_schema().named(_TEMPLATE)(template, None, Report())
+    return stored
 
 
 def _strip(value: Any) -> Any:

@@ -3,6 +3,7 @@
     definitions   the generated table (`scripts/schema`) and the rows' own schemas, by name and address
     own           writes the schema of a kind that Kubernetes does not have
     scalar        values with a format: quantities, times, base64, int-or-string
+    zeros         which zero values Go leaves out, and which it always writes
     check         a definition compiled into a function that checks and normalises a value
     prose         descriptions for `kubectl explain`, where the optional extra is installed
 

@@ -4,8 +4,8 @@
 stored and notes in the report what it found on the way: wrong types (`problems`) and fields
 that the type does not have (`unknown`). Normalising means what decoding into Go structs
 does upstream: nulls and unknown fields disappear, numbers become quantities, times become
-UTC. An entry of a struct's table is `(accepted type, check)`: values of exactly the accepted
-Python type need no call, which is most of them.
+UTC, zero values go or come (`zeros.py`). An entry of a struct's table is `(accepted type, check)`:
+values of exactly the accepted Python type need no call, which is most of them.
 """
 
 from collections.abc import Callable, Sequence
@@ -35,6 +35,7 @@ from wherry.kinds.schema.problem import (
     go_type_of,
     mismatch,
 )
+from wherry.kinds.schema.zeros import ZeroTable, get_zeros
 
 _MAX_UNKNOWN = 100
 _SCHEMA_OR = {f"{JSON_SCHEMA}OrArray": list, f"{JSON_SCHEMA}OrBool": bool}
@@ -49,8 +50,9 @@ Entry = tuple[type | None, Check]
 class Compiler:
     """Compiles definitions; types are compiled when first met, and once."""
 
-    def __init__(self, definitions: Definitions) -> None:
+    def __init__(self, definitions: Definitions, zeros: ZeroTable) -> None:
         self._definitions = definitions
+        self._zeros = zeros
         self._structs: dict[str, Check] = {}
 
     def named(self, name: str) -> Check:
@@ -71,7 +73,13 @@ class Compiler:
         if name in _SCHEMA_OR:
             return _unless(_SCHEMA_OR[name], self.named(JSON_SCHEMA))
         if "properties" in definition:
-            return _struct(self, name.rpartition(".")[2], definition["properties"])
+            properties, zeros = definition["properties"], self._zeros.of(name)
+            written = [
+                (key, _zero(properties[key], self._definitions))
+                for key in zeros.written
+                if properties[key].get("type") not in ("array", "object")
+            ]
+            return _struct(self, name.rpartition(".")[2], properties, zeros.omitted, written)
         return _object if definition.get("type") == "object" else _anything
 
     def entry(self, schema: dict[str, Any], owner: str) -> Entry:
@@ -97,7 +105,7 @@ class Compiler:
             return [
                 item
                 if type(item) is accepted
-                else (zero if item is None else check(item, (path, index), report))
+                else (_null(zero, check) if item is None else check(item, (path, index), report))
                 for index, item in enumerate(value)
             ]
 
@@ -115,22 +123,32 @@ class Compiler:
             return {
                 key: item
                 if type(item) is accepted
-                else (zero if item is None else check(item, (path, MapKey(key)), report))
+                else (
+                    _null(zero, check) if item is None else check(item, (path, MapKey(key)), report)
+                )
                 for key, item in value.items()
             }
 
         return check_map
 
 
-def _struct(compiler: Compiler, owner: str, properties: dict[str, Any]) -> Check:
+def _null(zero: Any, check: Check) -> Any:
+    """Return a zero value; a struct is a new one, with the fields that are always written."""
+    return check(zero, None, Report()) if type(zero) is dict else zero
+
+
+def _struct(  # noqa: C901  (every value of every write passes here: no calls to spare)
+    compiler: Compiler,
+    owner: str,
+    properties: dict[str, Any],
+    omitted: frozenset[str],
+    written: Sequence[tuple[str, Any]],
+) -> Check:
     fields: dict[str, Entry] = {}
 
-    def entry(name: str) -> Entry | None:
+    def entry(name: str) -> Entry:
         """Compile a field at its first use: most kinds use a tenth of their types."""
-        schema = properties.get(name)
-        if schema is None:
-            return None
-        found = fields[name] = compiler.entry(schema, owner)
+        found = fields[name] = compiler.entry(properties[name], owner)
         return found
 
     known = fields.get
@@ -141,15 +159,19 @@ def _struct(compiler: Compiler, owner: str, properties: dict[str, Any]) -> Check
             return value
         out = {}
         for key, item in value.items():
-            found = known(key) or entry(key)
+            found = known(key) or (entry(key) if key in properties else None)
             if found is None:
                 report.unknown.append(format_path((path, key)))
             elif type(item) is found[0]:
-                out[key] = item
+                if item or key not in omitted:
+                    out[key] = item
             elif item is not None:
                 checked = found[1](item, (path, key), report)
-                if checked is not None:
+                if checked or (checked is not None and key not in omitted):
                     out[key] = checked
+        for key, zero in written:
+            if key not in out:
+                out[key] = _null(zero, (known(key) or entry(key))[1])
         return out
 
     return check_struct
@@ -261,13 +283,13 @@ def _zero(schema: dict[str, Any], definitions: Definitions) -> Any:
 class Schema:
     """The checks of all kinds."""
 
-    def __init__(self, definitions: Definitions) -> None:
+    def __init__(self, definitions: Definitions, zeros: ZeroTable | None = None) -> None:
         self.definitions = definitions
-        self._compiler = Compiler(definitions)
+        self._compiler = Compiler(definitions, zeros or ZeroTable())
 
     @classmethod
     def load(cls) -> "Schema":
-        """Load the package's definitions; nothing is compiled before it is needed."""
+        """Load checks that leave zero values as they are: a static pod's uid is a hash of the result."""
         return cls(Definitions.load())
 
     def knows(self, kind: Kind | GVK) -> bool:
@@ -332,7 +354,7 @@ def _cannot_be_handled(kind: Kind | GVK, problem: Problem) -> BadRequestError:
 @cache
 def get_schema() -> Schema:
     """Return the one schema of this process, loaded at first use."""
-    return Schema.load()
+    return Schema(Definitions.load(), get_zeros())
 
 
 def normalize(

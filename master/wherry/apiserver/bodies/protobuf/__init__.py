@@ -7,7 +7,7 @@ Nothing is generated: the types of fields are those of the OpenAPI definitions, 
     runtime.Unknown  1 TypeMeta{1 apiVersion, 2 kind}  2 raw  3 contentEncoding  4 contentType
 
 Go writes plain values even when they are zero, JSON's `omitempty` would not: such zeros are
-dropped, otherwise a probe arrives with `periodSeconds: 0` and is refused.
+dropped here too (`kinds/schema/zeros.py`).
 """
 
 import math
@@ -37,6 +37,7 @@ from wherry.kinds.schema.definitions import (
     TIME,
     Definitions,
 )
+from wherry.kinds.schema.zeros import get_zeros
 
 MAGIC = b"k8s\x00"
 _META = "io.k8s.apimachinery.pkg."
@@ -281,21 +282,20 @@ class Tables:
     def _compile(self, name: str) -> _Message:
         prefix = next((p for p in _PREFIXES if name.startswith(p)), "")
         numbers = _parse_numbers(iter(_TOKEN.findall(self._lines.get(name[len(prefix) :], ""))))
-        return self._table(numbers, self.definitions.types[name])
+        return self._table(numbers, self.definitions.types[name], get_zeros().of(name).omitted)
 
-    def _table(self, numbers: Numbers, definition: dict[str, Any]) -> _Message:
+    def _table(
+        self, numbers: Numbers, definition: dict[str, Any], omitted: frozenset[str]
+    ) -> _Message:
         table: _Message = {}
-        required = definition.get("required", ())
         for number, token in numbers.items():
             if isinstance(token, dict):
-                inline = self._table(token, definition)
+                inline = self._table(token, definition, omitted)
                 table[number] = _Field("", _reader(inline), "inline", drop_zero=False)
                 continue
             name = token.rstrip("?!")
             schema = definition["properties"][name]
-            optional_string = schema.get("type") == "string" and name not in required
-            drop_zero = token.endswith("?") or (optional_string and not token.endswith("!"))
-            table[number] = self._field(name, schema, drop_zero=drop_zero)
+            table[number] = self._field(name, schema, drop_zero=name in omitted)
         return table
 
     def _field(self, name: str, schema: dict[str, Any], *, drop_zero: bool) -> _Field:

@@ -1,0 +1,105 @@
+"""Objects are stored as Go writes them, so that a Go client's write-back changes nothing."""
+
+import orjson
+import pytest
+
+from support.apiserver.registry_world import in_world
+from support.objects.workloads import meta, template, view
+from wherry.api import kinds
+from wherry.apiserver.cache.storage import encode
+from wherry.controllers.deployment.revision import REVISION, find_new
+from wherry.controllers.views import ControllerRevision, Deployment, ReplicaSet
+from wherry.controllers.workload import history
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.kinds.schema import get_schema, normalize
+from wherry.kinds.schema.zeros import get_zeros
+from wherry.store.kv import Put
+
+SELECTOR = {"matchLabels": {"app": "web"}}
+
+
+def with_zeros(pod):
+    [container] = pod["containers"]
+    container = container | {"args": [], "tty": False, "workingDir": ""}
+    return pod | {"hostNetwork": False, "nodeSelector": {}, "containers": [container]}
+
+
+def old_template():
+    return template() | {"spec": with_zeros(template()["spec"])}
+
+
+@pytest.mark.parametrize(
+    ("kind", "sent", "stored"),
+    [
+        (kinds.POD, {"hostNetwork": False, "hostname": "", "volumes": [], "nodeSelector": {}}, {}),
+        (kinds.POD, *[{"priority": 0, "hostUsers": False, "affinity": {}}] * 2),  # pointers
+        (kinds.POD, {"containers": [None]}, {"containers": [{"name": "", "resources": {}}]}),
+        (kinds.PERSISTENT_VOLUME_CLAIM, *[{"storageClassName": "", "resources": {}}] * 2),
+        (
+            kinds.STATEFUL_SET,
+            {"minReadySeconds": 0},
+            {"serviceName": "", "template": {"metadata": {}, "spec": {}}, "updateStrategy": {}},
+        ),
+    ],
+)
+def test_zero_values_go_and_come_as_in_go(kind, sent, stored):
+    assert normalize(kind, {"spec": sent})[0]["spec"] == stored
+
+
+def test_the_table_names_only_fields_that_exist_and_lacks_no_kind():
+    for name, definition in get_schema().definitions.types.items():
+        zeros, fields = get_zeros().of(name), definition.get("properties", {})
+        assert {*zeros.omitted, *zeros.written} <= fields.keys()
+        if name.startswith("io.k8s.") and "metadata" in fields:
+            assert "metadata" in zeros.written, f"{name}: run scripts/schema --zeros"
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [kinds.DEPLOYMENT, kinds.STATEFUL_SET, kinds.DAEMON_SET, kinds.POD],
+    ids=lambda k: k.kind,
+)
+def test_a_write_back_of_what_an_earlier_release_stored_is_no_change(kind):
+    async def story(w):
+        spec = {"selector": SELECTOR, "template": template()}
+        spec = template()["spec"] if kind == kinds.POD else spec
+        new = await w.create(kind, "default", name="a", spec=spec)
+        old = orjson.loads(orjson.dumps(new))
+        holder = old["spec"].get("template", old)
+        holder["spec"] = with_zeros(holder["spec"])
+        old["spec"].pop("serviceName", None)
+        await w.store.txn((), [Put(BUILT_IN[kind].key("default", "a"), encode(old))])
+        del new["metadata"]["resourceVersion"]
+        new["metadata"]["labels"] = {"seen": "yes"}
+        now = orjson.loads(await w.api.update(kind, "a", orjson.dumps(new), "default"))
+        assert (now["metadata"]["generation"], now["metadata"]["labels"]) == (1, {"seen": "yes"})
+        assert now["spec"] == old["spec"]  # controllers and agents of that release compare the form
+
+    in_world(story)
+
+
+def replica_set(name, revision, pod_template):
+    metadata = meta(name, annotations={REVISION: str(revision)})
+    return view(ReplicaSet, {"metadata": metadata, "spec": {"template": pod_template}})
+
+
+def test_a_template_finds_its_replica_set_in_any_form_and_first_in_its_own():
+    old, new = replica_set("a", 1, old_template()), replica_set("b", 2, template())
+    other = replica_set("c", 3, template("nginx:2"))
+
+    def found(pod_template, *sets):
+        return find_new(
+            view(Deployment, {"metadata": meta("d"), "spec": {"template": pod_template}}), sets
+        )
+
+    assert found(template(), old, other) is old
+    assert found(old_template(), new, other) is new
+    assert found(template(), old, new) is new
+    assert found(old_template(), old, new) is old
+    assert found(template(), other) is None
+
+
+def test_a_template_finds_its_revision_in_another_form():
+    data = {"spec": {"template": old_template()}}
+    revision = view(ControllerRevision, {"metadata": meta("r"), "revision": 1, "data": data})
+    assert history.read(template(), [revision]).current is revision
