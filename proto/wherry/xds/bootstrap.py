@@ -3,19 +3,25 @@
 from typing import Final
 
 from wherry.api import mesh
-from wherry.xds.resource import ADS, Json, address, connection_manager, protocol_options
+from wherry.xds.resource import ADS, Json, address, connection_manager, extension, protocol_options
 
 REGEX_SIZE: Final = 32768
 """The largest program of RE2 that Envoy accepts. Its default of 100 refuses common expressions."""
+_CONNECTIONS: Final = extension(
+    "envoy.resource_monitors.global_downstream_max_connections",
+    "resource_monitors.downstream_connections.v3.DownstreamConnectionsConfig",
+    max_active_downstream_connections=2**31 - 1,
+)
+"""The container's memory is the limit; without this, Envoy warns at each start."""
 
 
-def bootstrap(uid: str, service: str, *, ipv6: bool, directory: str = mesh.CONFIG_DIR) -> Json:
-    """Return the bootstrap of a pod's sidecar, which sees the relay's socket in `directory`.
+def bootstrap(uid: str, service: str, *, ipv6: bool) -> Json:
+    """Return the bootstrap of a pod's sidecar.
 
     With `ipv6`, which the kernel must have, the probe and the metrics answer in both families.
     """
     admin = address("127.0.0.1", mesh.ADMIN_PORT)
-    relay = _cluster("relay", {"pipe": {"path": f"{directory}/{mesh.SOCKET_FILE}"}})
+    relay = _cluster("relay", {"pipe": {"path": f"{mesh.CONFIG_DIR}/{mesh.SOCKET_FILE}"}})
     relay |= protocol_options(explicit_http_config={"http2_protocol_options": {}})
     retry = {"retry_back_off": {"base_interval": "0.1s", "max_interval": "1s"}}
     anywhere = "::" if ipv6 else "0.0.0.0"  # noqa: S104
@@ -23,6 +29,7 @@ def bootstrap(uid: str, service: str, *, ipv6: bool, directory: str = mesh.CONFI
     return {
         "node": {"id": uid, "cluster": service},
         "admin": {"address": admin},
+        "overload_manager": {"resource_monitors": [_CONNECTIONS]},
         "stats_flush_on_admin": True,
         "deferred_stat_options": {"enable_deferred_creation_stats": True},
         "layered_runtime": {"layers": [{"name": "static", "static_layer": runtime}]},

@@ -25,8 +25,9 @@ def is_http(port: ServicePort) -> bool:
     return (port.app_protocol or port.name.partition("-")[0]).lower() in _HTTP
 
 
-def secrets(directory: str) -> list[Json]:
+def secrets() -> list[Json]:
     """Return the paths of a sidecar's certificate and roots; Envoy reads them anew at each change."""
+    directory = mesh.IDENTITY_DIR
     watch = {"watched_directory": {"path": directory}}
     own = {
         "certificate_chain": {"filename": f"{directory}/{mesh.CHAIN_FILE}"},

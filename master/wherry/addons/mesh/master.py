@@ -6,7 +6,6 @@ from random import Random
 from wherry.addons.mesh.identity import lead as identity
 from wherry.addons.mesh.istio import KEY, Definitions, real_istio
 from wherry.addons.mesh.pilot import Pilot
-from wherry.addons.mesh.translate import Translator
 from wherry.api import mesh
 from wherry.api.clock import Clock
 from wherry.client.api import Api
@@ -18,7 +17,7 @@ from wherry.process.addon import Master
 
 async def serve(api: Api, clock: Clock, rng: Random, master: Master) -> None:
     """Run Pilot until cancelled, and the controllers while this master leads."""
-    pilot = Pilot(api, clock, rng, Translator())
+    pilot = Pilot(api, clock, rng)
 
     async def lead() -> None:
         async with asyncio.TaskGroup() as tasks:

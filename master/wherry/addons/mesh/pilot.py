@@ -49,9 +49,9 @@ class Pilot:
     sources = ()
     indices = ()
 
-    def __init__(self, api: Api, clock: Clock, rng: Random, translator: Translator) -> None:
+    def __init__(self, api: Api, clock: Clock, rng: Random) -> None:
         self._api, self._clock, self._rng = api, clock, rng
-        self._translator = translator
+        self._translator = Translator()
         self.feed = Feed()
         self._reports: dict[str, Report] = {}
         self._writer: Driver | None = None

@@ -11,7 +11,6 @@ from typing import Any, Final
 from wherry.addons.mesh import envoy, inbound, outbound, status
 from wherry.addons.mesh.objects import Objects, Topic
 from wherry.addons.mesh.settings import options
-from wherry.api import mesh
 from wherry.api.kinds import Kind
 from wherry.xds.resource import CLUSTER, SECRET, Json, Key
 
@@ -31,9 +30,8 @@ class Output:
 class Translator:
     """Takes changes by `put`, and gives the units that they concern by `changes`."""
 
-    def __init__(self, identity_dir: str = mesh.IDENTITY_DIR) -> None:
+    def __init__(self) -> None:
         self.objects = Objects()
-        self._identity_dir = identity_dir
         self._stale: set[Topic] = {_BASE}
         self._reads: dict[Topic, set[Topic]] = {}
         self._readers: dict[Topic, set[Topic]] = {}
@@ -84,7 +82,7 @@ class Translator:
             case ("object", *_):
                 found.report = status.of_object(objects, *objects.find(*unit))
             case ("base",):
-                resources += [(SECRET, each) for each in envoy.secrets(self._identity_dir)]
+                resources += [(SECRET, each) for each in envoy.secrets()]
                 resources.append((CLUSTER, envoy.original_destination(inbound.PASSTHROUGH)))
         for kind, each in resources:
             found.resources[Key(uid, kind, each.get("name") or each["cluster_name"])] = each
