@@ -325,9 +325,14 @@ class Driver:
 
     async def _apply(self, key: str, action: Apply) -> None:
         body, manager = orjson.dumps(action.body), self._controller.name
-        raw = await self._api.apply(
-            action.kind, action.name, body, action.namespace, manager=manager
-        )
+        try:
+            raw = await self._api.apply(
+                action.kind, action.name, body, action.namespace, manager=manager
+            )
+        except (ConflictError, NotFoundError):
+            raise
+        except StatusError as error:
+            raise self._failed(key, None, error, action.name) from error
         answer = _decode(raw).metadata
         self._expectations.wrote(key, action.kind, answer, now_s=self._clock.monotonic())
 
