@@ -167,8 +167,8 @@ def _ttl_s(text: str) -> float:
         seconds = parse_duration(text)
     except ValueError as error:
         raise ConfigError(f"--ttl: {error}") from error
-    if seconds <= 0:
-        raise ConfigError(f"--ttl {text}: a token without an end cannot be made")
+    if not 0 < seconds <= 365 * 86400:
+        raise ConfigError(f"--ttl {text}: a token without an end, or for over a year, is not made")
     return seconds
 
 

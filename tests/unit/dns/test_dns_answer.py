@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wherry.api.objects import EndpointSlice, Service
+from wherry.api.objects.service import IMPORT_LABEL, derived_name
 from wherry.dns.answer import Answer, Domain, Rcode, Record, Srv, Type, answer, name_of
 from wherry.dns.zone import ServiceRecord, Zone, service_record
 
@@ -264,3 +265,28 @@ def test_no_name_is_there_and_not_there(
 def test_records_survive_the_disk(puts: list[ServiceRecord]) -> None:
     kept = Zone(puts).records()
     assert msgspec.json.decode(msgspec.json.encode(kept), type=list[ServiceRecord]) == kept
+
+
+def test_clusterset_names_are_those_of_derived_services_and_foreign_without_any() -> None:
+    def derived(name: str, imported: str) -> ServiceRecord:
+        meta = {"name": name, "namespace": "ns", "labels": {IMPORT_LABEL: imported}}
+        spec = {"clusterIP": "10.96.0.9", "ports": WEB_PORTS}
+        one = msgspec.convert({"endpoints": [{"addresses": ["10.244.1.2"]}]}, EndpointSlice)
+        return service_record(msgspec.convert({"metadata": meta, "spec": spec}, Service), [one])
+
+    def ask(text: str, wanted: Type = Type.A) -> object:
+        found = answer(name_of(text), wanted, zone, DOMAIN)
+        return found and ([each.data for each in found.records] or found.rcode)
+
+    zone, web = Zone(ZONE.records()), "web.ns.svc.clusterset.local"
+    assert ask(web) is None
+    zone.put(derived(derived_name("web"), "web"))
+    assert ask(web) == [IPv4Address("10.96.0.9")]
+    assert ask(web, Type.AAAA) == Rcode.NOERROR
+    assert ask(f"_http._tcp.{web}", Type.SRV) == [Srv(100, 80, name_of(web))]
+    assert ask("web.ns.svc.cluster.local") == [IPv4Address("10.96.0.5")]
+    assert len(ask("2.1.244.10.in-addr.arpa", Type.PTR)) == 1
+    zone.put(derived("of-another-implementation", "db"))
+    assert ask("db.ns.svc.clusterset.local") == Rcode.NXDOMAIN
+    zone.remove(("ns", derived_name("web")))
+    assert ask(web) is None

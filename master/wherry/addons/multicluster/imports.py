@@ -32,6 +32,7 @@ from wherry.addons.multicluster.views import (
     ServiceImport,
     changed_conditions,
 )
+from wherry.api.conditions import find
 from wherry.api.families import IPV4
 from wherry.api.kinds import CLUSTER_ROLE, ENDPOINT_SLICE, NAMESPACE, SERVICE, Kind
 from wherry.api.objects import EndpointSlice, ObjectMeta, Service
@@ -129,6 +130,9 @@ def _tell(key: str, found: Merged, env: Environment, *, pending: bool) -> Iterat
             meta = ObjectMeta(namespace=namespace, name=name)
             yield guarded.warning(SERVICE_IMPORT, meta, "ImportFailed", failure)
         return
+    before = find(export.status.conditions, "Ready")
+    if pending and not failure and before and before.reason == "Failed":
+        failure = before.message  # the driver forgets it in a pass that waits for the caches
     said = [validity(env.caches[SERVICE].get(key))]
     if LOCAL in found.exports:
         said += [_exported(key, found, failure, env.caches), found.conflict()]
@@ -156,9 +160,9 @@ def _objects(key: str, found: Merged, owner: ObjectMeta, env: Environment) -> It
     namespace, name = split_key(key)
     derived = derived_name(name)
     service: Service | None = env.caches[SERVICE].get(f"{namespace}/{derived}")
+    actual: ServiceImport | None = env.caches[SERVICE_IMPORT].get(key)
     if not found.ports:
-        if service is not None and not service.metadata.deleting:
-            yield Delete(SERVICE, namespace, derived, service.metadata.uid)
+        yield from _withdraw(service, actual, env.now)
         return
     spec = _shared_spec(found)
     if service is None or not _is_owned(service.metadata, owner) or _differs(service, spec, name):
@@ -167,13 +171,24 @@ def _objects(key: str, found: Merged, owner: ObjectMeta, env: Environment) -> It
         return
     far = list(_far(key, found, env.caches))
     yield from _slices(service, [*far, *_near(key, found, env.caches)], env.caches)
-    actual: ServiceImport | None = env.caches[SERVICE_IMPORT].get(key)
     spec |= {"type": "ClusterSetIP", "ips": [service.spec.cluster_ip], "ipFamilies": [IPV4]}
     same = actual is not None and actual.spec == msgspec.convert(spec, ImportSpec)
     if actual is None or not same or not _is_owned(actual.metadata, service.metadata):
         yield _apply(SERVICE_IMPORT, namespace, name, {"spec": spec}, SERVICE, service.metadata)
     elif status := _import_status(actual, found, [cluster for cluster, _, _ in far], env.now):
         yield guarded.patch_status(SERVICE_IMPORT, actual.metadata, status)
+
+
+def _withdraw(
+    service: Service | None, actual: ServiceImport | None, now: float
+) -> Iterator[Action]:
+    if service is not None and IMPORT_LABEL in service.metadata.labels:
+        if not (meta := service.metadata).deleting:
+            yield Delete(SERVICE, meta.namespace, meta.name, meta.uid)
+    elif actual is not None and not actual.metadata.owner_references:  # a user has made it
+        said = [("Ready", False, "NoExport", "no cluster has a ServiceExport of this name")]
+        if status := changed_conditions(actual.metadata, actual.status.conditions, said, now):
+            yield guarded.patch_status(SERVICE_IMPORT, actual.metadata, status)
 
 
 def _shared_spec(found: Merged) -> Json:

@@ -35,7 +35,7 @@ from wherry.api.times import format_micro_time
 from wherry.client.api import Api
 from wherry.client.informer import Informer
 from wherry.host.file import DiskFile
-from wherry.host.nft import NftCommand
+from wherry.host.nft import NftCommand, removal
 from wherry.host.thread import HostError, HostThread
 from wherry.process.trouble import Trouble
 from wherry.proxy.conntrack import PROTOCOLS, NetlinkConntrack
@@ -171,7 +171,7 @@ class Gateway:
         nft, fronts = NftCommand(self._host), forwards(links, self._node, self._address)
         script = render(links, self._node, fronts, os.geteuid())
         if script != self._script or await nft.read(TABLE) != self._listed:
-            await nft.apply(script)
+            await nft.apply(removal(TABLE) + script)
             self._script, self._listed = script, await nft.read(TABLE)
         if fronts != self._fronts:
             conntrack = NetlinkConntrack(self._host)

@@ -20,7 +20,6 @@ from typing import Final, NamedTuple
 
 from wherry.api.families import IPV4
 from wherry.api.objects.cluster_link import FIRST_PORT, ClusterLink
-from wherry.host.nft import removal
 from wherry.proxy.address import parse_address
 from wherry.proxy.portal import Backend
 from wherry.proxy.stale import Flow
@@ -78,7 +77,7 @@ def forwards(links: Sequence[ClusterLink], node: str, address: str) -> dict[Fron
 def render(
     links: Sequence[ClusterLink], node: str, fronts: Mapping[Front, Forward], uid: int
 ) -> str:
-    """Return the script that replaces the table; only the user `uid` may ask for the peer's exports."""
+    """Return the table; only the user `uid` may ask for the peer's exports."""
     devices = {device_name(link, node): link for link in links}
     names = ", ".join(f'"{name}"' for name in devices)
     chains = {
@@ -105,7 +104,7 @@ def render(
         ],
     }
     lines = (line for name, rules in chains.items() for line in (f"chain {name} {{", *rules, "}"))
-    return removal(TABLE) + "\n".join((f"table {TABLE} {{", *lines, "}", ""))
+    return "\n".join((f"table {TABLE} {{", *lines, "}", ""))
 
 
 def _dnat(front: Front, forward: Forward) -> str:
