@@ -18,8 +18,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
-from playwright.sync_api import Browser, Page, expect, sync_playwright
+from playwright.sync_api import Browser, Page, ViewportSize, expect, sync_playwright
 
 PATIENCE_MS = 90_000
 QUIET = (
@@ -51,6 +52,7 @@ def dashboard(kubeconfig: Path | str, *, wherry: tuple[str, ...] = ()) -> Iterat
         subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True) as process,
     ):
         try:
+            assert process.stdout
             found = re.search(r"(http://[\d.:]+)/#key=(\S+)", process.stdout.readline())
             if found:
                 yield Served(found[1], found[2], process.pid)
@@ -83,18 +85,29 @@ def chromium() -> Iterator[Browser]:
 
 @contextmanager
 def tab(
-    browser: Browser, served: Served, path: str = "/", *, size=(1360, 860), **options
+    browser: Browser,
+    served: Served,
+    path: str = "/",
+    *,
+    size: tuple[int, int] = (1360, 860),
+    frames: list[str] | None = None,
+    **options: Any,
 ) -> Iterator[Page]:
-    """Yield a page with the frame drawn; `options` are Playwright's, such as `color_scheme`."""
-    viewport = {"width": size[0], "height": size[1]}
+    """Yield a page with the frame drawn; `options` are Playwright's, such as `color_scheme`.
+
+    `frames` gets all that the page's socket receives.
+    """
+    viewport: ViewportSize = {"width": size[0], "height": size[1]}
     problems: list[str] = []
     with browser.new_context(viewport=viewport, **options) as context:
         context.set_default_timeout(PATIENCE_MS)
         page = context.new_page()
-        page.on("console", lambda said: said.type == "error" and problems.append(said.text))
+        page.on("console", lambda said: problems.extend([said.text] * (said.type == "error")))
         page.on("pageerror", lambda error: problems.append(str(error)))
         own = (f"{served.origin}/", "data:", "blob:")
-        page.on("request", lambda sent: sent.url.startswith(own) or problems.append(sent.url))
+        page.on("request", lambda r: problems.extend([r.url] * (not r.url.startswith(own))))
+        if frames is not None:
+            page.on("websocket", lambda s: s.on("framereceived", lambda f: frames.append(str(f))))
         try:
             page.goto(served.url(path))
             page.wait_for_selector(".w-view", state="attached")

@@ -24,7 +24,6 @@ from wherry.api.history import Span
 from wherry.api.kinds import Kind
 from wherry.client import history
 from wherry.client.rest import RestApi
-from wherry.dashboard.observe.sampler import Sampler
 
 PULSE_S: Final = 2.0
 _ANSWER_S: Final = 10.0
@@ -44,7 +43,6 @@ class Cluster:
         version: The server's version.
         trouble: Why the API server cannot be used at the moment; "" if it can.
         span: The recorded times; None if the server keeps no history.
-        usage: CPU and memory over time.
         tasks: For tasks that last as long as the process; set by `server.py`.
     """
 
@@ -52,7 +50,6 @@ class Cluster:
 
     def __init__(self, api: RestApi, clock: Clock, flags: Sequence[str] = ()) -> None:
         self.flags = flags
-        self.usage = Sampler(api, clock)
         self.api = api
         self.clock = clock
         self.kinds: dict[str, Kind] = {}

@@ -1,0 +1,109 @@
+"""URLs, rows and trees of the dashboard."""
+
+import orjson
+import pytest
+
+from wherry.api.discovery import parse_served
+from wherry.api.kinds import CLUSTER_ROLE, DEPLOYMENT, NETWORK_POLICY, POD, Kind
+from wherry.dashboard.place import object_path, parse_place
+from wherry.dashboard.rows import columns_of, rows_of, summary_of, tone_of
+from wherry.dashboard.views.kinds import title_of
+from wherry.dashboard.views.manifest import hide_values, to_yaml
+from wherry.dashboard.views.overview import LAST_APPLIED
+from wherry.dashboard.views.tree import MOST_CHILDREN, Branch, grow
+
+
+@pytest.mark.parametrize("name", ["web", "system:node", "a b?c#d&e", "<b>", "ü", "a\\b"])
+def test_an_objects_url_leads_back_to_it(name):
+    assert parse_place(object_path(CLUSTER_ROLE, name) + "?tab=yaml").parts[1:] == [name]
+
+
+@pytest.mark.parametrize("url", ["//other.example/x", "/\\other.example", "https://other.example"])
+def test_no_url_names_another_host(url):
+    path = parse_place(url).url
+    assert path[0] == "/"
+    assert path[1] not in "/\\"
+
+
+def test_links_keep_the_namespace_and_the_moment_only():
+    place = parse_place("/pods?ns=shop&at=2026-03-01T03:00:00Z&q=web")
+    assert place.to("/nodes").url == "/nodes?ns=shop&at=2026-03-01T03:00:00Z"
+    assert place.changed(at="").url == "/pods?ns=shop&q=web"
+
+
+@pytest.mark.parametrize(
+    ("cells", "tone"),
+    [
+        ({"Ready": "1/1", "Status": "Running"}, "fine"),
+        ({"Ready": "1/2", "Status": "Running"}, "waiting"),
+        ({"Ready": "0/1", "Status": "Completed"}, "plain"),
+        ({"Ready": "0/1", "Status": "Init:0/1"}, "waiting"),
+        ({"Ready": "0/1", "Status": "Init:CrashLoopBackOff"}, "broken"),
+        ({"Status": "NotReady,SchedulingDisabled"}, "broken"),
+        ({"Status": "Ready,SchedulingDisabled"}, "waiting"),
+        ({"Ready": "0/0"}, "plain"),
+        ({"Desired": "3", "Ready": "2"}, "waiting"),
+        ({"Ready": "True"}, "fine"),
+        ({"Type": "Warning"}, "waiting"),
+        ({"Type": "ClusterIP"}, "plain"),
+    ],
+)
+def test_tone(cells, tone):
+    assert tone_of(cells) == tone
+
+
+def test_ages_become_times_that_the_browser_counts_from():
+    names = ("Name", "Ready", "Status", "Restarts", "Last Seen", "Age", "Paused")
+    meta = {"name": "5m", "creationTimestamp": "1970-01-01T00:00:07Z"}
+    cells = ["5m", "0/1", "Error", "3 (2m5s ago)", "1h", "9h", False]
+    table = {
+        "kind": "Table",
+        "columnDefinitions": [{"name": name} for name in names],
+        "rows": [{"cells": cells, "object": {"metadata": meta}}],
+    }
+    (row,) = rows_of(table, columns_of(table), now=10_000)
+    assert row.cells[3:] == [("3 (", 9875, " ago)"), ("", 6400, ""), ("", 7, ""), "false"]
+    assert row.cells[0] == "5m"
+    assert summary_of(row, columns_of(table)) == "Error, 0/1 ready"
+
+
+def test_a_server_without_tables_gives_names_and_ages():
+    listed = {"kind": "WidgetList", "items": [{"metadata": {"name": "a"}}]}
+    assert [row.cells for row in rows_of(listed, columns_of(listed), 0)] == [["a", ""]]
+
+
+def test_a_resource_that_only_has_subresources_is_no_kind():
+    entries = [{"resource": "consoles", "scope": "Namespaced", "subresources": [{}]}]
+    group = {
+        "metadata": {"name": "a.example"},
+        "versions": [{"version": "v1", "resources": entries}],
+    }
+    assert list(parse_served(orjson.dumps({"items": [group]}))) == []
+
+
+def test_titles():
+    metrics = Kind("metrics.k8s.io", "v1beta1", "PodMetrics", "pods")
+    titles = [title_of(kind) for kind in (POD, NETWORK_POLICY, metrics)]
+    assert titles == ["Pods", "NetworkPolicies", "PodMetrics"]
+
+
+def test_a_secrets_values_are_hidden_in_both_places():
+    meta = {"name": "db", "annotations": {LAST_APPLIED: '{"data":{"password":"c2VjcmV0"}}'}}
+    shown = to_yaml(hide_values({"metadata": meta, "data": {"password": "c2VjcmV0"}}))
+    assert "password: (hidden)" in shown
+    assert "c2VjcmV0" not in shown
+
+
+def found(name, owner, tone="fine", kind=POD):
+    meta = {"uid": name, "ownerReferences": [{"uid": owner}]}
+    return Branch(kind, kind.kind, name, "default", tone), meta
+
+
+def test_a_tree_shows_the_worst_dependents_and_ends_in_a_circle():
+    root = found("web", "web-z", kind=DEPLOYMENT)
+    pods = [found(f"web-{n:02}", "web") for n in range(20)]
+    tree = grow(root, [root, *pods, found("web-z", "web", "broken"), found("other", "else")])
+    assert [child.name for child in tree.children[:2]] == ["web-z", "web-00"]
+    assert tree.more == 21 - MOST_CHILDREN
+    (again,) = tree.children[0].children
+    assert (again.name, again.children) == ("web", ())
