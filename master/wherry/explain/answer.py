@@ -32,7 +32,7 @@ class Answer:
     Attributes:
         about: The object.
         state: Never better than that of any of `because`.
-        reason: A word for programs, such as `ImagePullFailed`; `docs/troubleshooting.md` lists them.
+        reason: A word for programs, such as `ErrImagePull`; `docs/why.md` lists them.
         cause: A sentence that begins with the object.
         helps: What the user can do, "" for nothing.
         next: Which component acts next, and on what it waits; "" where all is done.

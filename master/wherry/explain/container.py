@@ -13,6 +13,10 @@ from wherry.control.explanation import BROKEN, WAITING, State
 from wherry.explain.views import ContainerStatus, Event, Pod, Terminated
 
 _BACKOFF: Final = re.compile(r"back-off (\S+) restarting")
+_WRAPPING: Final = re.compile(
+    r'rpc error: code = \w+ desc = |failed to (pull and unpack image|resolve reference) "[^"]*": '
+)
+"""What containerd puts around the registry's answer."""
 _PULL_HELPS: Final = (
     (
         r"unauthorized|denied|forbidden|401|403|authentication",
@@ -31,6 +35,7 @@ _EXIT_HELPS: Final = {
 }
 _KILLED: Final = 137
 _LOOP_RESTARTS: Final = 3
+_LOOP_LEAST_S: Final = 60.0
 _LOOP_RUN_S: Final = 3600.0
 
 
@@ -80,7 +85,7 @@ def trouble(
 def restart_loop(pod: Pod, now: float, events: tuple[Event, ...] = ()) -> Trouble | None:
     """Return the problem of a container that runs now, but keeps ending.
 
-    One that ended after 200 s counts as cured when it has run twice as long.
+    One that ended after 200 s counts as cured when it has run twice as long, and at least a minute.
     """
     for status in pod.status.container_statuses:
         last = status.last_state.terminated
@@ -90,7 +95,9 @@ def restart_loop(pod: Pod, now: float, events: tuple[Event, ...] = ()) -> Troubl
             continue
         ended = parse_time(last.finished_at)
         ran_s = ended - parse_time(last.started_at)
-        if ran_s < _LOOP_RUN_S and now - ended < 2 * ran_s:
+        started = status.state.running.started_at if status.state.running else None
+        runs_s = now - (parse_time(started) if started else ended)
+        if ran_s < _LOOP_RUN_S and runs_s < max(2 * ran_s, _LOOP_LEAST_S):
             how = f"{_ended(last, _limit(pod, status.name))} after {ran_s:.0f} s"
             cause = f"container {status.name} {how} ({status.restart_count} restarts)"
             return Trouble(_end_reason(status, events), cause, _after_end(pod, status, events))
@@ -141,7 +148,7 @@ def _image(
             f"{name} needs image {status.image}, which node {node} has not",
             "load it there, or let imagePullPolicy be IfNotPresent",
         )
-    why = _last(events, "Failed", "Failed to pull image") or message
+    why = _WRAPPING.sub("", _last(events, "Failed", "Failed to pull image") or message)
     helps = next((text for pattern, text in _PULL_HELPS if re.search(pattern, why, re.I)), "")
     again = f"the agent on node {node} tries again, less and less often, every 5 minutes at last"
     unsure = "look whether name and tag are right, and whether the registry asks for a login"

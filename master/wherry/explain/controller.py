@@ -6,7 +6,7 @@ coroutine ends at the first step.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import msgspec
@@ -61,6 +61,7 @@ class _Cache:
     objects: Mapping[str, Any]
     indices: Mapping[str, Any]
     revision: int = 0
+    built: dict[str, dict[str, list[Any]]] = field(default_factory=dict)
 
     def get(self, key: str) -> Any:
         return self.objects.get(key)
@@ -69,8 +70,12 @@ class _Cache:
         return list(self.objects.values())
 
     def by_index(self, name: str, value: str) -> Sequence[Any]:
-        keys_of = self.indices[name]
-        return [each for each in self.objects.values() if value in keys_of(each)]
+        if name not in self.built:
+            index = self.built[name] = {}
+            for each in self.objects.values():
+                for key in set(self.indices[name](each)):
+                    index.setdefault(key, []).append(each)
+        return self.built[name].get(value, [])
 
 
 class _Caches:
@@ -131,7 +136,10 @@ class _Pass:
 def decide(kind: Kind, meta: ObjectMeta, reader: CachedReader) -> Result:
     """Return the actions that the kind's controller would take now."""
     controller = CONTROLLERS[kind]()
-    env = _Pass(_Caches(controller, meta.namespace, reader), reader.now, reader)
+    caches = reader.once(
+        ("caches", kind, meta.namespace), lambda: _Caches(controller, meta.namespace, reader)
+    )
+    env = _Pass(caches, reader.now, reader)
     run = controller.reconcile(meta.key, env)
     try:
         run.send(None)

@@ -20,6 +20,7 @@ from wherry.explain.answer import Answer
 from wherry.explain.reader import CachedReader
 from wherry.explain.references import Json, Reference, references
 
+_NO_CLASS: Final = "StorageClassNotFound"
 _REMEDIES: Final = {
     INGRESS_CLASS: "name a class that exists, or create this one with spec.controller: wherry.io/ingress",
     RUNTIME_CLASS: "create the RuntimeClass, and give containerd a handler of that name",
@@ -34,8 +35,23 @@ def missing(kind: Kind, obj: Json, reader: CachedReader) -> tuple[Answer, ...]:
             for reason, lack, helps in _lacks(each, reader):
                 about = Ref(each.kind, each.name, each.namespace * each.kind.namespaced)
                 cause = f"{lack}, and {each.field} names it: {each.effect}"
-                found.setdefault((about, lack), Answer(about, BROKEN, reason, cause, helps))
+                found.setdefault(
+                    (about, lack),
+                    Answer(
+                        about,
+                        BROKEN,
+                        reason,
+                        cause,
+                        helps,
+                        culprit=_class_of(each, reader) if reason == _NO_CLASS else None,
+                    ),
+                )
     return tuple(found.values())
+
+
+def _class_of(claim: Reference, reader: CachedReader) -> Ref:
+    found = reader.json(claim.kind, claim.name, claim.namespace) or {}
+    return Ref(STORAGE_CLASS, found["spec"]["storageClassName"])
 
 
 def _lacks(reference: Reference, reader: CachedReader) -> Iterator[tuple[str, str, str]]:
@@ -58,7 +74,7 @@ def _lacks(reference: Reference, reader: CachedReader) -> Iterator[tuple[str, st
         if name and reader.json(STORAGE_CLASS, name) is None:
             helps = "create the class, or create the claim anew with one that exists"
             yield (
-                "StorageClassNotFound",
+                _NO_CLASS,
                 f"waits for StorageClass {name}, which does not exist",
                 helps,
             )

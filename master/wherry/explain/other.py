@@ -38,8 +38,8 @@ _GOOD_WHEN_FALSE: Final = (
 """Endings of conditions that are good when they are False, by Kubernetes' custom."""
 
 
-def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
-    """Explain an object of any kind from its conditions, Events and finalizers."""
+def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader, since: str = "") -> Answer:
+    """Explain an object of any kind from its conditions, finalizers, and warnings `since` a date."""
     meta = obj.metadata
     about = Ref.of(kind, meta)
     if meta.deleting:
@@ -49,6 +49,7 @@ def explain_any(kind: Kind, obj: AnyObject, reader: CachedReader) -> Answer:
     # A warning from before the object became Ready is history.
     ready = [c.last_transition_time or "" for c in conditions if c.type == "Ready"]
     warnings = [e for e in events if e.type == "Warning" and not (ready and e.date <= ready[0])]
+    warnings = [each for each in warnings if each.date >= since]
     phase = f"is {obj.phase}" if obj.phase else ""
     told = complaints(conditions)
     if not told and warnings:

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from wherry.api.errors import ForbiddenError
+from wherry.api.errors import BadRequestError, ForbiddenError
 from wherry.api.kinds import INGRESS, INGRESS_CLASS, SERVICE, Kind
 from wherry.api.objects import Meta, Service
 from wherry.control.explanation import BROKEN, FINE, WAITING, Json
@@ -34,8 +34,9 @@ _ROUTE_REMEDIES: Final = {
 
 def explain_ingress(obj: AnyObject, reader: CachedReader) -> Answer:
     """Say whether a controller serves an Ingress, and whether it reaches the backends."""
-    meta, told = obj.metadata, explain_any(INGRESS, obj, reader)
+    meta = obj.metadata
     whole = reader.json(INGRESS, meta.name, meta.namespace) or {"metadata": {}}
+    told = explain_any(INGRESS, obj, reader, _last_change(whole, reader))
     given = _items(_field(obj.status, "loadBalancer"), "ingress")
     addresses = [each.get("ip") or each.get("hostname") or "" for each in given]
     if not addresses:
@@ -67,6 +68,17 @@ def explain_ingress(obj: AnyObject, reader: CachedReader) -> Answer:
         if because := _entrance(whole, addresses[0], reader):
             return replace(told, reason="BackendNotReady", because=because)
     return told
+
+
+def _last_change(ingress: Json, reader: CachedReader) -> str:
+    """Return when the Ingress was last edited, or what it names created: a warning lives for an hour."""
+    edits = ingress["metadata"].get("managedFields") or ()
+    dates = [each.get("time") for each in edits if not each.get("subresource")]
+    for each in references(INGRESS, ingress):
+        with suppress(BadRequestError):
+            found = reader.permitted(each.kind, Meta, each.name, each.namespace)
+            dates.append(found.metadata.creation_timestamp if found else None)
+    return max(filter(None, dates), default="")
 
 
 def _unserved(name: str, reader: CachedReader) -> tuple[str, str] | None:

@@ -135,13 +135,16 @@ def _without_endpoints(
     meta = service.metadata
     about = Ref.of(SERVICE, meta)
     wanted = _listed(selector)
-    there = [pod for pod in reader.all(POD, Pod, meta.namespace) if not pod.finished]
-    pods = [pod for pod in there if selector.items() <= pod.metadata.labels.items()]
+    by_label = reader.by(POD, Pod, meta.namespace, _labels)
+    fewest = min((by_label.get(f"{key}={value}", ()) for key, value in selector.items()), key=len)
+    pods = [pod for pod in fewest if selector.items() <= pod.metadata.labels.items()]
     for owner in () if pods else _workloads(meta.namespace, selector, reader):
         cause = f"has no endpoints, because {owner.subject} has no pods"
         return Answer(about, WAITING, "NoEndpoints", cause, because=(owner,))
     if not pods:
-        near = _nearest(selector, there)
+        near = _nearest(
+            selector, [pod for pod in reader.all(POD, Pod, meta.namespace) if not pod.finished]
+        )
         hint = f", but {near}" if near else ""
         return Answer(
             about,
@@ -194,6 +197,10 @@ def _nearest(selector: Mapping[str, str], pods: Sequence[Pod]) -> str:
         within = [each for each in alike if each and (each in value or value in each)]
         for close in get_close_matches(value, alike, 1) or within[:1]:
             return f"pod/{alike[close]} has {key}={close}"
+        for meta, other in (
+            (m, k) for m in rest for k, v in m.labels.items() if v == value and k not in selector
+        ):
+            return f"pod/{meta.name} has {other}={value}"
         for meta in rest[:1] if others else ():
             return f"pod/{meta.name} has all but {key}={value}"
     return ""
@@ -219,6 +226,10 @@ def slices_of(service: Service, reader: CachedReader) -> Sequence[EndpointSlice]
 
 def _service(one: EndpointSlice) -> tuple[str]:
     return (one.metadata.labels.get(SERVICE_NAME_LABEL, ""),)
+
+
+def _labels(pod: Pod) -> list[str]:
+    return [] if pod.finished else [f"{key}={value}" for key, value in pod.metadata.labels.items()]
 
 
 def _name(pod: Pod) -> tuple[str]:

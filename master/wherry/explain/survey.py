@@ -167,18 +167,27 @@ class _Found:
             key = (ref.kind, ref.namespace, ref.name, answer.reason)
             known, affected = self._causes.get(key, (answer, {}))
             # A node's own answer replaces that of the first pod which pointed to it.
-            better = known.culprit is not None and answer.culprit is None
+            better = _directness(answer) > _directness(known)
             self._causes[key] = (answer if better else known, affected)
             yield key
 
     def problems(self) -> tuple[Problem, ...]:
         """Return the causes, the worst first."""
         found = [
-            Problem(answer, tuple(sorted(refs.keys() - {answer.about}, key=_order)))
+            Problem(
+                answer,
+                tuple(
+                    sorted((ref for ref in refs if _order(ref) != _order(answer.about)), key=_order)
+                ),
+            )
             for answer, refs in self._causes.values()
         ]
         found.sort(key=lambda p: (p.answer.state != BROKEN, _order(p.answer.about)[1:]))
         return tuple(found)
+
+
+def _directness(answer: Answer) -> tuple[bool, bool]:
+    return answer.culprit is None, bool(answer.about.uid)
 
 
 def _order(ref: Ref) -> tuple[bool, str, str]:

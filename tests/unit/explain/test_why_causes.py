@@ -181,6 +181,27 @@ CASES: dict[str, tuple[list[Json], str, str]] = {
     ),
     "a port that is only probed": ([*o.served("web", WEB), PROBED], "fine Ready", "leads to 1"),
     "an Ingress that works": (entrance(PROXY), "fine Ready", "is served at 192.0.2.80"),
+    "a warning about an Ingress": (
+        [
+            *entrance(PROXY),
+            event("web", "Rejected", "bad path") | {"lastTimestamp": format_time(NOW)},
+        ],
+        "broken ConditionFailed",
+        "bad path",
+    ),
+    "a warning from before its Service": (
+        [
+            *entrance(PROXY),
+            event("web", "NotFound", "no web") | {"lastTimestamp": format_time(NOW - 3300)},
+        ],
+        "fine Ready",
+        "is served",
+    ),
+    "another key in the selector": (
+        [*o.served("web", selector={"name": "web"}), WEB],
+        "broken SelectorMatchesNoPod",
+        "pod/web has app=web",
+    ),
     "an ingress controller without pods": (
         entrance(),
         "broken BackendNotReady",
@@ -272,11 +293,15 @@ def test_json_keeps_its_keys_and_has_full_references() -> None:
     assert answer["culprit"]["apiVersion"] == "networking.k8s.io/v1"
 
 
-@pytest.mark.parametrize(("ago_s", "state"), [(100, "broken"), (500, "fine")])
-def test_a_restarted_container_is_cured_by_running_longer(ago_s: int, state: str) -> None:
+@pytest.mark.parametrize(
+    ("ran_s", "ago_s", "state"), [(200, 100, "broken"), (200, 500, "fine"), (1, 20, "broken")]
+)
+def test_a_restarted_container_is_cured_by_running_longer(
+    ran_s: int, ago_s: int, state: str
+) -> None:
     end = {
         "exitCode": 1,
-        "startedAt": format_time(NOW - ago_s - 200),
+        "startedAt": format_time(NOW - ago_s - ran_s),
         "finishedAt": format_time(NOW - ago_s),
     }
     obj = o.owned(o.running("web", "10.244.2.7", "b"), "ReplicaSet", "web")
@@ -338,6 +363,17 @@ def test_one_line_for_each_cause() -> None:
     lines = format_survey(found, "shop").splitlines()
     assert len(lines) == 6
     assert lines[2].endswith("Affects replicaset/web, service/web, 3 pods.")
+
+
+def test_a_claim_is_not_among_those_that_it_affects() -> None:
+    objects = (
+        claim("gone"),
+        pod("p", volumes=MOUNTS),
+        workload("web", kind="ReplicaSet", volumes=MOUNTS),
+    )
+    (problem,) = survey(o.reader(o.node("a"), *objects), "shop").problems
+    assert problem.answer.cause == "waits for a volume: there is no StorageClass gone"
+    assert [str(ref) for ref in problem.affected] == ["replicaset/web", "pod/p"]
 
 
 class Counting:

@@ -125,6 +125,23 @@ CASES: dict[str, tuple[list[Json], Ref | str, int | str, str, str]] = {
         "dns SelectorMatchesNoPod",
         "has no address",
     ),
+    "a peer that is not ready": (
+        [
+            *o.served("db", clusterIP="None"),
+            o.stuck(o.running("db-0", "10.244.2.9", "b", subdomain="db"), {}),
+        ],
+        "db-0.db",
+        80,
+        "dns NoEndpoints",
+        "publishNotReadyAddresses",
+    ),
+    "a peer without a Service": (
+        [o.running("db-0", "10.244.2.9", "b")],
+        "db-0.db",
+        80,
+        "dns NameNotFound",
+        "headless Service",
+    ),
     "the targetPort on the cluster IP": ([], TO, 8080, "service PortNotFound", "only 80/TCP"),
     "no endpoints": (
         o.served("web", selector={"app": "wep"}),

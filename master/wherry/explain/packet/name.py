@@ -109,6 +109,15 @@ def _look_up(full: str, pod: Pod, reader: CachedReader, aliases: int) -> Resolve
             )
     if service is None or (len(below) > 3 and service.spec.cluster_ip != "None"):
         return None
+    asked = (
+        reader.permitted(POD, Pod, below[0], service.metadata.namespace) if len(below) > 3 else None
+    )
+    if asked is not None and not asked.ready and asked.spec.subdomain == service.metadata.name:
+        text = f"{full} has no address while pod/{below[0]} is not ready"
+        helps = "if its peers must find it before that, set publishNotReadyAddresses in the Service"
+        return Resolved(
+            _step(BROKEN, "NoEndpoints", text, helps, *refs, Ref.of(POD, asked.metadata))
+        )
     cause = deepest(explain_service(service, reader))
     if cause.state == FINE:
         text = f"{full} does not exist: service/{service.metadata.name} has no ready pod of that host name"
@@ -149,6 +158,8 @@ _OWN_NAME: Final = (
 def _unknown(name: str, pod: Pod, reader: CachedReader) -> Step:
     first, namespace, *_ = (*name_of(name), pod.metadata.namespace, "")
     inside = "." not in name or ".svc." in f"{name}." or name.rstrip(".").endswith(DOMAIN)
+    if name.count(".") == 1 and reader.permitted(POD, Meta, first, pod.metadata.namespace):
+        inside, namespace = True, pod.metadata.namespace  # as in `db-0.db`
     if not inside and not (name.count(".") == 1 and reader.permitted(NAMESPACE, Meta, namespace)):
         text = f"{name} is no name of a Service; the cluster's DNS asks its upstream servers"
         return _step(WAITING, "OutsideCluster", text)

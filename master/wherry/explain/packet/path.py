@@ -108,10 +108,10 @@ def follow(
 
 def _summary(source: str, target: str, steps: Sequence[Step]) -> str:
     lost = sum(step.share for step in steps if step.state == BROKEN)
-    if lost > 0.999:  # the rules' probabilities are rounded
+    if lost > 0.999_999:  # the rules' probabilities are rounded
         return f"{source} does not reach {target}"
     if any(step.state == BROKEN for step in steps):
-        return f"{lost:.0%} of the connections from {source} to {target} fail"
+        return f"{min(max(lost, 0.01), 0.99):.0%} of the connections from {source} to {target} fail"
     if any(step.state == WAITING for step in steps):
         return f"{source} may reach {target}: not every step can be checked"
     return f"{source} reaches {target}"
@@ -338,6 +338,9 @@ class _Way:
         self, ends: Sequence[Destination], connection: Connection, known: End | None
     ) -> Iterator[Step]:
         near = self._service or self._pod
+        if len(ends) > MOST_BRANCHES:
+            with suppress(ForbiddenError):
+                self._reader.raw(NODE)  # one request instead of one for each node
         alike: dict[object, list[tuple[Destination, list[Step]]]] = defaultdict(list)
         for to in ends:
             server = known if known and known.address == to.address else None
