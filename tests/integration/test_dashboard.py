@@ -53,7 +53,10 @@ def cluster():
         view = {"apiGroup": RBAC, "kind": "ClusterRole", "name": "view"}
         cluster.apply(
             [
-                *(thing("v1", "Namespace", name) for name in ("shop", "payroll", "marked", "live")),
+                *(
+                    thing("v1", "Namespace", name)
+                    for name in ("shop", "payroll", "marked", "live", "past")
+                ),
                 deployment("web", "shop"),
                 deployment("payroll", "payroll", "does-not-exist/payroll", 1),
                 thing("v1", "Secret", "db", "shop", stringData={"password": "hunter2"}),
@@ -255,22 +258,23 @@ def test_a_table_is_live_and_is_used_by_keyboard(cluster, page):
 
 
 def test_what_was_broken_and_repaired_is_explained_in_the_past(cluster, page):
-    cluster.apply(deployment("cart", "live", "does-not-exist/cart", 1))
-    go(page, "/?ns=live")
+    cluster.apply(deployment("cart", "past", "does-not-exist/cart", 1))
+    go(page, "/?ns=past")
     expect(page.locator(".w-problem")).to_contain_text(
         re.compile("does-not-exist/cart.*What helps")
     )
     expect(page.locator(".w-pods a.w-broken")).to_have_count(1)
     then = recorded_now(cluster)
-    cluster.apply(deployment("cart", "live", "cart", 1))
+    cluster.apply(deployment("cart", "past", "cart", 1))
     expect(page.locator(".w-home")).to_contain_text("Nothing is wrong")
 
-    go(page, "/deployments.apps/live/cart?ns=live&tab=history")
+    go(page, "/deployments.apps/past/cart?ns=past&tab=history")
     change = page.locator(".w-change[open]", has_text="does-not-exist")
     expect(change).to_contain_text("kubernetes-admin")
     expect(change.locator(".w-added")).to_contain_text("image: cart")
+    expect(page.get_by_role("button", name="Delete")).to_be_visible()
 
-    go(page, f"/deployments.apps/live/cart?ns=live&at={then}")
+    go(page, f"/deployments.apps/past/cart?ns=past&at={then}")
     expect(page.locator(".w-why-broken")).to_contain_text("does-not-exist/cart")
     expect(page.locator(".w-tree")).to_contain_text(re.compile("ReplicaSet.*Pod.*Image"))
     expect(page.locator(".w-notice")).to_contain_text("Read-only")

@@ -24,6 +24,7 @@ from wherry.api.history import Span
 from wherry.api.kinds import Kind
 from wherry.client import history
 from wherry.client.rest import RestApi
+from wherry.dashboard.observe.sampler import Sampler
 
 PULSE_S: Final = 2.0
 _ANSWER_S: Final = 10.0
@@ -43,6 +44,7 @@ class Cluster:
         version: The server's version.
         trouble: Why the API server cannot be used at the moment; "" if it can.
         span: The recorded times; None if the server keeps no history.
+        usage: CPU and memory over time.
         tasks: For tasks that last as long as the process; set by `server.py`.
     """
 
@@ -50,6 +52,7 @@ class Cluster:
 
     def __init__(self, api: RestApi, clock: Clock, flags: Sequence[str] = ()) -> None:
         self.flags = flags
+        self.usage = Sampler(api, clock)
         self.api = api
         self.clock = clock
         self.kinds: dict[str, Kind] = {}

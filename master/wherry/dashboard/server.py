@@ -58,6 +58,7 @@ async def serve(
         )
         async with asyncio.TaskGroup() as cluster.tasks:
             cluster.tasks.create_task(cluster.run())
+            cluster.tasks.create_task(cluster.usage.run())
             cluster.tasks.create_task(follow_masters(api, load))
             ready(f"http://{host}/#key={guard.key}", f"http://{host}/#code={guard.code}")
             await uvicorn.Server(config).serve([listener])

@@ -9,7 +9,13 @@ from typing import Any, Final, Protocol, TypeVar
 import orjson
 from nicegui import ui
 
-from wherry.api.errors import BadRequestError, InternalError, WherryError
+from wherry.api.errors import (
+    BadRequestError,
+    ForbiddenError,
+    InternalError,
+    MethodNotAllowedError,
+    WherryError,
+)
 from wherry.api.kinds import Kind
 from wherry.api.times import parse_time
 from wherry.dashboard.cluster import Cluster
@@ -237,6 +243,9 @@ class _Blocking:
             raise asyncio.CancelledError
 
         async def read() -> T:
-            return await call()
+            try:
+                return await call()
+            except MethodNotAllowedError as error:  # not recorded: unknown, as in `past_reader.py`
+                raise ForbiddenError(str(error)) from error
 
         return asyncio.run_coroutine_threadsafe(read(), self._loop).result()
