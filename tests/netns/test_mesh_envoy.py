@@ -12,14 +12,19 @@ import yaml
 from support.network.mesh_rig import Pod, Rig, mesh_rig
 from support.network.netns_lab import eventually
 from support.objects.mesh import endpoints, obj, service, settings
+from wherry.addons.mesh import graph, why
 from wherry.api import mesh
+from wherry.api.objects import ObjectMeta
+from wherry.control.explanation import FINE, Connection
 from wherry.xds import stream
 
 pytestmark = [pytest.mark.netns, pytest.mark.release]
 WEB = "10.96.0.1"
 SERVICE = service("web", WEB, [("http", 80, 8080), ("db", 3306, 3306)])
 STRICT = obj("PeerAuthentication", "default", "mtls: {mode: STRICT}")
-SUBSETS = "{host: web, subsets: [{name: v1, labels: {version: v1}}, {name: v2, labels: {version: v2}}]}"
+SUBSETS = (
+    "{host: web, subsets: [{name: v1, labels: {version: v1}}, {name: v2, labels: {version: v2}}]}"
+)
 
 
 class Shop:
@@ -69,7 +74,9 @@ def run(tmp_path, caplog):
 
     yield lambda story: asyncio.run(with_shop(story))
     records = caplog.get_records("call")
-    assert [r.getMessage() for r in records if "refuses" in r.msg or r.levelno >= logging.ERROR] == []
+    assert [
+        r.getMessage() for r in records if "refuses" in r.msg or r.levelno >= logging.ERROR
+    ] == []
 
 
 def test_mutual_tls_and_its_modes(run):
@@ -90,7 +97,9 @@ def test_mutual_tls_and_its_modes(run):
         await s.until({"to": "web-bare"}, to=s.bare.address, port=8080)
         for port in (mesh.INBOUND_PORT, mesh.OUTBOUND_PORT):
             assert (await s.client.ask("127.0.0.1", port=port))["status"] == "closed"
-        open_port = "{selector: {matchLabels: {version: v1}}, portLevelMtls: {'8080': {mode: DISABLE}}}"
+        open_port = (
+            "{selector: {matchLabels: {version: v1}}, portLevelMtls: {'8080': {mode: DISABLE}}}"
+        )
         await s.rig.put(obj("PeerAuthentication", "open", open_port))
         await s.until({"status": "200"}, by=s.bare, to=s.v1.address, port=8080)
         await s.until({"status": "closed"}, by=s.bare, to=s.v2.address, port=8080)
@@ -110,7 +119,7 @@ POLICIES = """
 - rules:
   - from: [{source: {principals: [cluster.local/ns/shop/sa/client]}}]
     to: [{operation: {methods: [GET], notHosts: ["*.example"]}}]
-  - from: [{source: {namespaces: [sh*], notServiceAccounts: [client], notIpBlocks: [10.0.0.0/8]}}]
+  - from: [{source: {namespaces: [sh*], serviceAccounts: [web], notIpBlocks: [10.0.0.0/8]}}]
   - when: [{key: "request.headers[key]", values: [secret]}, {key: destination.ip, values: [192.168.0.0/16]}]
 """
 
@@ -118,26 +127,45 @@ POLICIES = """
 def test_policies(run):
     async def story(s):
         deny, allow = yaml.safe_load(POLICIES)
-        await s.rig.put(obj("AuthorizationPolicy", "deny", deny), obj("AuthorizationPolicy", "allow", allow))
+        await s.rig.put(
+            obj("AuthorizationPolicy", "deny", deny), obj("AuthorizationPolicy", "allow", allow)
+        )
         at = {"to": s.v1.address, "port": 8080}
         await s.until({"status": "403"}, "/", "POST", **at)
         for by, path, method, headers, status in (
             (s.client, "/", "GET", {}, "200"),
             (s.client, "/a/../admin/x", "GET", {}, "403"),
+            (s.client, "//admin", "GET", {}, "403"),
+            (s.client, "/%2Fadmin", "GET", {}, "400"),
             (s.client, "/", "POST", {"key": "secret"}, "200"),
             (s.v2, "/", "POST", {}, "200"),
             (s.bare, "/", "GET", {}, "403"),
         ):
             seen = await by.ask(s.v1.address, path, method, port=8080, **headers)
             assert seen["status"] == status, (by.name, path, method)
+            asked = Connection(
+                by.body, None, 8080, "TCP", method, path, tuple(headers.items()), s.v1.body, 8080
+            )
+            if status != "400":
+                verdict = why.arrive(asked, s.rig.api.objects)[-1]
+                assert (verdict.state == FINE) == (status == "200"), verdict
 
-        async def tcp_is_closed():
+        async def tcp_is_closed():  # though the client has sent nothing
             return await s.client.place.ask(s.v1.address, 3306) != "hello"
 
-        await eventually(tcp_is_closed)
+        await eventually(tcp_is_closed, within_s=30)
+        assert await s.bare.place.ask(s.v1.address, 3306) != "hello"
         assert await s.v2.place.ask(s.v1.address, 3306) == "hello"
+        await s.v1.listen(
+            9000
+        )  # not declared, so callers send plain text, and the sidecar sees TCP
+        by_address = f"rules: [{{from: [{{source: {{ipBlocks: [{s.v2.address}]}}}}]}}]"
+        await s.rig.put(obj("AuthorizationPolicy", "allow", by_address))
+        await s.until({"status": "200"}, by=s.v2, to=s.v1.address, port=9000)
+        await s.until({"status": "closed"}, to=s.v1.address, port=9000)
         await s.rig.put(obj("AuthorizationPolicy", "allow", "rules: [{from: [{source: {x: 1}}]}]"))
         await s.until({"status": "403"}, by=s.v2, **at)
+        await s.until({"status": "closed"}, by=s.v2, to=s.v1.address, port=9000)
 
     run(story)
 
@@ -187,11 +215,19 @@ def test_routes(run):
         await s.until({"status": "404"}, "/ab")
         await s.until({"status": "500"}, "/gone")
 
-        await s.rig.put(obj("DestinationRule", "web", SUBSETS), obj("VirtualService", "web", VIRTUAL))
+        await s.rig.put(
+            obj("DestinationRule", "web", SUBSETS), obj("VirtualService", "web", VIRTUAL)
+        )
         await s.until({"status": "555"}, user="jason")
         await s.until({"status": "200"}, user="jason", skip="1")
         await s.until({"status": "504"}, "/slow/silent")
-        rewritten = {"to": "web-v2", "path": "/new?a=b", ">host": "other", ">share": "100%(x)%", "by": "mesh"}
+        rewritten = {
+            "to": "web-v2",
+            "path": "/new?a=b",
+            ">host": "other",
+            ">share": "100%(x)%",
+            "by": "mesh",
+        }
         await s.until(rewritten, "/old?a=b")
         await s.until({"status": "503"}, "/lost")
         assert (await s.client.ask(WEB, "/verify"))["status"] == "401"
@@ -201,6 +237,11 @@ def test_routes(run):
         with closing(await s.client.connect(WEB, 80)) as one:
             counts = Counter([(await one.ask("web"))["to"] for _ in range(500)])
         assert 15 < counts["web-v2"] < 95
+        later = await s.client.page(mesh.METRICS_PORT, mesh.METRICS_PATH)
+        caller = ObjectMeta(name="client", namespace="shop")
+        edges = graph.edges([(graph.read(caller, metrics, 0), graph.read(caller, later, 1))])
+        assert {f"web-{e.subset}": e.requests_per_s for e in edges if e.subset} == counts
+        assert all(0 < e.median_ms <= e.p99_ms for e in edges if e.subset)
 
     run(story)
 
@@ -218,7 +259,9 @@ def test_no_request_fails_while_things_change(run):
             loads = [tasks.create_task(load(method)) for method in ("GET", "GET", "POST")]
             for n in range(10):  # each time a new cluster and its route, and the old ones go
                 version, balance = f"v{n % 2 + 1}", ("RANDOM", "ROUND_ROBIN")[n % 2]
-                subsets = [{"name": f"s{i}", "labels": {"version": f"v{i % 2 + 1}"}} for i in (n - 1, n)]
+                subsets = [
+                    {"name": f"s{i}", "labels": {"version": f"v{i % 2 + 1}"}} for i in (n - 1, n)
+                ]
                 policy = {"loadBalancer": {"simple": balance}}
                 rule = {"host": "web", "subsets": subsets, "trafficPolicy": policy}
                 route = [{"route": [{"destination": {"host": "web", "subset": f"s{n}"}}]}]
@@ -247,7 +290,9 @@ def test_no_request_fails_while_things_change(run):
 
 def test_sidecars_restart_without_pilot_and_catch_up(run):
     async def story(s):
-        await s.rig.put(obj("AuthorizationPolicy", "a", "rules: [{to: [{operation: {paths: [/]}}]}]"))
+        await s.rig.put(
+            obj("AuthorizationPolicy", "a", "rules: [{to: [{operation: {paths: [/]}}]}]")
+        )
         await s.until({"status": "403"}, "/other")
         await s.rig.stop("pilot")
         await s.rig.start_relay()
@@ -266,7 +311,9 @@ def test_sidecars_restart_without_pilot_and_catch_up(run):
     run(story)
 
 
-@pytest.mark.parametrize(("tracer", "header"), [("zipkin", "x-b3-traceid"), ("otlp", "traceparent")])
+@pytest.mark.parametrize(
+    ("tracer", "header"), [("zipkin", "x-b3-traceid"), ("otlp", "traceparent")]
+)
 def test_spans_reach_the_collector(run, tracer, header):
     async def story(s):
         received = bytearray()
@@ -280,12 +327,18 @@ def test_spans_reach_the_collector(run, tracer, header):
 
         await s.bare.listen(9411, collect)
         collector = service("spans", "10.96.0.2", [("spans", 9411, 9411)])
-        data = {f"tracing_{tracer}": "spans.shop:9411", "tracing_sampling": "100", "accessLog": "true"}
+        data = {
+            f"tracing_{tracer}": "spans.shop:9411",
+            "tracing_sampling": "100",
+            "accessLog": "true",
+        }
         await s.rig.put(collector, endpoints(collector, [s.bare.body]), settings(**data))
 
         async def traced():
             names = (b"client-v1.shop", b"web-v1.shop")
-            return f">{header}" in await s.client.ask(WEB) and all(each in received for each in names)
+            return f">{header}" in await s.client.ask(WEB) and all(
+                each in received for each in names
+            )
 
         await eventually(traced, within_s=40)
 

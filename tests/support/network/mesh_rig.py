@@ -17,8 +17,8 @@ from typing import Any
 import grpc
 import orjson
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
-from lablib.images.envoy import program
 
+from lablib.images.envoy import program
 from support.network.ingress_rig import Connection, Seen, echo
 from support.network.netns_lab import Place, eventually, lab, sh
 from support.objects import mesh as objects
@@ -121,7 +121,9 @@ class Pod:
 
         def read() -> str:
             with suppress(OSError), socket.create_connection(("127.0.0.1", port), 5) as sock:
-                sock.sendall(f"GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".encode())
+                sock.sendall(
+                    f"GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".encode()
+                )
                 return sock.makefile().read()
             return ""
 
@@ -156,11 +158,15 @@ class Rig:
     async def start_pilot(self) -> None:
         self.pilot = pilot = Pilot(self.api, SystemClock(), Random(1))
         tls = partial(server_credentials, self.pki.files("apiserver", server=True))
-        await self._start("pilot", pilot.follow, partial(pilot.listen, f"127.0.0.1:{self.port}", tls))
+        await self._start(
+            "pilot", pilot.follow, partial(pilot.listen, f"127.0.0.1:{self.port}", tls)
+        )
 
     def credentials(self, user: str, *groups: str) -> grpc.ChannelCredentials:
         files = self.pki.files(user, groups)
-        return grpc.ssl_channel_credentials(*(f.read_bytes() for f in (files.ca, files.key, files.cert)))
+        return grpc.ssl_channel_credentials(
+            *(f.read_bytes() for f in (files.ca, files.key, files.cert))
+        )
 
     async def start_relay(self) -> None:
         credentials = self.credentials("system:node:n1", "system:nodes")

@@ -37,7 +37,9 @@ def service(
 ) -> Json:
     """Each port is a name, a number and a target."""
     listed = [{"name": n, "port": port, "targetPort": target} for n, port, target in ports]
-    return obj("Service", name, {"clusterIP": ip, "selector": {"app": name}, "ports": listed, **spec})
+    return obj(
+        "Service", name, {"clusterIP": ip, "selector": {"app": name}, "ports": listed, **spec}
+    )
 
 
 def endpoints(of: Json, pods: Iterable[Json], **conditions: bool) -> Json:

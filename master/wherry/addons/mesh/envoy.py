@@ -46,12 +46,12 @@ def client_tls(servers: Iterable[str]) -> Json:
     return extension("tls", "transport_sockets.tls.v3.UpstreamTlsContext", **context)
 
 
-def server_tls() -> Json:
-    """Return mutual TLS that accepts any identity of the mesh, and checks it on each connection."""
+def server_tls(callers: list[Json] | None) -> Json:
+    """Return mutual TLS for these identities, or all of the mesh; each connection is checked anew."""
     return extension(
         "tls",
         "transport_sockets.tls.v3.DownstreamTlsContext",
-        **_tls([{"prefix": f"spiffe://{mesh.TRUST_DOMAIN}/"}]),
+        **_tls(callers or [{"prefix": f"spiffe://{mesh.TRUST_DOMAIN}/"}]),
         require_client_certificate=True,
         disable_stateless_session_resumption=True,
         disable_stateful_session_resumption=True,

@@ -45,19 +45,18 @@ def resources(objects: Objects, pod: Workload) -> Iterator[tuple[str, Json]]:
     settings = options(objects)
     declared = ports(objects, pod)
     authentication = Authentication.of(objects, pod)
-    as_tcp = _tcp_filters(Authorization.of(objects, pod, http=False))
+    for_tcp, for_http = (Authorization.of(objects, pod, http=each) for each in (False, True))
     # Without filters, connections are closed: they would come back to this listener for ever.
     chains: list[Json] = [{"filter_chain_match": {"destination_port": mesh.INBOUND_PORT}}]
-    own = {number for number, is_http in declared.items() if is_http} | authentication.ports
-    for port in (0, *sorted(own - {mesh.INBOUND_PORT})):
-        filters = [_http_filter(settings)] if declared.get(port) else as_tcp
-        match = {"destination_port": port} if port else {}
-        secure = {"filters": filters, "transport_socket": envoy.server_tls()}
-        other = secure if authentication.mode(port)[0] == "STRICT" else {"filters": filters}
-        chains.append(
-            secure | {"filter_chain_match": match | {"application_protocols": [mesh.ALPN]}}
-        )
-        chains.append(other | {"filter_chain_match": match})
+    for port in sorted({0, *declared, *authentication.ports} - {mesh.INBOUND_PORT}):
+        strict = authentication.mode(port)[0] == "STRICT"
+        if declared.get(port):
+            http = _http_filter(settings, exact_paths=for_http.reads_paths)
+            chains += _chains(port, [http], None, strict=strict)
+        elif not port or for_tcp.rules or port in authentication.ports:
+            chains += _chains(
+                port, _tcp_filters(for_tcp), for_tcp.callers(pod, port), strict=strict
+            )
     has_ipv6 = any(":" in each for each in pod.addresses)
     yield from _listeners(_INBOUND, "0.0.0.0", "outbound", "127.0.0.1", chains)  # noqa: S104
     if has_ipv6:
@@ -66,7 +65,20 @@ def resources(objects: Objects, pod: Workload) -> Iterator[tuple[str, Json]]:
     if has_ipv6:
         bind["extra_source_addresses"] = [{"address": {"address": _OWN_SOURCE[6], "port_value": 0}}]
     yield CLUSTER, envoy.original_destination(_INBOUND, upstream_bind_config=bind)
-    yield ROUTES, _routes(Authorization.of(objects, pod, http=True))
+    yield ROUTES, _routes(for_http)
+
+
+def _chains(
+    port: int, filters: list[Json], callers: list[Json] | None, *, strict: bool
+) -> list[Json]:
+    """`port` 0 stands for all others. With `callers`, only these identities get past the handshake."""
+    match = {"destination_port": port} if port else {}
+    if callers == []:
+        return [{"filter_chain_match": match}]
+    secure = {"filters": filters, "transport_socket": envoy.server_tls(callers)}
+    other = secure if strict or callers else {"filters": filters}
+    by_sidecar = match | {"application_protocols": [mesh.ALPN]}
+    return [secure | {"filter_chain_match": by_sidecar}, other | {"filter_chain_match": match}]
 
 
 def _listeners(
@@ -106,8 +118,9 @@ def _tcp_filters(policies: Authorization) -> list[Json]:
     return [*checks, envoy.tcp(_INBOUND, _INBOUND)]
 
 
-def _http_filter(settings: Options) -> Json:
-    """An application that has stopped refuses connections before its callers' sidecars know of it."""
+def _http_filter(settings: Options, *, exact_paths: bool) -> Json:
+    """With `exact_paths`, `//admin` and `/%2Fadmin` do not get round a policy for `/admin`."""
+    # An application that has stopped refuses connections before its callers' sidecars know of it.
     refused = {"response_flag_filter": {"flags": ["UF"]}}
     cut = [
         {"response_flag_filter": {"flags": ["UC"]}},
@@ -123,6 +136,8 @@ def _http_filter(settings: Options) -> Json:
         settings,
         *(extension(name, "filters.http.rbac.v3.RBAC") for name in ("deny", "allow")),
         normalize_path=True,
+        merge_slashes=exact_paths,
+        path_with_escaped_slashes_action="REJECT_REQUEST" if exact_paths else "KEEP_UNCHANGED",
         forward_client_cert_details="SANITIZE_SET",
         set_current_client_cert_details={"uri": True},
         local_reply_config={"mappers": [mapper]},

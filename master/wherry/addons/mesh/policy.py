@@ -7,6 +7,7 @@ On a port that is not declared as HTTP, the sidecar sees no method, path or head
 ALLOW rule that names one then never matches, and a DENY rule matches by its other conditions.
 """
 
+import json
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -14,6 +15,7 @@ from functools import partial
 from ipaddress import ip_network
 from typing import Final
 
+from wherry.addons.mesh.matching import Request, holds
 from wherry.addons.mesh.objects import Objects
 from wherry.addons.mesh.views import (
     AUTHORIZATION_POLICY,
@@ -86,6 +88,33 @@ class Authorization:
         found.rules = dict(sorted(found.rules.items(), reverse=True))
         return found
 
+    @property
+    def reads_paths(self) -> bool:
+        """Tell whether a decision depends on the path."""
+        return '"url_path":' in json.dumps(self.rules)
+
+    def callers(self, pod: Workload, port: int) -> list[Json] | None:
+        """Return names of which a caller of a TCP port needs one; None if some caller needs none.
+
+        Envoy's RBAC decides at the client's first byte. A denied client that sent none could thus read
+        all that the server says unasked, so the TLS handshake already keeps out whom it can.
+        `port` is 0 for all ports that are not declared.
+        """
+        requests = [Request(port=port, destination=ip) for ip in pod.addresses or ("",)]
+
+        def on_port(rule: Json) -> list[bool]:
+            return [holds(rule["permissions"][0], each) for each in requests]
+
+        for rule in self.rules.get("DENY", {}).values():
+            if rule == _EVERYTHING or (
+                port and rule["principals"] == [_ANY] and all(on_port(rule))
+            ):
+                return []
+        if "ALLOW" not in self.rules:
+            return None
+        rules = [each for each in self.rules["ALLOW"].values() if not port or any(on_port(each))]
+        return _needed_names({"or_ids": {"ids": [each["principals"][0] for each in rules]}})
+
     def _add(self, config: Config, *, http: bool) -> None:
         try:
             rules = translate(config, http=http)
@@ -94,6 +123,18 @@ class Authorization:
             action, rules = "DENY", {f"{config.metadata.key}/invalid": _EVERYTHING}
         self.rules.setdefault(action, {}).update(rules)
         self.sources.setdefault(action, []).append(config)
+
+
+def _needed_names(principal: Json) -> list[Json] | None:
+    ((kind, value),) = principal.items()
+    if kind == "authenticated":
+        return [value["principal_name"]]
+    if kind not in ("and_ids", "or_ids"):
+        return None
+    parts = [_needed_names(each) for each in value["ids"]]
+    if kind == "and_ids":
+        return next(filter(None, parts), None)
+    return None if None in parts else [name for each in parts for name in each or ()]
 
 
 def is_dry_run(config: Config) -> bool:
@@ -139,8 +180,8 @@ class _Rule:
 
     def _source(self, of: Source) -> Iterator[Json]:
         yield from _either("ids", _principal, of.principals, of.not_principals)
-        yield from _either("ids", _namespace, of.namespaces, of.not_namespaces)
         yield from _either("ids", self._account, of.service_accounts, of.not_service_accounts)
+        yield from _either("ids", _namespace, of.namespaces, of.not_namespaces)
         yield from _either("ids", _CONDITIONS["source.ip"], of.ip_blocks, of.not_ip_blocks)
 
     def _operation(self, of: Operation) -> Iterator[Json]:

@@ -34,6 +34,12 @@ class Target(NamedTuple):
     def __str__(self) -> str:
         return f"outbound|{self.port}|{self.subset}|{self.service}"
 
+    @property
+    def label(self) -> str:
+        """Return it in words."""
+        service = f"service/{self.service.partition('/')[2]}:{self.port}"
+        return f"subset {self.subset} of {service}" if self.subset else service
+
     @classmethod
     def parse(cls, cluster: str) -> "Target | None":
         """Return None for a cluster of another kind."""

@@ -1,0 +1,272 @@
+"""Which route and which policy decide about one request, by Pilot's own translation. Pure."""
+
+import posixpath
+import re
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from ipaddress import ip_address, ip_network
+from typing import Any, Final
+
+import orjson
+
+from wherry.addons.mesh import inbound, outbound
+from wherry.addons.mesh.matching import Request, policy_matches, route_matches
+from wherry.addons.mesh.objects import DECODERS, Objects
+from wherry.addons.mesh.policy import Authentication, Authorization
+from wherry.addons.mesh.routes import table
+from wherry.addons.mesh.routes.parts import Target
+from wherry.addons.mesh.views import AUTHORIZATION_POLICY, VIRTUAL_SERVICE, Workload
+from wherry.api import kinds
+from wherry.api.gateway import HTTP_ROUTE
+from wherry.api.kinds import Kind
+from wherry.api.objects import Service
+from wherry.control.explanation import (
+    BROKEN,
+    FINE,
+    Connection,
+    Destination,
+    Json,
+    Read,
+    Ref,
+    Route,
+    Step,
+)
+
+_KINDS: Final = {kind.kind: kind for kind in DECODERS} | {
+    "pod": kinds.POD,
+    "address": kinds.POD,
+    "service": kinds.SERVICE,
+    "selector": kinds.SERVICE,
+    "slices": kinds.ENDPOINT_SLICE,
+}
+"""By the first word of a topic."""
+_EXCLUDE: Final = "traffic.sidecar.istio.io/excludeOutbound"
+_step = partial(Step, "mesh")
+
+
+class _OnDemand(Objects):
+    """Lists a kind in a namespace when it is first asked for: the user may not read them all."""
+
+    def __init__(self, read: Read, home: str) -> None:
+        super().__init__()
+        self._list, self._home = read, home
+        self._listed: set[tuple[Kind, str]] = set()
+
+    def find(self, *topic: str) -> Collection[Any]:
+        kind = _KINDS[topic[0]]
+        namespace = self._home if topic[0] == "address" else topic[1].partition("/")[0]
+        if (kind, namespace) not in self._listed:
+            self._listed.add((kind, namespace))
+            for each in self._list(kind, namespace):
+                self.put(kind, None, _view(kind, each))
+        return super().find(*topic)
+
+
+def _view(kind: Kind, obj: Json) -> Any:
+    return DECODERS[kind](orjson.dumps(obj))
+
+
+@dataclass(frozen=True, slots=True)
+class _Choice:
+    steps: list[Step]
+    hosts: Sequence[tuple[outbound.Host, float]] = ()
+    """Each with its share of the requests."""
+
+
+class Explainer:
+    """Follows one connection."""
+
+    def __init__(self, connection: Connection, read: Read) -> None:
+        self._connection = connection
+        self._client: Workload = _view(kinds.POD, connection.client)
+        self._service: Service | None = connection.service and _view(
+            kinds.SERVICE, connection.service
+        )
+        meta = (self._service or self._client).metadata
+        self._objects = _OnDemand(read, meta.namespace)
+        headers = dict(connection.headers)
+        own = {":method": connection.method, ":authority": headers.get("host", meta.name)}
+        self._request = Request(path=connection.path, headers=headers | own)
+        self._asked = f"{connection.method} {connection.path}"
+
+    def leave(self) -> Route | None:
+        """Return the route that the client's sidecar takes; None if it leaves the address as it is."""
+        if (choice := self._choose()) is None:
+            return None
+        shares: dict[tuple[str, int], float] = {}
+        for host, share in choice.hosts:
+            shares[host.address, host.port] = shares.get((host.address, host.port), 0) + share
+        return Route(tuple(choice.steps), tuple(Destination(*at, n) for at, n in shares.items()))
+
+    def _bypasses(self, address: str) -> bool:
+        annotations = self._connection.client["metadata"].get("annotations", {})
+        ports, ranges = (
+            annotations.get(_EXCLUDE + e, "").split(",") for e in ("Ports", "IPRanges")
+        )
+        if not self._client.meshed or str(self._connection.port) in map(str.strip, ports):
+            return True
+        with suppress(ValueError):  # also that of no range at all
+            return any(ip_address(address) in ip_network(e.strip(), strict=False) for e in ranges)
+        return False
+
+    def _choose(self) -> _Choice | None:
+        service, number = self._service, self._connection.port
+        if not service or table.why_no_listener(service) or self._bypasses(service.spec.cluster_ip):
+            return None
+        port = next(
+            (p for p in service.spec.ports if (p.port, p.protocol) == (number, "TCP")), None
+        )
+        if port is None:
+            return None
+        key, about = service.metadata.key, Ref.of(kinds.SERVICE, service.metadata)
+        routes = table.routes(self._objects, service, port)
+        if routes is None:
+            return self._spread(about, "", {"cluster": str(Target(key, number))})
+        for route in routes:
+            if route_matches(route["match"], self._request):
+                return self._follow(route, about)
+        owners = [
+            Ref.of(kind, each.metadata)
+            for kind in (VIRTUAL_SERVICE, HTTP_ROUTE)
+            for each in self._objects.oldest_first(kind.kind, key)
+        ]
+        text = f"the sidecar answers 404: no rule of {owners[0]} matches {self._asked}"
+        return _Choice(
+            [
+                _step(
+                    BROKEN, "NoRouteMatches", text, "add a last rule without a match", tuple(owners)
+                )
+            ]
+        )
+
+    def _follow(self, route: Json, about: Ref) -> _Choice:
+        rule = ""
+        if route["name"] != "default":
+            kind, namespace, name, index = route["name"].split("/")
+            about = Ref(_KINDS[kind], name, namespace)
+            rule = f"rule {index} of {about}"
+        if "direct_response" in route:
+            text = f"the sidecar answers 500: {rule} is invalid, or has no backend"
+            return _Choice(
+                [_step(BROKEN, "InvalidRoute", text, f"kubectl describe {about}", (about,))]
+            )
+        if "redirect" in route:
+            text = f"the sidecar answers with a redirect, by {rule}"
+            return _Choice([_step(BROKEN, "Redirected", text, "ask about the new URL", (about,))])
+        faults = self._faults(route, rule, about)
+        if faults and faults[-1].state == BROKEN:
+            return _Choice(faults)
+        choice = self._spread(about, rule, route["route"])
+        return replace(choice, steps=faults + choice.steps)
+
+    def _faults(self, route: Json, rule: str, about: Ref) -> list[Step]:
+        found, fault = [], route.get("typed_per_filter_config", {}).get("fault", {})
+        for kind, does in (
+            ("delay", "delays {} by {fixed_delay}"),
+            ("abort", "answers {} with {http_status}"),
+        ):
+            if kind in fault:
+                percent = fault[kind]["percentage"]["numerator"] / 10_000
+                text = f"{rule} {does.format(f'{percent:g}% of the requests', **fault[kind])}"
+                ends = kind == "abort" and percent == 100
+                helps = "remove the rule's fault" * ends
+                found.append(
+                    _step(BROKEN if ends else FINE, "FaultInjected", text, helps, (about,))
+                )
+        return found
+
+    def _spread(self, about: Ref, rule: str, action: Json) -> _Choice:
+        clusters = action.get("weighted_clusters", {}).get("clusters")
+        weights = [(e["name"], e["weight"]) for e in clusters or ()] or [(action["cluster"], 1)]
+        total, hosts, words, lost = sum(weight for _, weight in weights), [], [], []
+        for name, weight in weights:
+            target = Target.parse(name)
+            ready = outbound.in_use(outbound.hosts(self._objects, target)) if target else []
+            hosts += [(each, weight / total / len(ready)) for each in ready]
+            where = target.label if target else "a destination that does not exist"
+            words.append(
+                f"{100 * weight / total:.3g}% to {where}" if clusters else f"it to {where}"
+            )
+            lost += [] if ready else [f"{where} has no ready endpoint" if target else "they fail"]
+        text = f"{rule or 'the sidecar'} sends {', '.join(words)}"
+        if lost:
+            helps = f"kubectl describe {about}; compare the labels of subsets and pods"
+            return _Choice(
+                [_step(BROKEN, "NoHealthyUpstream", f"{text}; {lost[0]}", helps, (about,))]
+            )
+        return _Choice([_step(FINE, "Routed", text, objects=(about,))], hosts)
+
+    def arrive(self) -> list[Step]:
+        """Return the verdicts of the server's sidecar."""
+        server: Workload = _view(kinds.POD, self._connection.server or {})
+        port, client = self._connection.server_port, self._client
+        choice = self._choose()
+        if not server.guarded or (choice is None and server.metadata.key == client.metadata.key):
+            return []
+        declared = inbound.ports(self._objects, server)
+        if choice is not None:
+            mutual = any(h.identity and h.address in server.addresses for h, _ in choice.hosts)
+        else:
+            direct = not self._service or self._service.spec.cluster_ip == "None"
+            listed = direct and port in declared and not self._bypasses(server.addresses[0])
+            mutual = listed and outbound.wants_tls(self._objects, server, port)
+        first = self._authenticate(server, port, mutual=mutual)
+        if first.state == BROKEN:
+            return [first]
+        path, mark, query = self._request.path.partition("?")
+        normal = posixpath.normpath(re.sub("/+", "/", path)).rstrip("/") + "/" * path.endswith("/")
+        request = replace(
+            self._request,
+            port=port,
+            path=(normal or "/") + mark + query,
+            destination=server.addresses[0],
+            source=next(iter(client.addresses), ""),
+            identity=client.identity if mutual else "",
+        )
+        return [first, self._authorize(server, request, http=declared.get(port, False))]
+
+    def _authenticate(self, server: Workload, port: int, *, mutual: bool) -> Step:
+        mode, config = Authentication.of(self._objects, server).mode(port)
+        about = (Ref.of(config.kind, config.metadata),) if config else ()
+        if mutual:
+            text = f"the sidecars use mutual TLS; the caller is {self._client.identity}"
+            return _step(FINE, "MutualTLS", text, objects=about)
+        if mode != "STRICT":
+            return _step(
+                FINE, "PlainText", f"the sidecar accepts plain text: {mode}", objects=about
+            )
+        text = f"{about[0]} demands mutual TLS on port {port}, and the caller sends plain text"
+        helps = (
+            "call a port that a Service or containerPort declares, without tls.mode DISABLE"
+            if self._client.meshed
+            else "label the caller's namespace istio-injection=enabled and restart its pods"
+        )
+        return _step(BROKEN, "PeerAuthenticationRefuses", text, helps, about)
+
+    def _authorize(self, server: Workload, request: Request, *, http: bool) -> Step:
+        policies = Authorization.of(self._objects, server, http=http)
+        asked = self._asked if http else f"connections to TCP port {request.port}"
+        asked += f" from {request.identity or 'a caller without an identity'}"
+        for action, rules in policies.rules.items():
+            for name in (name for name, each in rules.items() if policy_matches(each, request)):
+                namespace, policy, index = name.split("/")
+                about = Ref(AUTHORIZATION_POLICY, policy, namespace)
+                if action == "ALLOW":
+                    text = f"rule {index} of {about} allows {asked}"
+                    return _step(FINE, "AuthorizationPolicyAllows", text, objects=(about,))
+                who = (
+                    f"rule {index} of {about}" if index.isdigit() else f"{about} is invalid, and so"
+                )
+                helps = f"kubectl describe -n {namespace} {about}"
+                return _step(
+                    BROKEN, "AuthorizationPolicyDenies", f"{who} denies {asked}", helps, (about,)
+                )
+        allowing = tuple(Ref.of(e.kind, e.metadata) for e in policies.sources.get("ALLOW", ()))
+        if not allowing:
+            return _step(FINE, "NoAuthorizationPolicy", "no AuthorizationPolicy denies it")
+        text = f"no rule of {', '.join(map(str, allowing))} allows {asked}"
+        helps = "add a rule for this caller"
+        helps += "" if http else "; rules about HTTP match only if the Service names the port http"
+        return _step(BROKEN, "AuthorizationPolicyDenies", text, helps, allowing)

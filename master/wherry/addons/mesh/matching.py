@@ -1,0 +1,98 @@
+"""Matches a request as Envoy does, against the routes and RBAC policies that Pilot gives it. Pure.
+
+`wherry why` thereby explains the real configuration, and not a second reading of the objects.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from ipaddress import ip_address, ip_network
+from typing import Any
+from urllib.parse import parse_qsl
+
+import re2
+
+from wherry.xds.resource import Json
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Request:
+    """`identity` is the caller's, "" without mutual TLS; `headers` include `:method` and `:authority`."""
+
+    port: int = 0
+    destination: str = ""
+    source: str = ""
+    identity: str = ""
+    path: str = "/"
+    headers: Mapping[str, str] = field(default_factory=dict)
+
+
+def route_matches(match: Json, request: Request) -> bool:
+    """Tell whether a route is for the request."""
+    path, _, query = request.path.partition("?")
+    if (prefix := match.get("path_separated_prefix")) is not None:
+        fits = f"{path}/".startswith(f"{prefix}/")
+    else:
+        how = match | {
+            "exact": match.get("path"),
+            "ignore_case": match.get("case_sensitive") is False,
+        }
+        fits = _text(how, request.path if "prefix" in match else path)
+    parameters = dict(reversed(parse_qsl(query, keep_blank_values=True)))
+    return (
+        fits
+        and all(_field(each, request.headers) for each in match.get("headers", ()))
+        and all(_field(each, parameters) for each in match.get("query_parameters", ()))
+    )
+
+
+def policy_matches(policy: Json, request: Request) -> bool:
+    """Tell whether a policy of Envoy's RBAC is for the request."""
+    sides = (policy["principals"], policy["permissions"])
+    return all(any(holds(each, request) for each in side) for side in sides)
+
+
+def holds(condition: Json, request: Request) -> bool:
+    """Evaluate a principal or a permission."""
+    ((kind, value),) = condition.items()
+    operator, _, side = kind.partition("_")
+    if operator in ("and", "or"):
+        return (all if operator == "and" else any)(holds(each, request) for each in value[side])
+    return not holds(value, request) if operator == "not" else _leaf(kind, value, request)
+
+
+def _leaf(kind: str, value: Any, request: Request) -> bool:
+    match kind:
+        case "authenticated":
+            return bool(request.identity) and _text(value["principal_name"], request.identity)
+        case "header":
+            return _field(value, request.headers)
+        case "url_path":
+            return _text(value["path"], request.path.partition("?")[0])
+        case "destination_port":
+            return bool(value == request.port)
+        case "direct_remote_ip" | "destination_ip":
+            ip = request.source if kind == "direct_remote_ip" else request.destination
+            block = ip_network((value["address_prefix"], value["prefix_len"]))
+            return bool(ip) and ip_address(ip) in block
+    return kind == "any"
+
+
+def _field(matcher: Json, fields: Mapping[str, str]) -> bool:
+    value = fields.get(
+        matcher["name"], "" if matcher.get("treat_missing_header_as_empty") else None
+    )
+    inverted = bool(matcher.get("invert_match"))
+    if "string_match" not in matcher:
+        return (value is not None) != inverted
+    return value is not None and _text(matcher["string_match"], value) != inverted
+
+
+def _text(matcher: Json, text: str) -> bool:
+    if "safe_regex" in matcher:
+        return re2.fullmatch(matcher["safe_regex"]["regex"], text) is not None
+    fold = str.lower if matcher.get("ignore_case") else str
+    if "prefix" in matcher:
+        return fold(text).startswith(fold(matcher["prefix"]))
+    if "suffix" in matcher:
+        return fold(text).endswith(fold(matcher["suffix"]))
+    return fold(text) == fold(matcher["exact"])
