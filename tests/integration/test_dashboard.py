@@ -448,7 +448,7 @@ def test_a_viewer_gets_a_working_page_and_nothing_more(cluster, viewer):
     page.keyboard.press("Enter")
     expect(page.locator(".w-pods a")).to_have_count(2)
     expect(page.locator(".w-nav")).to_contain_text("ConfigMaps")
-    expect(page.locator(".w-nav")).not_to_contain_text(re.compile("Secrets|Nodes"))
+    expect(page.locator(".w-nav")).not_to_contain_text(re.compile("Secrets|Nodes|Namespaces"))
     for moment in ("", f"&at={recorded_now(cluster)}"):
         go(page, f"/?ns=shop{moment}")
         expect(page.locator(".w-home")).to_contain_text("Nothing is wrong")

@@ -27,6 +27,8 @@ from wherry.client.rest import RestApi
 from wherry.dashboard.observe.sampler import Sampler
 
 PULSE_S: Final = 2.0
+_NO_NAMESPACE: Final = "no.namespace"
+"""A review of rules needs a namespace. None can have this name, so only ClusterRoleBindings count."""
 _ANSWER_S: Final = 10.0
 _DISCOVERY_PULSES: Final = 5
 
@@ -129,12 +131,18 @@ class Cluster:
         return bool((await self.review("selfsubjectaccessreviews", review)).get("allowed"))
 
     async def listable(self, namespace: str) -> set[Kind]:
-        """Return the kinds that the user may list there; all, if the server cannot tell."""
+        """Return the kinds that the user may list there, or everywhere; all, if that is unknown."""
+        everywhere = await self._listable(_NO_NAMESPACE)
+        if not namespace or len(everywhere) == len(self.kinds):
+            return everywhere
+        return everywhere | {kind for kind in await self._listable(namespace) if kind.namespaced}
+
+    async def _listable(self, namespace: str) -> set[Kind]:
         review = {"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectRulesReview"}
-        spec = {"namespace": namespace or self.api.config.namespace}
         status: dict[str, Any] = {"incomplete": True}
         with suppress(WherryError):
-            status = await self.review("selfsubjectrulesreviews", review | {"spec": spec})
+            asked = review | {"spec": {"namespace": namespace}}
+            status = await self.review("selfsubjectrulesreviews", asked)
         return {
             kind
             for kind in self.kinds.values()

@@ -23,7 +23,7 @@ _AGE: Final = re.compile(r"()((?:\d+[smhdy])+)()")
 _RESTARTS: Final = re.compile(r"(\d+ \()((?:\d+[smhdy])+)( ago\))")
 _AGES: Final = ("Age", "Last Seen", "First Seen", "Last Schedule")
 _BROKEN: Final = re.compile(
-    r"Err|BackOff|Fail|OOM|Evicted|NotReady|Lost|Invalid|OutOf|Exceeded|ExitCode|Signal|Denied"
+    r"Err|BackOff|Fail|OOM|Evicted|NotReady|Lost|Invalid|OutOf|Exceeded|ExitCode|Signal|Denied|Unhealthy"
 )
 _WAITING: Final = re.compile(
     r"Pending|Creating|Init|Terminating|Unknown|Disabled|Gated|Released|Suspended|Progressing"
@@ -98,8 +98,8 @@ def _text(value: object) -> str:
 
 
 def _cell(column: Column, text: str, meta: Mapping[str, Any], now: float) -> Cell:
-    if column.name == "Age" and (created := epoch_s(meta.get("creationTimestamp"))):
-        return ("", created, "")
+    if column.name in ("Age", "Created At") and (created := epoch_s(meta.get("creationTimestamp"))):
+        return ("", created, "" if column.name == "Age" else " ago")
     pattern = _AGE if column.age else _RESTARTS if column.name == "Restarts" else None
     if pattern and (age := pattern.fullmatch(text)):
         seconds = sum(int(n) * _UNIT_S[unit] for n, unit in re.findall(r"(\d+)(\D)", age[2]))

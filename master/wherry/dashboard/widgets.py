@@ -185,7 +185,9 @@ def state(symbol: str, title: str, detail: str = "") -> ui.element:
 def failure(error: WherryError) -> ui.element:
     """Add the state for an error."""
     if isinstance(error, ForbiddenError):
-        return state("lock", "Forbidden", str(error))
+        with state("lock", "Forbidden", str(error)) as element:
+            text("If your rights are in another namespace, choose that at the top.", "w-muted")
+        return element
     if isinstance(error, UnauthorizedError):
         return state("key_off", "The API server does not accept your credentials", str(error))
     if isinstance(error, NotFoundError):
