@@ -44,14 +44,14 @@ def main(path: str) -> None:
         with (
             dashboard(cluster.kubeconfig) as served,
             chromium() as browser,
-            tab(browser, served, "/?ns=shop", size=(1200, 720), device_scale_factor=1.5) as page,
+            tab(browser, served, "/?ns=shop", size=(1280, 810), device_scale_factor=1.5) as page,
         ):
             expect(page.locator(".w-problem")).to_have_count(3)
             expect(page.locator(".w-nav")).to_contain_text("Deploy")
             expect(page.locator(".w-track i").nth(4)).to_be_visible()
             page.evaluate("document.fonts.ready")
             picture = Image.open(io.BytesIO(page.screenshot())).convert("RGB")
-    picture.quantize(128, Image.Quantize.FASTOCTREE).save(path, optimize=True)
+    picture.quantize(256, Image.Quantize.MEDIANCUT).save(path, optimize=True)
 
 
 if __name__ == "__main__":

@@ -20,8 +20,13 @@ def show_ref(session: Session, ref: Ref, classes: str = "") -> None:
     link(str(ref), session.url_of(ref.kind, ref.name, ref.namespace), classes)
 
 
-def show_answer(session: Session, answer: Answer, *, top: bool = True, where: bool = False) -> None:
-    """Add the cause, what is behind it, and the remedy; `where` also names the namespace."""
+def show_answer(
+    session: Session, answer: Answer, *, where: bool = False, ahead: bool = False
+) -> None:
+    """Add the cause, what is behind it, and the remedy.
+
+    `where` also names the namespace, and `ahead` what comes next.
+    """
     with box("w-answer"):
         tone_icon(answer.state)
         with box("w-answer-text"):
@@ -31,12 +36,12 @@ def show_answer(session: Session, answer: Answer, *, top: bool = True, where: bo
                 show_ref(session, answer.about, "w-name")
                 text(f" {sentence(answer.cause)}")
             for cause in answer.because:
-                show_answer(session, cause, top=False)
+                show_answer(session, cause)
             if answer.helps:
                 with box(tag="p"):
                     text("What helps: ", "w-name")
                     text(sentence(answer.helps))
-            if answer.next and top and not where:
+            if ahead and answer.next:
                 text(f"What comes next: {sentence(answer.next)}", "w-muted", "p")
 
 
@@ -61,7 +66,7 @@ async def show_why(session: Session, subject: Subject) -> None:
                 if answer:
                     with box(f"w-card w-why w-why-{answer.state}", "section", aria_label="Why"):
                         with box("w-why-top"):
-                            show_answer(session, answer)
+                            show_answer(session, answer, ahead=True)
                             button("Less" if thorough else "Details", toggle, look="quiet")
                         if thorough:
                             _show_details(answer)
