@@ -13,6 +13,9 @@ from wherry.api.errors import ConfigError
 from wherry.apiserver.encryption.config import REGISTRY, Encryption
 from wherry.apiserver.encryption.providers import prefix_of
 from wherry.apiserver.encryption.rewrite import rewrite, stale_in_file, stale_values
+from wherry.apiserver.history.block import DamagedError, is_stale
+from wherry.apiserver.history.database import FILE_NAME as HISTORY_FILE
+from wherry.apiserver.history.database import DiskError, providers_in
 from wherry.client.grpc_api import GrpcApi
 from wherry.machine.masters.cluster_file import FILE_NAME, parse_cluster_file
 from wherry.machine.plan import at
@@ -21,6 +24,7 @@ from wherry.store.rpc.client import StoreClient
 from wherry.store.rpc.net import Sockets
 from wherry.system.text import read_text
 
+_HISTORY = f"history/{HISTORY_FILE}"
 Say = Callable[[str], None]
 """Reports a step that is done."""
 
@@ -95,8 +99,8 @@ def check_files(
 ) -> Iterator[tuple[str, Counter[bytes]]]:
     """Yield each file's path and the number of its stale values, by their prefix.
 
-    The files are the store's, the copies that a recovery has set aside, and saved snapshots. With
-    `delete`, saved snapshots with stale values are deleted instead.
+    The files are the store's, the copies that a recovery has set aside, saved snapshots, and the
+    history. With `delete`, saved snapshots with stale values are deleted instead.
     """
     stores = {path.resolve() for path in directory.glob("store*")}
     saved = {snapshots.resolve(), (directory / "snapshots").resolve()} - stores
@@ -110,6 +114,22 @@ def check_files(
                 yield str(path), counts
     except OSError as error:
         raise ConfigError(f"cannot check {error.filename}: {error.strerror}") from error
+    for path in sorted(
+        [*directory.glob(_HISTORY), *directory.glob(f"before-restore-*/{_HISTORY}")]
+    ):
+        yield str(path), _stale_blocks(path, encryption)
+
+
+def _stale_blocks(path: Path, encryption: Encryption) -> Counter[bytes]:
+    """Count the history's blocks that its API server has not encrypted again, as it does at a start."""
+    counts = Counter[bytes]()
+    try:
+        for resource, provider, count in providers_in(path):
+            if is_stale(encryption, resource, provider):
+                counts[provider.encode()] += count
+    except (DiskError, DamagedError) as error:
+        raise ConfigError(f"cannot check {path}: {error}; it may be deleted") from error
+    return counts
 
 
 def _search(path: Path, encryption: Encryption) -> Counter[bytes]:

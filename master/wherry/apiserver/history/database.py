@@ -24,7 +24,7 @@ from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from enum import IntEnum
 from itertools import chain
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Annotated, Any, Final, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -33,6 +33,9 @@ from wherry.apiserver.history.block import Block, DamagedError
 from wherry.apiserver.history.keys import NAMESPACES
 
 T = TypeVar("T")
+LATEST: Final = 253_402_300_799_000_000
+"""The end of the year 9999."""
+_Time = Annotated[int, msgspec.Meta(ge=0, le=LATEST)]
 FILE_NAME: Final = "history.db"
 _FORMAT: Final = 1
 _SCHEMA: Final = f"""
@@ -110,12 +113,12 @@ class State(msgspec.Struct, frozen=True):
         foreign: Its reason is another store, whose revisions say nothing about the recorded ones.
     """
 
-    since: int = 0
-    until: int = 0
-    last: int = 0
-    revision: int = 0
+    since: _Time = 0
+    until: _Time = 0
+    last: _Time = 0
+    revision: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
     author: bytes = b""
-    gaps: tuple[tuple[int, int, str], ...] = ()
+    gaps: tuple[tuple[_Time, _Time, str], ...] = ()
     interrupted: str = ""
     foreign: bool = False
 
@@ -222,6 +225,22 @@ class Tables:
             query = f"SELECT time {span} ORDER BY time LIMIT 1 OFFSET ?"
             horizon = self._one(query, state.since, state.until, max(count // 16, 64))
             state = self._drop(state, horizon or state.until)
+        return self._saved(state)
+
+    def cut(self, time: int, reason: str) -> State:
+        """Drop what is after `time`, and begin a gap at the last change that is left."""
+        state = self.state()
+        until = max(
+            state.since, self._one("SELECT max(time) FROM changes WHERE time <= ?", time) or 0
+        )
+        until = next((start for start, end, _ in state.gaps if start < until < end), until)
+        until = min(until, state.until)
+        self._execute("DELETE FROM changes WHERE time > ?", (until,))
+        self._execute("DELETE FROM namespaces WHERE time > ?", (until,))
+        gaps = tuple(gap for gap in state.gaps if gap[1] <= until)
+        return self._saved(State(state.since, until, until, 0, b"", gaps, reason, foreign=True))
+
+    def _saved(self, state: State) -> State:
         self._execute("REPLACE INTO state VALUES (1, ?)", (msgspec.json.encode(state),))
         return state
 
@@ -384,7 +403,7 @@ def _mapped(path: Path | None) -> Iterator[None]:
         yield
     except OSError as error:
         raise DiskError(f"{error.filename or path}: {error.strerror}") from error
-    except (sqlite3.Error, ValueError, TypeError) as error:  # the last two: a row of another shape
+    except (sqlite3.Error, msgspec.DecodeError, UnicodeDecodeError, TypeError) as error:
         if getattr(error, "sqlite_errorcode", 0) & 0xFF in _PASSING:
             raise DiskError(f"{path}: {error}") from error
         raise DamagedError(str(error)) from error

@@ -34,7 +34,7 @@ from wherry.apiserver import refusal
 from wherry.apiserver.cache.selection import Selection
 from wherry.apiserver.cache.storage import HEAD, Entry, with_revision
 from wherry.apiserver.history.block import DamagedError, Version, unpack
-from wherry.apiserver.history.database import FOUND, DiskError, Row, State, Tables
+from wherry.apiserver.history.database import FOUND, LATEST, DiskError, Row, State, Tables
 from wherry.apiserver.history.difference import changed_fields
 from wherry.apiserver.history.keys import Place, place_of
 from wherry.apiserver.history.recorder import Recorder
@@ -47,7 +47,9 @@ from wherry.kinds.resource import Resource
 from wherry.store.kv import prefix_end
 
 T = TypeVar("T")
-_CATCH_UP_S: Final = 3.0
+_CATCH_UP_S: Final = 20.0
+_TROUBLED_S: Final = 2.0
+"""How long a read waits for a recorder whose last round has failed."""
 _AHEAD_US: Final = 60_000_000
 """By so much a client's clock may be ahead; it gets the present."""
 _MOST_OBJECTS: Final = 5000
@@ -56,7 +58,6 @@ _PAGE_BYTES: Final = 8 << 20
 _STEP_ROWS: Final = 500
 _MOST_STEPS: Final = 40
 _NEVER: Final = 2**63 - 1
-_LATEST: Final = 253_402_300_799_000_000  # the end of the year 9999
 _TYPES: Final[Sequence[ChangeType]] = ("ADDED", "MODIFIED", "DELETED")
 _NAMESPACE: Final = BUILT_IN[kinds.NAMESPACE]
 
@@ -221,7 +222,7 @@ class Past:
     async def _recorded_until(self, time: int) -> State:
         state = await self.read(Tables.state)
         if time > state.until:
-            await self.recorder.catch_up(_CATCH_UP_S)
+            await self.recorder.catch_up(_TROUBLED_S if self.recorder.problem else _CATCH_UP_S)
             state = await self.read(Tables.state)
         return state
 
@@ -364,9 +365,9 @@ def _token(time: int, key: str = "") -> str:
 def _parse_token(text: str) -> tuple[int, str]:
     try:
         time, key = msgspec.json.decode(base64.urlsafe_b64decode(text + "=="), type=tuple[int, str])
-    except ValueError as error:
+    except (msgspec.DecodeError, ValueError) as error:
         raise BadRequestError(f"invalid continue token: {error}") from error
-    return min(max(time, 0), _LATEST), key
+    return min(max(time, 0), LATEST), key
 
 
 async def _page(steps: Iterable[_Step], end: int, *, with_objects: bool) -> Changes:

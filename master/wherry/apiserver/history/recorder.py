@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from wherry.api.clock import Clock
 from wherry.api.errors import ConfigError, WherryError
+from wherry.api.times import format_time
 from wherry.apiserver.cache.storage import Index
 from wherry.apiserver.encryption.config import Encryption
 from wherry.apiserver.history.block import (
@@ -65,21 +66,28 @@ _LONGEST_PAUSE_S: Final = 3600.0
 _SILENT_S: Final = 30.0
 """A watch waits for ever for a store that is away."""
 _STEP_BYTES: Final = 8 << 20
-_SET_BACK_US: Final = 60_000_000
+_MINUTE_US: Final = 60_000_000
+_DOUBT_S: Final = 3600.0
+"""For so long after a start or a jump the clock may be wrong, and nothing is deleted by it."""
 _MOST_GAPS: Final = 100
 _ALL: Final = b"\0"
-_COMPACTED: Final = "the store had compacted the changes before this master could record them"
+_COMPACTED: Final = "this master did not record, and the store has since been compacted or restored"
+_CLOCK: Final = "this master's clock was set back"
 _FOREIGN: Final = "the store was restored or replaced"
 _ADDED, _MODIFIED, _DELETED = map(int, Type)
 _decode_index = msgspec.json.Decoder(Index).decode
 
 
+class _ClockError(Exception):
+    """The clock is behind the recorded times, as on a machine without a battery until NTP answers."""
+
+
 class _Packer:
-    """Collects changes into a `Batch`; `last` is the time of the latest, `taken` that in the file."""
+    """Collects changes into a `Batch`; `last` is the time of the latest."""
 
     def __init__(self, encryption: Encryption, last: int) -> None:
         self._encryption = encryption
-        self.last = self.taken = last
+        self.last = last
         self.size_bytes = 0
         self._batch = Batch()
         self._open: dict[str, list[Any]] = {}  # by resource: the block's id, size and versions
@@ -93,7 +101,7 @@ class _Packer:
             value = without_data(value)
         self.last = time = max(time, self.last + 1)
         if value and resource == NAMESPACES:
-            with suppress(ValueError):
+            with suppress(msgspec.DecodeError, ValueError):
                 meta = _decode_index(value).metadata
                 self._batch.namespaces.append((key.removeprefix(NAMESPACES), meta.uid, time))
         block = self._open.get(resource)
@@ -125,7 +133,7 @@ class _Packer:
         """Return what was added, and begin anew."""
         for resource in [*self._open]:
             self._close(resource)
-        batch, self._batch, self.size_bytes, self.taken = self._batch, Batch(), 0, self.last
+        batch, self._batch, self.size_bytes = self._batch, Batch(), 0
         return batch
 
     def _close(self, resource: str) -> None:
@@ -156,6 +164,10 @@ class Recorder:
         self._clock = clock
         self._damage = ""
         self._encrypted = False
+        self._in_file = State()
+        self._reached = State()  # ahead of the file by rounds that found nothing to record
+        self._offset_s = 0.0  # of the date from the monotonic clock
+        self._set_at = 0.0  # when that changed
         self._wanted = asyncio.Event()
         self._next_round = asyncio.Event()
 
@@ -180,9 +192,10 @@ class Recorder:
         pause_s = ROUND_S
         try:
             while True:
+                asked = self._wanted.is_set()
                 self._wanted.clear()
                 done, self._next_round = self._next_round, asyncio.Event()
-                fits = await self._try_round()
+                fits = await self._try_round(asked=asked)
                 done.set()
                 if fits:
                     pause_s = ROUND_S
@@ -197,24 +210,26 @@ class Recorder:
         finally:
             self.database.close()
 
-    async def _try_round(self) -> bool:
+    async def _try_round(self, *, asked: bool) -> bool:
         """Do a round and note its problem; return False if the objects exceed the bound."""
         problem, fits = "", True
         try:
             async with self.database.turn():
                 try:
-                    await self._round()
+                    await self._round(asked=asked)
                 except DamagedError as error:
                     log.warning("the history is discarded and begins anew: %s", error)
                     self._damage = ""
                     await self.database.discard()
-                    await self._round()
+                    await self._round(asked=asked)
         except TooSmallError:
             problem, fits = "the current objects alone exceed --history-max-bytes: raise it", False
             with suppress(DiskError):
                 await self.database.discard()
         except (DiskError, DamagedError) as error:
             problem = f"{error}; recording resumes when the disk has room and works"
+        except _ClockError as error:
+            problem = str(error)
         except (WherryError, TimeoutError) as error:
             problem = f"cannot read the store: {str(error) or 'no answer'}"
         if problem and not self.problem:
@@ -224,17 +239,18 @@ class Recorder:
         self.problem = problem
         return fits
 
-    async def _round(self) -> None:
+    async def _round(self, *, asked: bool) -> None:
         if self._damage:
             raise DamagedError(self._damage)
-        state = await self.database.read(Tables.state)
-        if state.last > self.now() + _SET_BACK_US:
-            raise DamagedError("the clock was set back")
+        if (state := await self.database.read(Tables.state)) != self._in_file:
+            self._in_file = self._reached = state
+        await self._check_clock()
+        state = self._reached
         await self._encrypt_again()
         if state.since and not state.interrupted:
             try:
                 if await self._author(state.revision) == state.author:
-                    return await self._follow(state)
+                    return await self._follow(state, asked=asked)
                 reason = _FOREIGN
             except FutureRevisionError:
                 reason = _FOREIGN
@@ -242,10 +258,32 @@ class Recorder:
                 reason = _COMPACTED
             except ConfigError:
                 reason = "changes were encrypted with a key that is no longer configured"
-            state = await self.database.read(Tables.state)
-            state = replace(state, interrupted=reason, foreign=reason == _FOREIGN)
+            state = replace(self._reached, interrupted=reason, foreign=reason == _FOREIGN)
             log.warning("the history has a gap: %s", reason)
         return await self._compare(state)
+
+    def _steady_s(self) -> float:
+        """Return for how long the date has not jumped."""
+        monotonic = self._clock.monotonic()
+        offset_s = self._clock.now() - monotonic
+        if abs(offset_s - self._offset_s) > _MINUTE_US / 1e6:
+            self._offset_s, self._set_at = offset_s, monotonic
+        return monotonic - self._set_at
+
+    async def _check_clock(self) -> None:
+        """Wait for a clock that is behind; if it stays so, the recorded times were wrong."""
+        steady_s, now, last = self._steady_s(), self.now(), self._reached.last
+        if last <= now + _MINUTE_US:
+            return
+        if steady_s < _DOUBT_S:
+            raise _ClockError(
+                f"this master's clock is before {format_time(last / 1e6)}, which is recorded: set "
+                "it, or the changes after its time are dropped in an hour"
+            )
+        if not 0 < self._reached.since <= now:
+            raise DamagedError(_CLOCK)
+        cut = partial(Tables.cut, time=now, reason=_CLOCK)
+        self._in_file = self._reached = await self.database.write(cut)
 
     async def _encrypt_again(self) -> None:
         """Bring old blocks in line with the encryption configuration, once after a start."""
@@ -268,7 +306,7 @@ class Recorder:
         found = await self._store.range(Range(AUTHOR_KEY))
         return found.revision, found.kvs[0].value if found.kvs else b"", self.now()
 
-    async def _follow(self, state: State) -> None:
+    async def _follow(self, state: State, *, asked: bool) -> None:
         """Record the changes up to now."""
         revision, author, now = await self._current()
         packer = _Packer(self.encryption, state.last)
@@ -287,19 +325,20 @@ class Recorder:
                     if batch.events:
                         patience.reschedule(loop.time() + _SILENT_S)
                     await asyncio.sleep(0)
-        packer.last = max(packer.last, now)
-        await self._append(
-            packer, replace(state, until=packer.last, revision=revision, author=author)
-        )
+        last = packer.last = max(packer.last, now)
+        state = replace(state, until=last, last=last, revision=revision, author=author)
+        if packer.size_bytes or asked or last > self._in_file.until + _MINUTE_US:
+            await self._append(packer, state)
+        else:  # only Leases were renewed, which is not worth a sync of an SD card
+            self._reached = state
 
     async def _compare(self, state: State) -> None:
         """Record how the store's objects differ from their last versions, and end the gap."""
         revision, author, now = await self._current()
         if not state.since and state.last:  # half of a first comparison
             await self.database.discard()
-            state = State()
-        packer = _Packer(self.encryption, state.last)
-        packer.last = max(state.last, now)
+            state = self._in_file = State()
+        packer = _Packer(self.encryption, max(state.last, now))
         for root in ROOTS:
             first, end = root, prefix_end(root.encode()).decode()
             async for page in pages(self._store.range, root.encode(), end.encode(), revision):
@@ -329,15 +368,17 @@ class Recorder:
             packer.add(KeyValue(key.encode(), b"", 0, last_revision, 0), FOUND | _DELETED, 0)
 
     async def _append(self, packer: _Packer, state: State) -> State:
-        before, batch, after = packer.taken, packer.take(), replace(state, last=packer.last)
-        age_us = self._flags.history_max_age * 1_000_000
-        oldest = self.now() - age_us
-        oldest -= oldest % (age_us // 500)  # drop in steps, not in every round
+        batch, after = packer.take(), replace(state, last=packer.last)
+        age_s, oldest = self._flags.history_max_age, 0
+        if self._steady_s() >= min(age_s, _DOUBT_S):
+            oldest = self.now() - age_s * 1_000_000
+            oldest -= oldest % (age_s * 2000)  # drop in 500 steps, not in every round
 
         def append(tables: Tables) -> State:
-            if tables.state().last != before:
+            if tables.state() != self._in_file:
                 raise DamagedError("the file was deleted")
             most_bytes = self._flags.history_max_bytes
             return tables.append(batch, after, oldest=oldest, most_bytes=most_bytes)
 
-        return await self.database.write(append)
+        self._in_file = self._reached = await self.database.write(append)
+        return self._in_file

@@ -58,5 +58,5 @@ def author_of(value: bytes) -> Author:
     """Return a stored author; an empty one if the value is something else."""
     try:
         return msgspec.json.decode(value.partition(b" ")[2], type=Author)
-    except ValueError:
+    except (msgspec.DecodeError, ValueError):
         return Author()

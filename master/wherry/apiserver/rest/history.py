@@ -28,6 +28,7 @@ from wherry.api.errors import (
 from wherry.api.history import HISTORY, RAFT, Raft
 from wherry.api.times import parse_time
 from wherry.apiserver.access.gate import Gate, selected
+from wherry.apiserver.history.database import LATEST
 from wherry.apiserver.history.keys import Place
 from wherry.apiserver.history.past import Past, Window
 from wherry.apiserver.metrics import Metrics
@@ -41,7 +42,6 @@ _ROOTS: Final = (HISTORY[1:], RAFT[1:])
 _DISCOVERY: Final = re.compile(
     r"/history/at/[^/?]+(?=/(?:api(?:/[^/?]+)?|apis(?:/[^/?]+){0,2}|version|openapi/[^?]+)/?(?:\?|$))"
 )
-_LATEST_S: Final = 253_402_300_799  # the end of the year 9999
 _NO_QUERY: Final = Query("")
 
 
@@ -164,7 +164,7 @@ def _microseconds(text: str) -> int:
         seconds = parse_time(text) if ":" in text else float(text)
     except (ValueError, OverflowError):
         seconds = -1.0
-    if not 0 <= seconds <= _LATEST_S:
+    if not 0 <= seconds <= LATEST / 1e6:
         raise BadRequestError(f"invalid time {text[:64]!r}: expected epoch seconds or RFC 3339")
     return round(seconds * 1e6)
 

@@ -36,6 +36,7 @@ from wherry.store.tools import rebuild, stopped
 from wherry.store.tools.files import held
 from wherry.store.tools.inspection import load
 
+_CA: Final = "pki/ca.crt"
 _WHOLE: Final = ("pki", "manifests")
 """Replaced as a whole: a certificate of another authority, or a later manifest, must not stay."""
 
@@ -152,7 +153,9 @@ def _free_names(directory: Path) -> tuple[Path, Path]:
 
 
 def _put_files(directory: Path, files: Mapping[str, bytes], aside: Path) -> None:
-    for name in _WHOLE:
+    # The history goes on with a gap, unless it is another cluster's or on a disk of its own.
+    same = _holds(directory / _CA, files.get(_CA, b"")) or (directory / "history").is_mount()
+    for name in _WHOLE if same else ("history", *_WHOLE):
         if (directory / name).exists():
             _make(aside)
             (directory / name).rename(aside / name)

@@ -30,7 +30,7 @@ from wherry.machine.install.steps import (
 
 _DATA: Final = (
     *("agent", "containerd", "dns", "overlay", "proxy", "logs", "run", "lock"),
-    *("store", "store.sock*", "snapshots", "manifests", "pki", "encryption.yaml"),
+    *("store", "store.sock*", "snapshots", "history", "manifests", "pki", "encryption.yaml"),
     *("store.restoring", "store.before-restore-*", "before-restore-*"),
     *("store.recovering", "store.before-recovery-*", "store.rejoining", "store.before-rejoin-*"),
     *("admin.kubeconfig", "join.token", "tokens.csv", "apiservers", "stores"),

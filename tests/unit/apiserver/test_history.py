@@ -1,0 +1,515 @@
+"""The recorder and the reader of the history, on a registry over a store in memory."""
+
+import asyncio
+import contextlib
+import functools
+import random
+import sqlite3
+from base64 import b64encode
+from collections.abc import AsyncIterator, Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import orjson
+import pytest
+
+from support.apiserver.encryption_files import IDENTITY, key, write_config
+from support.search import sized
+from wherry.api.errors import (
+    BadRequestError,
+    ExpiredError,
+    MethodNotAllowedError,
+    NotFoundError,
+    ServiceUnavailableError,
+)
+from wherry.api.history import Change
+from wherry.api.kinds import CONFIG_MAP, LEASE, NAMESPACE, SECRET, Kind
+from wherry.apiserver.encryption.config import Encryption
+from wherry.apiserver.history.block import Block, unpack
+from wherry.apiserver.history.database import FILE_NAME, Database
+from wherry.apiserver.history.flags import HistoryFlags
+from wherry.apiserver.history.keys import place_of
+from wherry.apiserver.history.past import Past, Window
+from wherry.apiserver.history.recorder import Recorder
+from wherry.apiserver.registry.config import RegistryConfig
+from wherry.apiserver.registry.local_api import LocalApi
+from wherry.apiserver.registry.registry import Registry
+from wherry.apiserver.serving.space import MonitoredStore, SpaceMonitor
+from wherry.apiserver.verbs import ApiRequest, DeleteOptions, ListOptions, User
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.machine.reencryption import check_files
+from wherry.store.kv import DeleteRange, Put
+from wherry.store.memory import MemoryStore
+from wherry.store.mvcc.entry import NOSPACE
+
+DAY_S = 86400
+
+
+class Clock:
+    """`wait` lets time pass; `date` alone is a clock that is set."""
+
+    def __init__(self) -> None:
+        self.date, self.uptime = 1_800_000_000.0, 0.0
+
+    def now(self) -> float:
+        return self.date
+
+    def monotonic(self) -> float:
+        return self.uptime
+
+    def wait(self, seconds: float) -> None:
+        self.date += seconds
+        self.uptime += seconds
+
+
+class Master:
+    """Writes as `alice`, one second apart."""
+
+    recorder: Recorder
+    past: Past
+
+    def __init__(self, clock: Clock) -> None:
+        self.clock = clock
+        self.store = MemoryStore(clock)
+        monitored = MonitoredStore(self.store, SpaceMonitor(self.store))
+        config = RegistryConfig(authors=True, namespace_content=False)
+        self.registry = Registry(monitored, clock=clock, rng=random.Random(), config=config)
+        self.api = LocalApi(self.registry, User("alice"))
+
+    @contextlib.asynccontextmanager
+    async def recording(
+        self,
+        directory: Path | None = None,
+        *,
+        age_s: int = 7 * DAY_S,
+        most_bytes: int = 1 << 30,
+        keys: Path | None = None,
+    ) -> AsyncIterator[None]:
+        flags = HistoryFlags(history_max_age=age_s, history_max_bytes=most_bytes)
+        self.recorder = Recorder(
+            self.store, Database(directory), Encryption(keys), flags, self.clock
+        )
+        self.past = Past(self.recorder, self.registry)
+        async with asyncio.TaskGroup() as tasks:
+            task = tasks.create_task(self.recorder.run())
+            try:
+                await self.round()
+                yield
+            finally:
+                task.cancel()
+
+    async def round(self) -> float:
+        """Record everything, and return the time."""
+        self.clock.wait(1)
+        await self.registry.feed.wait_for(self.store.state.revision, None)
+        await self.recorder.catch_up(120)
+        self.clock.wait(1)
+        return self.clock.now() - 1
+
+    async def put(self, name: str, value: str, namespace: str = "default") -> None:
+        self.clock.wait(1)
+        body = orjson.dumps({"metadata": {"name": name}, "data": {"v": value}})
+        try:
+            await self.api.patch(CONFIG_MAP, name, body, namespace)
+        except NotFoundError:
+            await self.api.create(CONFIG_MAP, body, namespace)
+
+    async def namespace(self, name: str) -> None:
+        await self.api.create(NAMESPACE, orjson.dumps({"metadata": {"name": name}}))
+
+    async def at(self, time: float, namespace: str = "default", limit: int = 0) -> dict[str, str]:
+        moment, token, found = await self.past.at(round(time * 1e6)), "", {}
+        while True:
+            request = ApiRequest("list", BUILT_IN[CONFIG_MAP], namespace)
+            page = await moment.list(request, ListOptions(limit=limit, continue_token=token))
+            assert len(page.items) <= (limit or 5000)
+            for obj in map(orjson.loads, page.items):
+                assert obj["metadata"]["name"] not in found
+                found[obj["metadata"]["name"]] = obj["data"]["v"]
+            if not (token := page.continue_token):
+                return found
+
+    async def changes(
+        self, name: str, namespace: str = "default", kind: Kind = CONFIG_MAP, limit: int = 0
+    ) -> list[Change]:
+        request, token, found = ApiRequest("get", BUILT_IN[kind], namespace, name), "", []
+        while True:
+            page = await self.past.changes(request, Window(limit=limit, continue_token=token))
+            found += page.items
+            if not (token := page.continue_token):
+                return found
+
+    async def compact(self) -> None:
+        await self.registry.feed.wait_for(self.store.state.revision, None)
+        await self.store.compact(self.store.state.revision)
+
+
+@contextlib.asynccontextmanager
+async def master(clock: Clock | None = None) -> AsyncIterator[Master]:
+    made = Master(clock or Clock())
+    async with asyncio.TaskGroup() as tasks:
+        running = tasks.create_task(made.registry.run())
+        try:
+            await made.registry.synced.wait()
+            await made.namespace("default")
+            yield made
+        finally:
+            running.cancel()
+            await made.store.close()
+
+
+def in_a_loop(test: Callable[..., Any]) -> Callable[..., None]:
+    """Run a test on a real event loop: the file has a thread, which virtual time would outrun."""
+
+    @functools.wraps(test)
+    def run(**arguments: Any) -> None:
+        asyncio.run(test(**arguments))
+
+    return run
+
+
+def blocks(directory: Path) -> Iterator[Block]:
+    with contextlib.closing(sqlite3.connect(directory / FILE_NAME)) as connection:
+        yield from map(Block._make, connection.execute("SELECT * FROM blocks").fetchall())
+
+
+def noise(rng: random.Random, size: int) -> str:
+    return rng.randbytes(size // 2).hex()
+
+
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [
+        ("/registry/pods/a/b", ("", "pods", "a")),
+        ("/registry/minions/n", ("", "nodes", "")),
+        ("/registry/services/specs/a/b", ("", "services", "a")),
+        ("/registry/example.com/widgets/a/b", ("example.com", "widgets", "a")),
+        ("/registry/example.com/secrets/b", ("example.com", "secrets", "")),
+        ("/coreos.com/network/subnets/10.0.0.0-24", ("wherry.io", "subnetleases", "")),
+        ("/registry/leases/kube-node-lease/n", None),
+        ("/registry/masterleases/10.0.0.1:6443", None),
+        ("/registry/ranges/serviceips/10.96.0.1", None),
+        ("/registry/pods/a/b/c", None),
+        ("/registry/pods/b", None),
+        ("/wherry/author", None),
+        ("compact_rev_key", None),
+    ],
+)
+def test_which_keys_are_recorded(path: str, expected: tuple[str, str, str] | None) -> None:
+    place = place_of(path.encode())
+    assert (place and place[1:]) == expected
+
+
+@pytest.mark.parametrize("seed", range(sized(1, release=20)))
+@in_a_loop
+async def test_every_time_reads_as_it_was_or_is_refused(tmp_path: Path, seed: int) -> None:
+    """Through restarts, gaps and a bound that drops the oldest changes again and again."""
+    rng, objects, states, most_bytes = random.Random(seed), {}, [], 200_000
+    async with master() as m:
+
+        async def write(count: int) -> None:
+            for _ in range(count):
+                name = f"cm-{rng.randrange(12)}"
+                if name in objects and rng.random() < 0.3:
+                    await m.api.delete(CONFIG_MAP, name, "default")
+                    del objects[name]
+                else:
+                    objects[name] = noise(rng, 2000)
+                    await m.put(name, objects[name])
+                m.clock.wait(1)
+                states.append((m.clock.now() - 0.5, dict(objects)))
+
+        for life in range(6):
+            async with m.recording(tmp_path, most_bytes=most_bytes):
+                for _ in range(3):
+                    await write(15)
+                    await m.round()
+                    assert (tmp_path / FILE_NAME).stat().st_size <= most_bytes
+            await write(5)
+            if life % 2:
+                await m.compact()
+        async with m.recording(tmp_path, most_bytes=most_bytes):
+            span, read = await m.past.span(), 0
+            assert span.since > states[0][0]
+            assert span.gaps
+            assert not span.problem
+            for time, expected in states:
+                if time < span.since or any(g.since < time < g.until for g in span.gaps):
+                    with pytest.raises(ExpiredError, match=r"reach back|has a gap"):
+                        await m.at(time)
+                else:
+                    assert await m.at(time, limit=rng.choice([0, 5])) == expected
+                    read += 1
+            assert read > 30
+            assert await m.at(span.until) == objects
+
+
+@in_a_loop
+async def test_changes_have_their_writers_times_and_users_in_pages() -> None:
+    async with master() as m, m.recording():
+        began = m.clock.now()
+        await m.put("a", "1")
+        await m.put("a", "2")
+        m.clock.wait(1)
+        request = ApiRequest("delete", BUILT_IN[CONFIG_MAP], "default", "a", user=User("bob"))
+        request.authenticated = "carol"
+        await m.registry.delete(request, DeleteOptions())
+        stored = b'{"metadata":{"name":"a"},"apiVersion":"v1","kind":"ConfigMap"}'
+        await m.store.txn((), [Put(b"/registry/configmaps/default/a", stored)])
+        await m.store.txn((), [Put(b"/registry/configmaps/default/a", b"\xff no object")])
+        m.clock.wait(100)
+        found = await m.changes("a", limit=1)
+        assert [
+            (c.type, round(c.time - began), c.user, c.impersonated, c.fields) for c in found
+        ] == [
+            ("ADDED", 1, "alice", "", ()),
+            ("MODIFIED", 2, "alice", "", ("data.v",)),
+            ("DELETED", 3, "carol", "bob", ()),
+            ("ADDED", 3, "", "", ()),
+        ]
+        assert orjson.loads(bytes(found[2].object))["data"] == {"v": "2"}
+        assert await m.at(found[1].time) == {"a": "2"}
+        assert await m.at(found[1].time - 1e-6) == {"a": "1"}
+        assert await m.at(m.clock.now()) == {}
+        with pytest.raises(BadRequestError, match="in the future"):
+            await m.at(m.clock.now() + 3600)
+
+
+@in_a_loop
+async def test_the_file_has_no_lease_and_no_data_of_a_secret(tmp_path: Path) -> None:
+    data = b64encode(b"hunter2").decode()
+    applied = orjson.dumps({"stringData": {"password": "hunter2"}}).decode()
+    annotations = {
+        "kubectl.kubernetes.io/last-applied-configuration": applied,
+        "kapp.k14s.io/original": applied,
+        "team": "blue",
+    }
+    secret = {"metadata": {"name": "s", "annotations": annotations}, "data": {"password": data}}
+    async with master() as m:
+        await m.api.create(SECRET, orjson.dumps(secret), "default")  # found, not followed
+        async with m.recording(tmp_path):
+            await m.api.patch(SECRET, "s", b'{"stringData":{"other":"hunter2"}}', "default")
+            await m.api.create(LEASE, b'{"metadata":{"name":"hunter2"}}', "default")
+            await m.round()
+            last = orjson.loads(bytes((await m.changes("s", kind=SECRET))[1].object))
+            assert last["data"] == {"password": "", "other": ""}
+            assert last["metadata"]["annotations"]["team"] == "blue"
+            with pytest.raises(MethodNotAllowedError, match="not recorded"):
+                await m.changes("hunter2", kind=LEASE)
+    kept = repr([unpack(Encryption(), block) for block in blocks(tmp_path)]).encode()
+    kept += (tmp_path / FILE_NAME).read_bytes()
+    assert b"password" in kept
+    assert b"hunter2" not in kept
+    assert data.encode() not in kept
+
+
+@pytest.mark.parametrize("in_a_gap", [False, True])
+@in_a_loop
+async def test_a_namespace_made_again_inherits_nothing(tmp_path: Path, *, in_a_gap: bool) -> None:
+    async with master() as m:
+        await m.namespace("team")
+        async with m.recording(tmp_path):
+            for name in ("gone", "both"):
+                await m.put(name, "theirs", "team")
+            then = await m.round()
+        for old in (b"configmaps/team/gone", b"configmaps/team/both", b"namespaces/team"):
+            await m.store.txn((), [DeleteRange(b"/registry/" + old)])
+        await m.registry.feed.wait_for(m.store.state.revision, None)
+        await m.namespace("team")
+        await m.put("both", "ours", "team")
+        if in_a_gap:
+            await m.compact()
+        assert await m.registry.feed.wait_for(m.store.state.revision, None)
+        async with m.recording(tmp_path):
+            assert await m.at(then, "team") == {}
+            assert await m.at(m.clock.now(), "team") == {"both": "ours"}
+            assert await m.changes("gone", "team") == []
+            [only] = await m.changes("both", "team")
+            assert b"theirs" not in bytes(only.object)
+            assert not only.fields
+            for namespace in ("team", ""):
+                page = await m.past.timeline(namespace, Window(), lambda p: p.namespace == "team")
+                assert [change.name for change in page.items] == ["both"]
+            assert await m.at(then, "") == {"gone": "theirs", "both": "theirs"}
+
+
+@in_a_loop
+async def test_a_namespace_that_is_not_recorded_yet_inherits_nothing(tmp_path: Path) -> None:
+    async with master() as m, m.recording(tmp_path):
+        await m.put("a", "theirs")
+        then = await m.round()
+        async with m.recorder.database.turn():  # holds the recorder up
+            await m.store.txn((), [DeleteRange(b"/registry/namespaces/default")])
+            await m.namespace("default")
+            await m.registry.feed.wait_for(m.store.state.revision, None)
+            assert await m.at(then) == {}
+
+
+@in_a_loop
+async def test_old_changes_go_and_an_unchanged_object_stays(tmp_path: Path) -> None:
+    async with master() as m, m.recording(tmp_path, age_s=DAY_S):
+        for name, value in (("kept", "1"), ("kept", "2"), ("gone", "1")):
+            await m.put(name, value)
+            then = await m.round()
+        await m.api.delete(CONFIG_MAP, "gone", "default")
+        await m.round()
+        m.clock.wait(2 * DAY_S)
+        now = await m.round()
+        assert now - DAY_S - 200 < (await m.past.span()).since <= now - DAY_S
+        assert await m.at(now - DAY_S) == {"kept": "2"}
+        assert (len(await m.changes("kept")), await m.changes("gone")) == (1, [])
+        with pytest.raises(ExpiredError):
+            await m.at(then)
+    assert sum(block.resource == "/registry/configmaps/" for block in blocks(tmp_path)) == 1
+
+
+@in_a_loop
+async def test_objects_that_exceed_the_bound_are_reported(tmp_path: Path) -> None:
+    async with master() as m:
+        await m.put("large", noise(random.Random(1), 400_000))
+        async with m.recording(tmp_path, most_bytes=100_000):
+            assert "exceed --history-max-bytes" in (await m.past.span()).problem
+            with pytest.raises(ServiceUnavailableError, match="--history-max-bytes"):
+                await m.at(m.clock.now())
+            assert (tmp_path / FILE_NAME).stat().st_size < 100_000
+
+
+@in_a_loop
+async def test_a_wrong_clock_costs_no_history(tmp_path: Path) -> None:
+    async with master() as m:
+        async with m.recording(tmp_path):
+            await m.put("a", "1")
+            await m.put("b", "1")
+            first = (await m.changes("a"))[0].time
+            await m.round()
+        m.clock.date -= DAY_S  # a boot without a battery
+        async with m.recording(tmp_path):
+            assert "clock is before" in m.recorder.problem
+            m.clock.date += DAY_S
+            assert await m.at(await m.round()) == {"a": "1", "b": "1"}
+            m.clock.date += 100 * DAY_S
+            await m.put("a", "2")
+            await m.round()
+            m.clock.date -= 100 * DAY_S
+            await m.round()
+            assert "clock is before" in m.recorder.problem
+            m.clock.wait(3600)
+            await m.round()
+            assert await m.at(await m.round()) == {"a": "2", "b": "1"}
+            assert await m.at(first) == {"a": "1"}
+            assert ["set back" in gap.reason for gap in (await m.past.span()).gaps] == [True]
+
+
+@pytest.mark.parametrize("writes", [0, 10], ids=["lower", "overtaken"])
+@in_a_loop
+async def test_another_store_begins_a_gap(tmp_path: Path, writes: int) -> None:
+    clock = Clock()
+    async with master(clock) as m, m.recording(tmp_path):
+        await m.put("a", "old")
+        await m.put("b", "old")
+        then = await m.round()
+    async with master(clock) as m:
+        await m.put("a", "new")  # at the same revision
+        for number in range(writes):
+            await m.namespace(f"n{number}")
+        async with m.recording(tmp_path):
+            assert [g.reason for g in (await m.past.span()).gaps] == [
+                "the store was restored or replaced"
+            ]
+            assert await m.at(then, "") == {"a": "old", "b": "old"}
+            assert await m.at(await m.round()) == {"a": "new"}
+
+
+def _flip_block(path: Path) -> None:
+    with contextlib.closing(sqlite3.connect(path)) as connection, connection:
+        connection.execute("UPDATE blocks SET data = x'00'")
+
+
+def _newer_format(path: Path) -> None:
+    with contextlib.closing(sqlite3.connect(path)) as connection:
+        connection.execute("PRAGMA user_version = 99")
+
+
+DAMAGE: dict[str, Any] = {
+    "deleted": Path.unlink,
+    "emptied": lambda path: path.write_bytes(b""),
+    "cut short": lambda path: path.write_bytes(path.read_bytes()[:9000]),
+    "overwritten": lambda path: path.write_bytes(b"x" * 50_000),
+    "a block": _flip_block,
+    "a newer format": _newer_format,
+}
+
+
+@pytest.mark.parametrize("damage", DAMAGE)
+@in_a_loop
+async def test_a_damaged_history_begins_anew(tmp_path: Path, damage: str) -> None:
+    async with master() as m:
+        async with m.recording(tmp_path):
+            await m.put("a", "1")
+            then = await m.round()
+        DAMAGE[damage](tmp_path / FILE_NAME)
+        async with m.recording(tmp_path):
+            with pytest.raises((ServiceUnavailableError, ExpiredError)):
+                await m.at(then)
+            await m.round()
+            assert await m.at(await m.round()) == {"a": "1"}
+
+
+@in_a_loop
+async def test_a_directory_that_cannot_be_used_is_waited_for(tmp_path: Path) -> None:
+    directory = tmp_path / "history"
+    async with master() as m, m.recording(directory):
+        directory.rename(tmp_path / "away")
+        directory.touch()
+        await m.put("a", "1")
+        then = await m.round()
+        assert str(directory) in m.recorder.problem
+        directory.unlink()
+        (tmp_path / "away").rename(directory)
+        await m.put("a", "2")
+        await m.round()
+        assert await m.at(then) == {"a": "1"}
+        assert not (await m.past.span()).gaps
+
+
+@in_a_loop
+async def test_blocks_follow_the_encryption_configuration(tmp_path: Path) -> None:
+    directory = tmp_path / "history"
+
+    def config(*providers: Any) -> Path:
+        return write_config(tmp_path, *providers, resources="configmaps")
+
+    def stale(keys: Path) -> int:
+        found = check_files(tmp_path, tmp_path, Encryption(keys), print, delete=False)
+        return sum(counts.total() for path, counts in found if path.endswith(FILE_NAME))
+
+    async with master() as m:
+        async with m.recording(directory):
+            await m.put("a", noise(random.Random(1), 20_000))
+            then, before = await m.round(), await m.at(m.clock.now())
+        for providers in ((key("one"), IDENTITY), (key("two", provider="aescbc"), key("one"))):
+            [old] = [b.data for b in blocks(directory) if b.resource == "/registry/configmaps/"]
+            keys = config(*providers)
+            assert stale(keys) == 1
+            async with m.recording(directory, keys=keys):
+                assert await m.at(then) == before
+            assert stale(keys) == 0
+            assert old[5000:5032] not in (directory / FILE_NAME).read_bytes()
+        async with m.recording(directory, keys=(keys := config(key("three")))):
+            with pytest.raises(ExpiredError):  # its key is gone
+                await m.at(then)
+            await m.put("b", "1")
+            await m.round()
+        assert stale(keys) == 0
+
+
+@in_a_loop
+async def test_a_store_without_room_still_takes_deletions() -> None:
+    async with master() as m, m.recording():
+        await m.put("a", "1")
+        m.store.state.alarms.add((1, NOSPACE))
+        await m.api.delete(CONFIG_MAP, "a", "default")
+        assert [(c.type, c.user) for c in await m.changes("a")] == [
+            ("ADDED", "alice"),
+            ("DELETED", ""),
+        ]
