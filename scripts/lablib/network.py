@@ -12,6 +12,7 @@ import json
 import re
 from collections.abc import Sequence
 from ipaddress import IPv4Network
+from pathlib import Path
 from typing import Final
 
 from lablib import ranges
@@ -134,6 +135,14 @@ def namespaces(lab: str) -> list[str]:
         for file in NETNS.iterdir()
         if file.name.startswith(tuple(f"{lab}-{kind}" for kind in ours))
     )
+
+
+def remove_wireguard_sockets(lab: str) -> None:
+    """Remove the sockets of the lab's tunnels to linked clusters; a killed wireguard-go leaves them."""
+    for socket in Path("/var/run/wireguard").glob("wherry-*.sock"):
+        for netns in namespaces(lab):
+            if attempt(["ip", "-n", netns, "link", "show", socket.stem]).returncode == 0:
+                socket.unlink(missing_ok=True)
 
 
 def cut(layout: Layout, host: Host) -> None:

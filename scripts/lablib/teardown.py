@@ -52,6 +52,7 @@ def destroy(lab: str) -> None:
             a directory which no lab has made; then nothing is touched.
     """
     ownership.check_removable(lab)
+    network.remove_wireguard_sockets(lab)
     _kill(lab)
     record = state.read(lab)
     if record is not None:
