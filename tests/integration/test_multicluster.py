@@ -1,10 +1,14 @@
 """`--enable multicluster` and `wherry cluster` on hollow nodes; the test reports as a gateway would."""
 
+import json
+from urllib.request import Request, urlopen
+
 import pytest
 from click.testing import CliRunner
 
-from support.clusters.hollow import NODES, hollow_cluster
+from support.clusters.hollow import NODES, hollow_cluster, until
 from wherry.addons.multicluster.token import Token, parse
+from wherry.addons.multicluster.views import SERVICE_EXPORT
 from wherry.api.errors import ConfigError, InvalidError
 from wherry.api.objects.service import derived_name
 from wherry.cli.cluster import command
@@ -140,6 +144,12 @@ def test_from_the_token_to_the_switch(cluster, wherry, client):
         one["metadata"]["labels"] = {"kubernetes.io/service-name": "web"}
         client.apply(one | {"addressType": "IPv4"})
 
+    def warning():
+        url = f"{cluster.server}{SERVICE_EXPORT.path('default')}?dryRun=All"
+        body, headers = json.dumps(export("x")).encode(), {"Content-Type": "application/json"}
+        with urlopen(Request(url, body, headers), context=cluster.tls()) as answer:  # noqa: S310
+            return answer.headers["Warning"]
+
     def served(*expected):
         def ready(slices):
             return {
@@ -184,6 +194,7 @@ def test_from_the_token_to_the_switch(cluster, wherry, client):
     client.delete("serviceexport/web")
     client.wait("clusterlink/west", lambda found: not found["status"]["exports"])
 
+    assert not warning()
     write_manifests(cluster.directory / "manifests", ())
     client.wait("clusterlink/west", "delete", timeout=180)
     for name in ("secret", "service", "lease"):
@@ -191,5 +202,6 @@ def test_from_the_token_to_the_switch(cluster, wherry, client):
     for namespace in ("default", "new"):
         for name in ("serviceimport/web", f"service/{derived_name('web')}"):
             client.wait(name, "delete", namespace=namespace)
+    assert "--enable multicluster" in until(warning, "the warning")
     with pytest.raises(ConfigError, match="--enable multicluster"):
         wherry("link", "west")

@@ -28,8 +28,11 @@ _TRAEFIK: Final = Product("Traefik", ("traefik",))
 _COREDNS: Final = Product("CoreDNS", ("coredns",))
 _KUBE_VIP: Final = Product("kube-vip", ("kube-vip", "kube-vip-iptables", "kube-vip-cloud-provider"))
 _HELM: Final = Product("a Helm controller", ("helm-controller",))
-_HELM_ADDON: Final = "wherry:helm"
-"""The ClusterRoleBinding that exists while the add-on is on; its definitions outlive it."""
+_MULTICLUSTER: Final = Product(
+    "a multicluster controller", ("cilium/operator-generic", "lighthouse-agent")
+)
+_ADDONS: Final = {_HELM: "wherry:helm", _MULTICLUSTER: "wherry:multicluster"}
+"""The ClusterRoleBinding that exists while an add-on is on; its definitions outlive it."""
 _K3S: Final = Product("k3s", ())
 _POOL: Final = "the one pool is the key addresses of ConfigMap kube-system/wherry-load-balancer"
 _ROUTES: Final = "write an Ingress or an HTTPRoute"
@@ -39,6 +42,7 @@ _GROUPS: Final = {
     "traefik.containo.us": (_TRAEFIK, _ROUTES),
     "metallb.io": (METALLB, _POOL),
     "helm.cattle.io": (_HELM, "start the masters with --enable helm"),
+    "multicluster.x-k8s.io": (_MULTICLUSTER, "start the masters with --enable multicluster"),
     "k3s.cattle.io": (_K3S, "delete it"),
 }
 """Custom kinds, whose definitions may have been copied without their controller."""
@@ -138,7 +142,8 @@ def _for_products(
 
 
 def _is_installed(product: Product, view: View) -> bool:
-    if product == _HELM and view.cached(BUILT_IN[kinds.CLUSTER_ROLE_BINDING], "", _HELM_ADDON):
+    binding = _ADDONS.get(product)
+    if binding and view.cached(BUILT_IN[kinds.CLUSTER_ROLE_BINDING], "", binding):
         return True
     return any(
         product.runs_in(orjson.loads(entry.object)["spec"]["template"])
