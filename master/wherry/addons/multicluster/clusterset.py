@@ -29,7 +29,7 @@ from wherry.api.objects.cluster_link import (
     Protocol,
 )
 from wherry.api.objects.service import IMPORT_LABEL, SERVICE_NAME_LABEL
-from wherry.control.framework import Caches, Index
+from wherry.control.framework import Caches, Index, split_key
 
 MOST_BACKENDS: Final = 32
 """Of one port, for the peer's connections: they all stand in one ClusterLink."""
@@ -101,12 +101,15 @@ def merge(exports: Mapping[str, Sequence[Offer]]) -> Merged:
 
 def merged(caches: Caches, key: str) -> Merged:
     """Return a Service's exports here and in the peers; none if its namespace does not exist here."""
-    if not has_namespace(caches, key.partition("/")[0]):
+    namespace, name = split_key(key)
+    if not has_namespace(caches, namespace):
         return merge({})
     exports = {LOCAL: [each.offer for each in local_exports(caches, key)]}
     links: Sequence[ClusterLink] = caches[CLUSTER_LINK].by_index(OFFERED.name, key)
     for link in sorted(links, key=lambda each: (each.metadata.creation_timestamp, each.spec.id)):
-        exports[link.metadata.name] = [each for each in link.offers if each.key[0] == key]
+        exports[link.metadata.name] = [
+            o for o in link.offers if o.service == name and o.namespace == namespace
+        ]
     return merge(exports)
 
 
