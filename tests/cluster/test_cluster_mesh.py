@@ -385,6 +385,22 @@ def test_probes_and_hooks_see_the_application_and_not_the_sidecar(mesh: Mesh):
         assert [(c["ready"], c["restartCount"]) for c in told] == [(True, 0), (True, 0), (False, 0)]
 
 
+def test_no_container_starts_without_the_rules_also_under_a_new_agent(mesh: Mesh):
+    excluded = "traffic.sidecar.istio.io/excludeOutboundPorts"
+    held = pod("held", container("python3", "-c", ONCE, FRONT), restartPolicy="Never")
+    held["metadata"]["annotations"] = {excluded: "many"}
+    events = ("get", "events", "--field-selector=involvedObject.name=held")
+    with applied(mesh.tools, held):
+        until(lambda: "'many' is no port" in mesh.tools(*events), "a sandbox without rules")
+        mesh.lab("kill", "node-1", "agent")
+        assert "Started" not in mesh.tools(*events)
+        mesh.tools("annotate", "pod", "held", "--overwrite", f"{excluded}=25")
+        mesh.lab("start", "node-1", "agent")
+        said = until(lambda: mesh.tools.printed("logs", "held", "-c", "main"), "the request")
+        assert said.strip() in PAGES  # STRICT: it went through the sidecar
+        assert "SandboxChanged" not in mesh.tools(*events)
+
+
 def test_mariadb_is_reached_by_a_service_and_a_headless_one(mesh: Mesh):
     def select(kubectl: Kubectl, client: str, host: str) -> str:
         mariadb = ("mariadb", f"--host={host}", "--password=p", "--connect-timeout=10", "-Ne")

@@ -246,7 +246,7 @@ class NodeAgent:
             gate = PolicyGate(config.proxy_state_dir, identity.name, self.agent.pods)
             self.agent.plugins.append(gate)
         self._sidecars = Sidecars(config.root / "mesh", runtime, config.masters, rng)
-        self.agent.plugins.append(self._sidecars)
+        self.agent.plugins.extend((self._sidecars, self._certificates))
         self._heartbeats = Heartbeats([self.agent.heartbeat], rng)
         self.resources: NodeResources = NodeResources(
             config.resources,

@@ -20,6 +20,7 @@ from wherry.agent.pod.checkpoint import NoCheckpoint
 from wherry.agent.pod.configure import PodSettings
 from wherry.agent.pod.host import LinuxPodHost
 from wherry.agent.pod.references import ReferenceCache
+from wherry.agent.runtime.config import pod_ref
 from wherry.agent.spec.environment import NodeFacts
 from wherry.agent.spec.views import decode_pod
 from wherry.agent.storage.certificates import PodCertificates
@@ -127,6 +128,9 @@ def test_a_pod_gets_its_accounts_name_and_a_new_certificate_in_time(tmp_path):
             await asyncio.sleep(120)
             assert node.changed == changed + 1
             assert public_key_of((await node.files(short))["both"]) != public_key_of(before)
+            await node.parts[1].release(pod_ref(decode_pod(orjson.dumps(short))))
+            await asyncio.sleep(1100)
+            assert node.changed == changed + 1
 
     in_world(run)
 
@@ -177,7 +181,9 @@ def test_which_bundles_a_projection_selects(tmp_path):
         async with agent(w, tmp_path) as node:
             assert await selected(name="own") == c
             assert await selected(signerName="a.b/c", labelSelector={}) == "".join(sorted((a, b)))
-            assert await selected(signerName="a.b/c", labelSelector={"matchLabels": {"x": "y"}}) == a
+            assert (
+                await selected(signerName="a.b/c", labelSelector={"matchLabels": {"x": "y"}}) == a
+            )
             assert await selected(signerName="a.b/c", optional=True) == ""
             with pytest.raises(MountError, match='"none" not found'):
                 await selected(name="none")

@@ -93,7 +93,17 @@ def test_what_would_not_work_is_refused_or_warned_of():
             for key in ("excludeInboundPorts", "includeInboundPorts"):
                 with pytest.raises(StatusError, match=f"does not serve the annotation .*/{key}"):
                     await create_pod(w, meta=annotated(f"traffic.sidecar.istio.io/{key}"))
-            assert (await create_pod(w, meta=annotated(mesh.INBOUND_PORTS, "")))[1] == []
+            pod, warnings = await create_pod(w, meta=annotated(mesh.INBOUND_PORTS, ""))
+            assert warnings == []
+
+            async def change(meta):
+                body = orjson.dumps({"metadata": meta})
+                await w.api.patch(kinds.POD, pod["metadata"]["name"], body, "shop")
+
+            await change(annotated("a"))
+            for meta in (annotated(mesh.INBOUND_PORTS, None), {"labels": None}):
+                with pytest.raises(StatusError, match="cannot change"):
+                    await change(meta)
             _, [warning] = await create_pod(w, meta=annotated("sidecar.istio.io/proxyCPU"))
             assert "sidecar.istio.io/proxyCPU has no effect" in warning
 
@@ -115,18 +125,18 @@ def test_no_pod_is_outside_the_mesh_without_a_word():
         await prepare(w)
         assert "--enable mesh" in (await label_warnings(w, "early"))[0]
         old, _ = await create_pod(w)
-        host, _ = await create_pod(w, hostNetwork=True)
         await create_pod(w, meta={"labels": NO})
         await create_pod(w, "default")
         async with running(leader(w)):
             assert await label_warnings(w, "late") == []
             await create_pod(w)
-            await asyncio.sleep(1900)
+            host, _ = await create_pod(w, hostNetwork=True)
+            await asyncio.sleep(100)
             events = await w.objects(kinds.EVENT)
             told = {e["involvedObject"]["name"]: e["message"] for e in events}
             assert "rollout restart" in told.pop(old["metadata"]["name"])
             assert "host's network" in told.pop(host["metadata"]["name"])
-            assert told == {}
+            assert (told, [e["count"] for e in events]) == ({}, [1, 1])
 
     in_world(run)
 

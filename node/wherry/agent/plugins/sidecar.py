@@ -58,7 +58,7 @@ class Sidecars(PodPlugin):
         self._rng = rng
         self._relay: Relay | None = None
         self._needed = asyncio.Event()
-        if directory.exists():  # running sidecars wait for their sockets
+        if any(directory.glob(f"*/{mesh.BOOTSTRAP_FILE}")):  # sidecars wait for their sockets
             self._started()
 
     async def run(self) -> None:

@@ -369,8 +369,6 @@ class LinuxPodHost:
         """Remove volumes, cgroup and logs."""
         await self._references.release(ref.uid)
         self._tokens.forget(ref.uid)
-        if self._certificates is not None:
-            self._certificates.forget(ref.uid)
         self._before_sandbox.pop(ref.uid, None)
         await self._cgroups.remove(ref.uid)
         async with self._archiving:

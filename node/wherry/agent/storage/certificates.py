@@ -19,6 +19,8 @@ from typing import Any, Final, TypeVar
 
 import orjson
 
+from wherry.agent.plugins.interface import PodPlugin
+from wherry.agent.runtime.config import PodRef
 from wherry.agent.spec.views import Pod
 from wherry.agent.spec.volume_views import BundleProjection, CertificateProjection, Volume
 from wherry.agent.storage.projection import Credential, MountError
@@ -67,7 +69,7 @@ class _Slot:
     """Set when a request of the pod or a bundle has changed."""
 
 
-class PodCertificates:
+class PodCertificates(PodPlugin):
     """The certificates of one node's pods; `changed` gets the uid of a pod whose files are old."""
 
     def __init__(
@@ -138,9 +140,9 @@ class PodCertificates:
             found[index] = slot.credential
         return found
 
-    def forget(self, uid: str) -> None:
-        """Drop a pod's keys."""
-        for slot in self._slots.pop(uid, {}).values():
+    async def release(self, pod: PodRef) -> None:
+        """Drop the keys of a pod that has ended."""
+        for slot in self._slots.pop(pod.uid, {}).values():
             if slot.task is not None:
                 slot.task.cancel()
 

@@ -16,6 +16,7 @@ from wherry.control.framework import (
     Action,
     Apply,
     Caches,
+    Emit,
     Environment,
     Json,
     Result,
@@ -68,7 +69,7 @@ class BindingController:
         if await self._stands_back():
             actions = [delete(_BINDING, each.metadata) for each in found.values() if each]
         else:
-            actions = [_binding(name, policy.metadata) for name in found]
+            actions = [_binding(name, policy.metadata) for name in found]  # also undoes edits
         return Result(actions, again_s=_LOOK_S)
 
 
@@ -100,8 +101,13 @@ class MissingSidecarController:
     indices = ()
     sources = (Source(kinds.NAMESPACE, own_key), Source(_BINDING, _all_namespaces, delay_s=1.0))
 
+    def __init__(self) -> None:
+        self._told_at: dict[str, dict[str, float]] = {}
+        """By namespace and uid."""
+
     async def reconcile(self, key: str, env: Environment) -> Result:
         """Look at the pods of one namespace."""
+        before = self._told_at.pop(key, {})
         namespace: Meta | None = env.caches[kinds.NAMESPACE].get(key)
         if namespace is None or namespace.metadata.labels.get(mesh.NAMESPACE_LABEL) != "enabled":
             return NOTHING
@@ -109,10 +115,13 @@ class MissingSidecarController:
             return NOTHING
         pods = await env.fetch_objects(kinds.POD, key, labels="!wherry.io/sidecar")
         events = [event for pod in pods for event in _missing(pod)]
-        return Result(events[:_MOST_EVENTS], again_s=_REPEAT_S)
+        recent = {uid: at for uid, at in before.items() if 0 <= env.now - at < _REPEAT_S}
+        new = [event for event in events if event.ref["uid"] not in recent][:_MOST_EVENTS]
+        self._told_at[key] = recent | {event.ref["uid"]: env.now for event in new}
+        return Result(new, again_s=_LOOK_S)
 
 
-def _missing(pod: Json) -> Iterator[Action]:
+def _missing(pod: Json) -> Iterator[Emit]:
     meta, spec = msgspec.convert(pod["metadata"], ObjectMeta), pod["spec"]
     names = ([each["name"] for each in spec.get(f, ())] for f in ("initContainers", "volumes"))
     wish = meta.labels.get(mesh.INJECT_LABEL, meta.annotations.get(mesh.INJECT_LABEL))

@@ -138,6 +138,27 @@ kind: ValidatingAdmissionPolicyBinding
 metadata: {name: wherry-mesh}
 spec: {policyName: wherry-mesh, validationActions: [Deny]}
 ---
+# The agent reads includeInboundPorts once, for the pod's iptables rules; Pilot reads it all the time.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: wherry-mesh-immutable}
+spec:
+  matchConstraints:
+    objectSelector: {matchLabels: {wherry.io/sidecar: "true"}}
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [pods]}]
+  validations:
+    - expression: >-
+        object.metadata.?annotations[?'traffic.sidecar.istio.io/includeInboundPorts'].orValue('*')
+        == oldObject.metadata.?annotations[?'traffic.sidecar.istio.io/includeInboundPorts'].orValue('*')
+      message: the annotation includeInboundPorts cannot change; replace the pod
+    - expression: object.metadata.?labels[?'wherry.io/sidecar'].orValue('') == 'true'
+      message: the label wherry.io/sidecar cannot change
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: wherry-mesh-immutable}
+spec: {policyName: wherry-mesh-immutable, validationActions: [Deny]}
+---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: wherry-mesh-tuning}
