@@ -1,7 +1,9 @@
 """PodCertificateRequests and ClusterTrustBundles on the real registry: who may ask, sign and attest."""
 
+import asyncio
 import base64
 import re
+from random import Random
 
 import orjson
 import pytest
@@ -9,8 +11,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from support.apiserver.mesh_identity import create_pod
-from support.apiserver.registry_world import in_world
+from support.apiserver.mesh_identity import create_pod, running
+from support.apiserver.registry_world import ADMIN, in_world
 from support.controllers.default_rights import user_named
 from wherry.addons.mesh.identity.root import create_root
 from wherry.addons.mesh.identity.signer import answer
@@ -20,9 +22,11 @@ from wherry.api.kinds import CLUSTER_TRUST_BUNDLE as BUNDLE
 from wherry.api.kinds import POD_CERTIFICATE_REQUEST as REQUEST
 from wherry.api.objects import Decoder
 from wherry.api.objects.certificate import CertificateRequest
+from wherry.apiserver import refusal
 from wherry.apiserver.access.gate import selected
 from wherry.apiserver.registry.local_api import LocalApi
 from wherry.apiserver.verbs import Attributes, User
+from wherry.controllers.caches import SharedInformers
 from wherry.pki.certificates import create_ca, issue
 from wherry.pki.pod import create_request
 from wherry.pki.subject import Subject
@@ -85,7 +89,9 @@ def test_a_node_asks_only_for_its_own_pods_as_they_are():
         await w.objects(REQUEST)
 
         def may(node, verb, name="", subresource="", fields=""):
-            asked = Attributes(verb, REQUEST.group, "", REQUEST.plural, subresource, "default", name)
+            asked = Attributes(
+                verb, REQUEST.group, "", REQUEST.plural, subresource, "default", name
+            )
             user = user_named(f"system:node:{node}")
             return w.registry.authorizer.decide(user, selected(asked, fields)).allowed
 
@@ -186,6 +192,23 @@ def test_a_bundle_has_roots_and_its_signers_name_and_consent():
             await create("example.com:pods:a", SIGNER, ROOT)
         await allow(w, "attest", SIGNER)
         await create("example.com:pods:a", SIGNER, ROOT)
+
+    in_world(run)
+
+
+def test_controllers_start_on_an_api_server_of_an_earlier_release():
+    async def run(w):
+        caches = SharedInformers(WithoutTheKinds(w.registry, ADMIN), Random(1))
+        for kind in (kinds.POD, BUNDLE, REQUEST):
+            caches.want(kind)
+        async with running(caches.run()), asyncio.timeout(60):
+            await caches.wait_synced()
+
+    class WithoutTheKinds(LocalApi):
+        async def list(self, kind, *args, **options):
+            if kind in (BUNDLE, REQUEST):
+                raise refusal.not_defined()
+            return await super().list(kind, *args, **options)
 
     in_world(run)
 

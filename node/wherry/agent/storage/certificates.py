@@ -177,7 +177,7 @@ class PodCertificates(PodPlugin):
             chosen = [each for each in self._bundles.values() if each.metadata.name == wanted.name]
             missing = f'clustertrustbundle "{wanted.name}" not found'
         else:
-            selector = wanted.label_selector and wanted.label_selector.compiled()
+            selector = wanted.label_selector.compiled() if wanted.label_selector else None
             chosen = [
                 each
                 for each in self._of_signer(wanted.signer_name)

@@ -9,6 +9,7 @@ from wherry.addons.mesh.identity import signer
 from wherry.addons.mesh.identity.injection import BindingController, MissingSidecarController
 from wherry.api import kinds
 from wherry.api.clock import Clock
+from wherry.api.objects import View
 from wherry.api.objects.certificate import CertificateRequest, TrustBundle
 from wherry.client.api import Api
 from wherry.client.events import EventRecorder
@@ -21,7 +22,7 @@ async def lead(
     api: Api, clock: Clock, rng: Random, stands_back: Callable[[], Awaitable[bool]]
 ) -> None:
     """Run until cancelled; `stands_back` tells whether the cluster has a real Istio."""
-    views = {
+    views: dict[kinds.Kind, type[View]] = {
         kinds.POD_CERTIFICATE_REQUEST: CertificateRequest,
         kinds.CLUSTER_TRUST_BUNDLE: TrustBundle,
     }
