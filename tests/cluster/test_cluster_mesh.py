@@ -21,6 +21,8 @@ from lablib.names import Role
 from lablib.shell import in_netns
 from support.clusters.jaeger import ZIPKIN_PORT, jaeger
 from support.clusters.lab import ROOT, Kubectl, Lab, get, running_lab, until
+from wherry.addons.mesh.identity.root import ROOT_S, create_root
+from wherry.client.clock import SystemClock
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
 
@@ -251,10 +253,10 @@ def test_weights_split_90_to_10(mesh: Mesh):
         until(lambda: mesh.ask(url, 30) == {"200 reviews-v2": 30}, "all to v2")
         apply(mesh.library, weights(90, 10))
         mesh.answers(url, "200 reviews-v1")
-        seen = mesh.ask(url, 1000)
+        seen = mesh.ask(url, 3000)
     print(seen)
     assert seen.keys() == {"200 reviews-v1", "200 reviews-v2"}
-    assert 55 <= seen["200 reviews-v2"] <= 150  # five standard deviations
+    assert 218 <= seen["200 reviews-v2"] <= 382  # five standard deviations
 
 
 def test_a_delay_and_a_retry_act(mesh: Mesh):
@@ -313,6 +315,7 @@ def test_one_request_is_one_trace_in_jaeger(mesh: Mesh):
         )
     )
     assert sum(not span["references"] for span in trace["spans"]) <= 1
+    assert len(trace["spans"]) <= 8, "one span at each end of four calls"
 
 
 def test_the_ingress_reaches_strict_pods_and_the_mesh_reaches_the_ingress(mesh: Mesh):
@@ -445,34 +448,55 @@ def test_no_request_fails_in_a_rolling_update(mesh: Mesh):
     assert seen[DETAILS_BY_TCP].keys() == seen[by_address].keys() == {"200 details-v1"}
 
 
-def serials(mesh: Mesh) -> set[str]:
-    """The certificates that the application's Envoys say they use."""
+def serials(mesh: Mesh, *clients: str) -> set[str]:
+    """The certificates that the Envoys of these clients, or of both, say they use."""
     found = set()
-    for name in mesh.library("get", "pods", "-o", "name").split():
-        script = ("python3", "-c", ONCE, "http://127.0.0.1:15000/certs")
-        said = mesh.library("exec", name, "-c", "service", "--", *script).removeprefix("200")
-        found |= {
-            c["serial_number"]
-            for each in json.loads(said)["certificates"]
-            for c in each["cert_chain"]
-        }
+    for client in clients or ("client-1", "client-2"):
+        [said] = mesh.ask("http://127.0.0.1:15000/certs", client=client)
+        for each in json.loads(said.removeprefix("200"))["certificates"]:
+            found |= {certificate["serial_number"] for certificate in each["cert_chain"]}
+    assert found
     return found
 
 
-def test_no_request_fails_when_root_and_certificates_are_replaced(mesh: Mesh):
-    with mesh.load("replacing", FRONT, DETAILS_BY_TCP) as seen:
-        for _ in range(3):
-            old = serials(mesh)
-            assert len(old) == 5
-            mesh.system("annotate", "secret", "wherry-mesh-ca", "wherry.io/replace-root=now")
-            until(lambda old=old: not old & serials(mesh), "new certificates")
-    assert seen[FRONT].keys() <= PAGES
-    assert seen[DETAILS_BY_TCP].keys() == {"200 details-v1"}
+def server(name: str, port_name: str) -> tuple[dict[str, Any], ...]:
+    """A pod on node-2 that answers `ok` at /healthz, and its Service."""
+    main = container("sh", "-c", "cd /tmp; echo ok > healthz; exec python3 -m http.server 8080")
+    return pod(name, main, "node-2"), service(name, name, {"name": port_name, "port": 8080})
 
-    old = serials(mesh)
-    mesh.system("delete", "secret", "wherry-mesh-ca")  # nothing of the old root is trusted then
+
+def test_no_request_fails_when_root_and_certificates_are_replaced(mesh: Mesh):
+    def replace_root(*clients: str) -> None:
+        old = serials(mesh, *clients)
+        mesh.system("annotate", "secret", "wherry-mesh-ca", "wherry.io/replace-root=now")
+        until(lambda: not old & serials(mesh, *clients), "new certificates")
+
+    far = "http://far:8080/healthz"
+    with applied(mesh.tools, *server("far", "tcp")):
+        mesh.answers(far, "200 ok")
+        with mesh.load("replacing", FRONT, DETAILS_BY_TCP, far) as seen:
+            replace_root()
+            replace_root()
+            behind = serials(mesh, "client-2")
+            mesh.lab("kill", "node-2", "agent")  # its pods keep the old root and certificates
+            try:
+                replace_root("client-1")
+                assert mesh.ask(far, 5) == {"200 ok": 5}
+            finally:
+                mesh.lab("start", "node-2", "agent")
+            until(lambda: mesh.tools.printed("exec", "client-2", "--", "echo", "up"), "the agent")
+            until(lambda: not behind & serials(mesh, "client-2"), "certificates on node-2")
+    assert seen[FRONT].keys() <= PAGES
+    assert (seen[DETAILS_BY_TCP].keys(), seen[far].keys()) == ({"200 details-v1"}, {"200 ok"})
+
+
+def test_an_expired_root_is_replaced(mesh: Mesh):
+    old, root = serials(mesh), create_root(SystemClock().now() - ROOT_S - 1)
+    data = {"tls.crt": root.certificate.decode(), "tls.key": root.key.decode()}
+    mesh.system("patch", "secret", "wherry-mesh-ca", "-p", json.dumps({"stringData": data}))
     until(lambda: not old & serials(mesh), "certificates of an unrelated root")
-    mesh.answers(DETAILS_BY_TCP, "200")
+    for url in (DETAILS_BY_TCP, FRONT):
+        mesh.answers(url, "200")
 
 
 def kill_container(container_id: str) -> None:
@@ -489,16 +513,11 @@ def kill_container(container_id: str) -> None:
 def test_no_request_fails_without_masters_and_a_killed_sidecar_serves_again(mesh: Mesh):
     layout, url = state.running(mesh.lab.name), "http://victim:8080/healthz"
     processes = [(m.name, name) for m in layout.of(Role.MASTER) for name in layout.processes(m)]
-    server = container("sh", "-c", "cd /tmp; echo ok > healthz; exec python3 -m http.server 8080")
-    objects = (
-        pod("victim", server, "node-2"),
-        service("victim", "victim", {"name": "http", "port": 8080}),
-    )
 
     def served() -> int:
         return mesh.counts("wounded")[url]["200 ok"]
 
-    with applied(mesh.tools, *objects):
+    with applied(mesh.tools, *server("victim", "http")):
         ready(mesh.tools, "victim")
         mesh.answers(url, "200 ok")
         [sidecar] = mesh.tools.json("pod", "victim")["status"]["initContainerStatuses"]
