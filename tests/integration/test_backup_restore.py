@@ -93,3 +93,9 @@ def test_a_running_master_is_saved_and_comes_back_on_an_empty_machine(tmp_path: 
         assert ended.get("object", ended)["code"] == 410
     for name in ("tokens.csv", "join.token"):
         assert (new / name).read_bytes() == (old / name).read_bytes()
+
+    assert run("restore", file, "--data-dir", old)[0] == 0
+    assert (old / "history" / "history.db").exists()
+    (new / "pki" / "ca.crt").write_text("of another cluster")
+    assert run("restore", file, "--data-dir", new, "--name=n1", "--address=127.0.0.3")[0] == 0
+    assert [path.parent.name for path in new.rglob("history")] == ["before-restore-1"]
