@@ -72,10 +72,14 @@ def _moment(flag: str, text: str, now: float, default: float) -> float:
 async def _run(flags: Flags, word: str, name: str) -> None:
     config = load(flags.kubeconfig, flags.context)
     async with RestApi(config) as api:
-        span = await history.required_span(api)
+        await history.required_span(api)
         documents = [await api.request("GET", p, headers={"Accept": AGGREGATED}) for p in PATHS]
         kind = find_kind(word, (each for raw in documents for each in parse_served(raw)))
         namespace = (flags.namespace or config.namespace) if kind.namespaced else ""
+        await history.changes(
+            api, kind, name, namespace, limit=1
+        )  # the master catches up, or fails
+        span = await history.required_span(api)
         if span.problem:
             ends = format_moment(span.until, None)
             _say(f"Warning: the history ends at {ends}: {span.problem}", err=True)

@@ -204,6 +204,7 @@ def main() -> int:
     print(f"data and logs are in {top}, and stay there after a failure", flush=True)
     flags = ("--nodes", "2", "--data-dir", str(top / "data"), "--ports-from", str(port))
     argv = [sys.executable, "-m", "wherry.cli", "up", "--runtime", "hollow", *flags]
+    argv.append("--history-max-bytes=2Mi")  # it grows up to its bound
     said = top / "up.log"
     with said.open("wb") as output, subprocess.Popen(argv, stdout=output, stderr=output) as up:
         try:

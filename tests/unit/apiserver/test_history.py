@@ -504,6 +504,22 @@ async def test_blocks_follow_the_encryption_configuration(tmp_path: Path) -> Non
 
 
 @in_a_loop
+async def test_a_round_without_changes_does_not_write_the_file(tmp_path: Path) -> None:
+    async with master() as m:
+        async with m.recording(tmp_path):
+            await m.round()
+        before = (tmp_path / FILE_NAME).read_bytes()
+        await m.api.create(LEASE, b'{"metadata":{"name":"a"}}', "default")
+        flags = HistoryFlags(history_max_age=DAY_S, history_max_bytes=1 << 30)
+        recorder = Recorder(m.store, Database(tmp_path), Encryption(), flags, m.clock)
+        for wait_s, same in ((5, True), (60, False)):
+            m.clock.wait(wait_s)
+            await recorder._try_round(asked=False)  # as the timer does
+            assert ((tmp_path / FILE_NAME).read_bytes() == before) == same
+        recorder.database.close()
+
+
+@in_a_loop
 async def test_a_store_without_room_still_takes_deletions() -> None:
     async with master() as m, m.recording():
         await m.put("a", "1")
