@@ -50,7 +50,8 @@ def test_deploy_break_repair_look_inside_and_go_back(lab: Lab, kubectl: Kubectl)
         until(lambda: len(kubectl.json("pods")["items"]) == 2, "the end of the old pods")
 
         read_logs(page)
-        crash_a_container_from_its_shell(page)
+        type_into_a_shell(page, kubectl)
+        see_a_crash(page, kubectl)
         see_usage(page)
 
         open_tab(page, "Overview")
@@ -113,7 +114,7 @@ def read_logs(page: Page) -> None:
     expect(page.locator(".w-view img")).to_have_count(0)
 
 
-def crash_a_container_from_its_shell(page: Page) -> None:
+def type_into_a_shell(page: Page, kubectl: Kubectl) -> None:
     open_tab(page, "Shell")
     expect(page.get_by_text("Connected", exact=True)).to_be_visible()
     screen, rows = page.locator(".xterm-rows"), page.locator(".xterm-rows > div")
@@ -128,17 +129,29 @@ def crash_a_container_from_its_shell(page: Page) -> None:
     page.keyboard.type("echo rows=$(stty size)\n")
     expect(screen).to_contain_text(f"rows={rows.count()} ")
 
-    page.keyboard.type("touch /tmp/crash; exit 7\n")
-    expect(page.get_by_text("with exit code")).to_be_visible()
+    page.get_by_role("button", name="New shell").click()
+    expect(page.get_by_text("rows=")).to_have_count(0)
+    expect(screen).to_contain_text("#")
+    screen.click(force=True)
+    page.keyboard.type("exit 7\n")
+    expect(page.get_by_text("with exit code 7")).to_be_visible()
+    pod = page.locator(".w-command code").text_content().split()[3]
+    until(lambda: "bash" not in kubectl("exec", pod, "--", "ps"), "the end of the first shell")
+
+
+def see_a_crash(page: Page, kubectl: Kubectl) -> None:
     open_tab(page, "Logs")
-    expect(page.locator(".w-log-text", has_text="started")).to_have_count(3)  # and it restarts
+    started = page.locator(".w-log-text", has_text="started")
+    expect(started).to_have_count(2)
+    kubectl.printed("exec", "deployment/web", "--", "touch", "/tmp/crash")
+    expect(started).to_have_count(3)
     choose(page, "Which logs", "Before the last crash")
     expect(page.locator(".w-log-text")).to_have_text([f"started {MARKUP}", "last words"])
 
 
 def see_usage(page: Page) -> None:
     open_tab(page, "Metrics")
-    expect(page.locator(".w-amount")).to_have_text([re.compile(r"\d m$"), re.compile(r"\d Mi$")])
+    expect(page.locator(".w-amount")).to_have_text([re.compile(r"\dm$"), re.compile(r"\dMi$")])
     expect(page.locator(".w-chart canvas")).to_have_count(2)
 
 
@@ -146,15 +159,21 @@ def follow_the_first_write(page: Page) -> None:
     page.locator(".w-nav").get_by_text("Apply", exact=True).click()
     page.locator(".w-write", has_text="Deployment web and 1 more").click()
     steps = page.locator(".w-step")
-    for lane, said in (("controller", "created"), ("scheduler", "bound to node-"), ("agent", "ready at")):
-        expect(steps.filter(has=page.locator(f".w-lane-{lane}"), has_text=said).first).to_be_visible()
+    for lane, said in (
+        ("controller", "created"),
+        ("scheduler", "bound to node-"),
+        ("agent", "ready at"),
+    ):
+        expect(
+            steps.filter(has=page.locator(f".w-lane-{lane}"), has_text=said).first
+        ).to_be_visible()
 
 
 def kill_the_leader(page: Page, lab: Lab) -> None:
     """Kill the store that leads, and the API server that the dashboard uses."""
     page.locator(".w-nav").get_by_text("Masters", exact=True).click()
     leader = page.locator(".w-member-leader h2")
-    serving = page.locator(".w-member", has_text="serves this page").locator("h2")
+    serving = page.locator(".w-member", has_text="API in use").locator("h2")
     victims = {"store": leader.inner_text(), "apiserver": serving.inner_text()}
     with ExitStack() as restarts:
         for process, host in victims.items():

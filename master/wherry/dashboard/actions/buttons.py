@@ -178,7 +178,7 @@ def _drain_table(pods: list[Drained]) -> Callable[[Json, str], None]:
     if pods:
         with box("w-framed"):
             names = ["{namespace}/{name}".format_map(each.pod["metadata"]) for each in pods]
-            table(("Pod", ""), zip(names, (partial(cell, each) for each in pods), strict=True))
+            table(("Pod", "Drain"), zip(names, (partial(cell, each) for each in pods), strict=True))
     return tell
 
 

@@ -82,9 +82,9 @@ def _by_form(session: Session, namespace: str) -> None:
     with box("w-workbench w-fill"):
         with box("w-card", "section"), box("w-form"):
             _fields(form, change)
-            with box("w-span w-long"):
-                shown = command("")
         review = Review(session, "Deploy", write, partial(_deployed, session))
+    with box("w-long"):
+        shown = command("")
     show()
 
 
@@ -97,7 +97,7 @@ def _fields(form: Form, change: Callable[[str, str], None]) -> None:
     ask("Namespace", "namespace")
     ask("Image", "image", "nginx")
     ask("Replicas", "replicas")
-    ask("Port", "port", "80", "Where the container listens. Without one, no Service is made.")
+    ask("Port", "port", "80", "A Service needs one.")
     with labelled("Service"):
         choice("Service", _SERVICES, form.service, partial(change, "service"))
     ask("CPU request", "cpu", "100m")
@@ -146,7 +146,7 @@ def _by_yaml(session: Session, namespace: str) -> None:
             lambda _: button("Take these fields over", take_over),
         )
     editor.map_key("Mod-s", review.check)
-    with box("w-long w-short"):
+    with box("w-long"):
         shown = command("")
     show()
 

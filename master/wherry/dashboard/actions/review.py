@@ -8,7 +8,7 @@ from wherry.dashboard.actions.prompt import explained
 from wherry.dashboard.actions.writes import Outcome
 from wherry.dashboard.controls import notice
 from wherry.dashboard.session import Session
-from wherry.dashboard.widgets import Tone, badge, box, button, diff, state, text
+from wherry.dashboard.widgets import Tone, badge, box, button, diff, icon, state, text
 
 MOST_DIFF_LINES: Final = 1500
 _TONES: Final[dict[str, Tone]] = {
@@ -70,7 +70,8 @@ class Review:
     def _start(self, *, dry_run: bool) -> None:
         if not self._busy and (dry_run or not self._go.props["disabled"]):
             self._busy = self._go.props["disabled"] = True
-            self._session.spawn(self._run(self._edits, dry_run=dry_run))
+            with self._result:  # the clicked button may be gone before the task ends
+                self._session.spawn(self._run(self._edits, dry_run=dry_run))
 
     async def _run(self, edits: int, *, dry_run: bool) -> None:
         try:
@@ -92,10 +93,15 @@ class Review:
             self._go.props["disabled"] = failed or not dry_run
             with self._result.clear():
                 for each in outcomes:
-                    self._draw(each, MOST_DIFF_LINES // len(outcomes), dry_run=dry_run)
+                    with box(
+                        tag="details",
+                        open=len(outcomes) == 1 or each.result != "created" or bool(each.notes),
+                    ):
+                        self._draw(each, MOST_DIFF_LINES // len(outcomes), dry_run=dry_run)
 
     def _draw(self, outcome: Outcome, most_lines: int, *, dry_run: bool) -> None:
-        with box("w-outcome"):
+        with box("w-outcome", "summary"):
+            icon("chevron_right", "w-muted")
             text(outcome.title, "w-grow")
             would = dry_run and outcome.result in ("created", "configured")
             badge("will be " * would + outcome.result, _TONES.get(outcome.result, "plain"))

@@ -31,12 +31,12 @@ def quorum(raft: Raft) -> tuple[Tone, str]:
     """Say whether the store takes writes, and how many more failures it survives."""
     voters = [member for member in raft.members if not member.learner]
     up, needed = sum(not member.problem for member in voters), len(voters) // 2 + 1
-    count = f"{up} of {len(voters)} voting members answer, and a write needs {needed}."
+    count = f"{up} of {len(voters)} voting members answer, and a write needs {needed}:"
     if up < needed:
-        return "broken", f"{count} The store takes no writes; pods keep running."
+        return "broken", f"{count} the store takes no writes; pods keep running."
     if not raft.leader:
-        return "waiting", f"{count} They are electing a leader."
-    spare = f"{up - needed} more may fail." if up > needed else "None may fail."
+        return "waiting", f"{count} they are electing a leader."
+    spare = f"{up - needed} more may fail." if up > needed else "none may fail."
     return "fine" if up == len(voters) else "waiting", f"{count} {spare}"
 
 

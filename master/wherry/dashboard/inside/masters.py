@@ -72,7 +72,7 @@ def _member(member: Member, raft: Raft, server: str) -> None:
             text(member.name, "w-grow", "h2")
             badge(word, tone)
         here = urlsplit(server).hostname == member.address.rpartition(":")[0].strip("[]")
-        text(member.address + " · serves this page" * here, "w-muted")
+        text(member.address + " · API in use" * here, "w-muted")
         if member.problem:
             text(member.problem, "w-broken w-member-problem")
             return
@@ -109,4 +109,13 @@ async def _leases(session: Session, place: ui.element) -> None:
         await asyncio.sleep(2)
 
 
-MASTERS: Final = Page("/inside/masters", "Masters", "lan", _masters, group="Inside")
+async def _has_members(session: Session) -> bool:
+    try:
+        return await history.raft(session.api) is not None
+    except ForbiddenError:
+        return False
+
+
+MASTERS: Final = Page(
+    "/inside/masters", "Masters", "how_to_vote", _masters, group="Inside", allowed=_has_members
+)

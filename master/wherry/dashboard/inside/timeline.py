@@ -178,4 +178,12 @@ def _span(seconds: float) -> str:
     return f"{seconds * 1000:.0f} ms" if seconds < 1 else f"{seconds:.1f} s"
 
 
-TIMELINE: Final = Page("/inside/apply", "Apply", "timeline", _timeline, group="Inside", past=True)
+TIMELINE: Final = Page(
+    "/inside/apply",
+    "Apply",
+    "timeline",
+    _timeline,
+    group="Inside",
+    past=True,
+    offered=lambda cluster: cluster.span is not None,
+)

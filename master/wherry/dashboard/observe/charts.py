@@ -42,7 +42,7 @@ class _Resource:
 
     def format(self, amount: float) -> str:
         units = amount / self.per_unit
-        return f"{units:,.{1 if 0 < units < 10 else 0}f} {self.unit}"
+        return f"{units:,.{1 if 0 < units < 10 else 0}f}{self.unit}"
 
 
 _RESOURCES: Final = (
@@ -63,7 +63,10 @@ class _Chart:
 
     def _options(self, names: Sequence[str]) -> dict[str, Any]:
         unit = self._resource.unit
-        line = {"width": 1.5, ":value": f"(_, v) => v == null ? '' : v.toFixed(1) + ' {unit}'"}
+        # The legend has the values under the pointer, and else the latest.
+        value = f"(u, v, s, i) => (i == null ? u.data[s]?.at(-1) : v)?.toFixed(1).concat('{unit}') ?? ''"
+        font = {"font": "11px Roboto, sans-serif"}
+        line = {"width": 1.5, "points": {"size": 4}, ":value": value}
         lines = [
             line
             | {"label": name, "stroke": colour}
@@ -78,8 +81,8 @@ class _Chart:
                 "y": {":range": "(_, min, max) => [0, Math.max(max * 1.2, 1)]"},
             },
             "axes": [
-                {"space": 90, "size": 30, ":values": f"(_, ts) => ts.map((t) => {clock})"},
-                {"size": 64, ":values": f"(_, vs) => vs.map((v) => v + ' {unit}')"},
+                font | {"space": 90, "size": 30, ":values": f"(_, ts) => ts.map((t) => {clock})"},
+                font | {"size": 60, ":values": f"(_, vs) => vs.map((v) => v + '{unit}')"},
             ],
             "cursor": {"y": False, "drag": {"x": False}},
             "padding": [12, 28, 0, 0],

@@ -1,8 +1,13 @@
-"""The tab Shell: a terminal in a container."""
+"""The tab Shell: a terminal in a container.
+
+A runtime leaves a shell running when its connection ends. So the shell first prints its process id,
+and gets SIGHUP from a second exec when the user leaves, as from a terminal that is closed.
+"""
 
 import asyncio
 import codecs
-from contextlib import aclosing
+import re
+from contextlib import AbstractAsyncContextManager, aclosing, suppress
 from typing import Final
 
 from nicegui import events, ui
@@ -17,9 +22,10 @@ from wherry.dashboard.observe.pods import Container, containers_of, has_pods, po
 from wherry.dashboard.session import Session
 from wherry.dashboard.widgets import Tone, badge, box, button, command, state, text
 
-SHELL: Final = ("sh", "-c", "export TERM=xterm; command -v bash >/dev/null && exec bash; exec sh")
+SHELL: Final = "export TERM=xterm; command -v bash >/dev/null && exec bash; exec sh"
 _MOST_CHOICES: Final = 100
 _WRITE_S: Final = 600.0
+_HANG_UP_S: Final = 60.0
 _OPTIONS: Final = {
     "fontFamily": 'ui-monospace, "SF Mono", Menlo, Consolas, "DejaVu Sans Mono", monospace',
     "fontSize": 12,
@@ -66,14 +72,12 @@ class _Console:
         await self._mounted.wait()
         self._screen.run_terminal_method("reset")
         try:
-            async with terminal(
-                self._session.api, self._namespace, to.pod, to.name, SHELL
-            ) as shell:
+            async with self._run(to, f"echo $$; {SHELL}") as shell:
                 self._shell = shell
                 shell.resize(*self._size)
                 self._screen.run_terminal_method("focus")
                 say("Connected", "fine")
-                await self._copy(shell)
+                await self._copy(shell, to)
         except (WherryError, TimeoutError) as error:
             say("Not connected", "broken", str(error))
         else:
@@ -84,12 +88,37 @@ class _Console:
         finally:
             self._shell = None
 
-    async def _copy(self, shell: Terminal) -> None:
+    def _run(self, to: Container, script: str) -> AbstractAsyncContextManager[Terminal]:
+        return terminal(self._session.api, self._namespace, to.pod, to.name, ("sh", "-c", script))
+
+    async def _copy(self, shell: Terminal, to: Container) -> None:
         decoder = codecs.getincrementaldecoder("utf-8")(errors="replace")
-        async with aclosing(shell.output()) as output:
-            async for piece in output:
-                # Waiting for the browser slows a flood down, instead of piling it up here.
-                await self._screen.run_method("write", decoder.decode(piece), timeout=_WRITE_S)
+        pid = None
+        try:
+            async with aclosing(shell.output()) as output:
+                async for piece in output:
+                    written = decoder.decode(piece)
+                    if pid is None:
+                        first = re.match(r"([0-9]+)\r?\n", written)
+                        pid, written = (
+                            (first[1], written[first.end() :]) if first else ("", written)
+                        )
+                    # Waiting for the browser slows a flood down, instead of piling it up here.
+                    await self._screen.run_method("write", written, timeout=_WRITE_S)
+        except asyncio.CancelledError:
+            if pid:
+                hanging_up = self._hang_up(to, pid)
+                try:
+                    self._session.cluster.tasks.create_task(hanging_up)
+                except RuntimeError:  # the process is ending
+                    hanging_up.close()
+            raise
+
+    async def _hang_up(self, to: Container, pid: str) -> None:
+        with suppress(WherryError, TimeoutError):
+            async with asyncio.timeout(_HANG_UP_S), self._run(to, f"kill -HUP {pid}") as killing:
+                async for _ in killing.output():
+                    pass
 
 
 async def _running(session: Session, subject: Subject) -> dict[str, Container]:
@@ -121,7 +150,17 @@ async def _shell(session: Session, subject: Subject) -> None:
     while True:
         changed.clear()
         to = containers[str(chosen.value)]
-        arguments = ("exec", "-it", to.pod, "-n", subject.namespace, "-c", to.name, "--", *SHELL)
+        arguments: tuple[str, ...] = (
+            "exec",
+            "-it",
+            to.pod,
+            "-n",
+            subject.namespace,
+            "-c",
+            to.name,
+            "--",
+        )
+        arguments += ("sh", "-c", SHELL)
         shown.text = command_line(session.cluster.flags, arguments)
         connected = session.spawn(console.connect(to, status))
         await changed.wait()
