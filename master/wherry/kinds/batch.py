@@ -3,6 +3,7 @@
 import re
 from collections.abc import Sequence
 from typing import Any, ClassVar
+from zoneinfo import ZoneInfo
 
 from wherry.api import kinds
 from wherry.api.errors import Cause
@@ -315,6 +316,10 @@ def _zone(spec: Object) -> list[Cause]:
             "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones"
         )
         return [fields.invalid(at, zone, detail)]
+    try:
+        ZoneInfo(zone)  # from the package tzdata, where the system has none
+    except (KeyError, ValueError, OSError):
+        return [fields.invalid(at, zone, f"unknown time zone {zone}")]
     return []
 
 

@@ -14,6 +14,7 @@ from wherry.kinds.device_claim import (
 from wherry.kinds.device_claim_status import drop_deallocated, validate_claim_status
 from wherry.kinds.device_slice import validate_slice
 from wherry.kinds.resource import STATUS, Resource
+from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.defaulting import Defaults
 from wherry.kinds.rules.table import STRUCT, Few, Rules
 from wherry.kinds.strategy import Object, Strategy
@@ -50,7 +51,13 @@ class ResourceClaimTemplateStrategy(Strategy):
 
     def validate_create(self, obj: Object) -> list[Cause]:
         """Check what is asked for."""
-        return validate_claim("spec.spec", obj.get("spec", {}).get("spec", {}))
+        spec = obj.get("spec", {})
+        meta = spec.get("metadata", {})
+        wrong = names.check_labels("spec.metadata.labels", meta.get("labels", {}))
+        wrong += names.check_annotations("spec.metadata.annotations", meta.get("annotations", {}))
+        others = [name for name in meta if name not in ("labels", "annotations")]
+        wrong += [fields.forbidden(f"spec.metadata.{name}", "cannot be set") for name in others]
+        return wrong + validate_claim("spec.spec", spec.get("spec", {}))
 
 
 class DeviceClassStrategy(Strategy):

@@ -7,7 +7,7 @@ from wherry.api import kinds
 from wherry.api.errors import Cause
 from wherry.kinds.columns import Cell, columns
 from wherry.kinds.resource import STATUS, Resource
-from wherry.kinds.rules import fields
+from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.conditions import validate_conditions
 from wherry.kinds.rules.defaulting import NOTHING, Defaults
 from wherry.kinds.rules.formats import check_int_or_percent
@@ -28,6 +28,7 @@ def _one_bound(path: str, spec: Object) -> list[Cause]:
 class PodDisruptionBudgetStrategy(Strategy):
     """How many pods of a set may be missing at a time. Source: policy `ValidatePodDisruptionBudget`."""
 
+    check_name = staticmethod(names.path_segment)
     generation = True
     unconditional_update = False
     step_first = False

@@ -32,7 +32,7 @@ _ADDRESS = Rules(("ip", TEXT, check_endpoint_ip), ("hostname?", LABEL), ("nodeNa
 _REST_OF_PORT = (
     ("port", NUMBER, check_port),
     ("protocol", REQUIRED, _PROTOCOL),
-    ("appProtocol?", QUALIFIED),
+    ("appProtocol", QUALIFIED),
 )
 _ONLY_PORT = Rules(("name?", LABEL), *_REST_OF_PORT)
 _NAMED_PORT = Rules(("name", REQUIRED, LABEL), *_REST_OF_PORT)
@@ -137,7 +137,7 @@ class EndpointSliceStrategy(Strategy):
                 ("[].name?", LABEL),
                 ("[].name", TEXT, UNIQUE),
                 ("[].protocol", REQUIRED, _PROTOCOL),
-                ("[].appProtocol?", QUALIFIED),
+                ("[].appProtocol", QUALIFIED),
                 ("[].port", check_port),
             ),
         ),

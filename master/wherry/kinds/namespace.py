@@ -37,6 +37,7 @@ class NamespaceStrategy(Strategy):
     def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
         """Keep the label, which may not be lost by this way either."""
         self.default(new)
+        new.setdefault("status", {}).setdefault("phase", "Active")
 
     def validate(self, obj: Object) -> list[Cause]:
         """Check who else holds it."""

@@ -19,7 +19,6 @@ from wherry.kinds.rules.formats import (
 from wherry.kinds.rules.selector import validate_label_selector
 from wherry.kinds.rules.table import (
     LABEL,
-    LABEL_1035,
     REQUIRED,
     SEGMENT,
     SUBDOMAIN,
@@ -73,7 +72,7 @@ _REFERENCE = Rules(
     ("kind", Required("kind is required"), SEGMENT),
     ("name", Required("name is required"), SEGMENT),
 )
-_SERVICE = Rules(("name", REQUIRED, LABEL_1035))
+_SERVICE = Rules(("name", REQUIRED, LABEL))
 
 
 def _backend(path: str, backend: Object) -> list[Cause]:

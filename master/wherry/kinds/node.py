@@ -23,11 +23,13 @@ class NodeStrategy(Strategy):
     def default(self, obj: Object) -> None:
         """Fill allocatable from capacity, and keep podCIDR and podCIDRs the same."""
         spec = obj.setdefault("spec", {})
-        if spec.get("podCIDR") and not spec.get("podCIDRs"):
-            spec["podCIDRs"] = [spec["podCIDR"]]
-        status = obj.get("status")
-        if status and status.get("capacity") and not status.get("allocatable"):
-            status["allocatable"] = dict(status["capacity"])
+        if cidrs := _pod_cidrs(spec):
+            spec["podCIDR"], spec["podCIDRs"] = cidrs[0], cidrs
+        _allocatable(obj.get("status", {}))
+
+    def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
+        """Fill allocatable from capacity."""
+        _allocatable(new.get("status", {}))
 
     def validate(self, obj: Object) -> list[Cause]:
         """Check taints, resources and pod CIDRs. Upstream's path of a taint is in the metadata."""
@@ -39,7 +41,7 @@ class NodeStrategy(Strategy):
         """Let podCIDR and providerID be set once."""
         was, is_ = old.get("spec", {}), new.get("spec", {})
         wrong: list[Cause] = []
-        before, now = was.get("podCIDRs", []), is_.get("podCIDRs", [])
+        before, now = _pod_cidrs(was), _pod_cidrs(is_)
         if before and before != now:
             detail = 'node updates may not change podCIDR except from "" to valid'
             wrong.append(fields.forbidden("spec.podCIDRs", detail))
@@ -61,6 +63,17 @@ class NodeStrategy(Strategy):
                 wrong.append(fields.duplicate(f"status.addresses[{index}]", address))
             seen.add(key)
         return wrong
+
+
+def _allocatable(status: Object) -> None:
+    if status.get("capacity") and not status.get("allocatable"):
+        status["allocatable"] = dict(status["capacity"])
+
+
+def _pod_cidrs(spec: Object) -> list[str]:
+    """Return the pod CIDRs; where the two fields disagree, the older one wins."""
+    one, all_ = spec.get("podCIDR"), spec.get("podCIDRs", [])
+    return [one] if one and [one] != all_[:1] else list(all_)
 
 
 def _resources(status: Object) -> list[Cause]:

@@ -22,6 +22,7 @@ from wherry.kinds.rules.table import (
     STRUCT,
     SUBDOMAIN,
     TEXT,
+    UNIQUE,
     Required,
     Rules,
     one_of,
@@ -82,6 +83,10 @@ class PersistentVolumeClaimStrategy(Strategy):
         super().prepare_update(new, old)
         if {"dataSource", "dataSourceRef"} <= old.get("spec", {}).keys():
             mirror_data_source(new.get("spec", {}))
+
+    def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
+        """Give a status without a phase the first."""
+        new.setdefault("status", {}).setdefault("phase", "Pending")
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Let a bound claim grow, and a claim be bound."""
@@ -245,6 +250,10 @@ class PersistentVolumeStrategy(Strategy):
         ("spec", _attributes_class),
     )
 
+    def prepare_status(self, new: Object, old: Object) -> None:  # noqa: ARG002
+        """Give a status without a phase the first."""
+        new.setdefault("status", {}).setdefault("phase", "Pending")
+
     def validate_update(self, new: Object, old: Object) -> list[Cause]:
         """Keep the source and the mode."""
         was, is_ = old.get("spec", {}), new["spec"]
@@ -314,7 +323,7 @@ class StorageClassStrategy(Strategy):
         ("reclaimPolicy", one_of("Delete", "Retain")),
         ("volumeBindingMode", one_of("Immediate", "WaitForFirstConsumer")),
         ("allowedTopologies[].matchLabelExpressions[].values", REQUIRED),
-        ("allowedTopologies[].matchLabelExpressions[].key", TEXT, QUALIFIED),
+        ("allowedTopologies[].matchLabelExpressions[].key", TEXT, QUALIFIED, UNIQUE),
     )
     fixed = ("volumeBindingMode",)
 

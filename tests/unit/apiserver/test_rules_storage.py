@@ -201,8 +201,9 @@ def rule(**fields: Any) -> dict[str, Any]:
     ("manifest", "expected"),
     [
         (rule(), []),
-        (schema(matchingPrecedence=0),
-         ["spec.matchingPrecedence: Invalid value: 0: must be a positive value"]),
+        (schema(matchingPrecedence=0), []),  # the default
+        (schema(matchingPrecedence=-1),
+         ["spec.matchingPrecedence: Invalid value: -1: must be a positive value"]),
         (schema(matchingPrecedence=1),
          ["spec.matchingPrecedence: Invalid value: 1: only the schema named 'exempt' may have "
           "matchingPrecedence 1"]),

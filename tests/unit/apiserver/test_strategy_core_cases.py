@@ -317,7 +317,7 @@ STEPS: list[tuple[str, Object, Object, list[str]]] = [
     ("PersistentVolume", {}, spec(nodeAffinity=nodes(ZONE)), []),
     ("PersistentVolume", spec(nodeAffinity=nodes(OLD_ZONE)), spec(nodeAffinity=nodes(ZONE)), []),
     ("PersistentVolume", spec(nodeAffinity=nodes(ZONE)), spec(nodeAffinity=nodes({**ZONE, "values": ["b"]})), ["nodeAffinity: Invalid value: {"]),
-    ("Node", spec(podCIDRs=["10.0.0.0/24"]), spec(podCIDRs=["10.0.1.0/24"]), ['spec.podCIDRs: Forbidden: node updates may not change podCIDR except from "" to valid']),
+    ("Node", spec(podCIDRs=["10.0.0.0/24"]), spec(podCIDR="10.0.1.0/24"), ['spec.podCIDRs: Forbidden: node updates may not change podCIDR except from "" to valid']),
     ("Node", {}, spec(podCIDRs=["10.0.1.0/24"], providerID="a://b", unschedulable=True), []),
     ("ConfigMap", {"immutable": True}, {"data": {"a": "c"}}, ["data: Forbidden: field is immutable when `immutable` is set"]),
     ("ConfigMap", {"immutable": True}, {"metadata": {"labels": {"a": "b"}}}, []),

@@ -70,7 +70,7 @@ POD: list[tuple[Object, list[str]]] = [
     # the host
     ({"hostNetwork": True, "containers": [{"name": "c", "image": "i", "ports": [{"containerPort": 80}]}]}, []),
     ({"hostNetwork": True, "containers": [{"name": "c", "image": "i", "ports": [{"containerPort": 80, "hostPort": 81}]}]}, [f"{C}.ports[0].hostPort: Invalid value: 81: must match `containerPort` when `hostNetwork` is true"]),
-    ({"hostUsers": False, "hostNetwork": True, "hostPID": True, "hostIPC": True}, ["spec.hostNetwork: Forbidden: when `pod.Spec.HostUsers` is false", "spec.HostPID: Forb", "spec.HostIPC: Forb"]),
+    ({"hostUsers": False, "hostNetwork": True, "hostPID": True, "hostIPC": True}, ["spec.hostNetwork: Forbidden: when `hostUsers` is false", "spec.HostPID: Forb", "spec.HostIPC: Forb"]),
     ({"hostUsers": False, "containers": [{"name": "c", "image": "i", "securityContext": {"procMount": "Unmasked"}}]}, []),
     ({"shareProcessNamespace": True, "hostPID": False}, []),
     ({"hostAliases": [{"ip": "::1", "hostnames": ["a.b", "c"]}]}, []),

@@ -100,7 +100,7 @@ RBAC = "rbac.authorization.k8s.io/v1"
         ),
         (
             "v1/Node",
-            spec(podCIDR="10.244.1.0/24", podCIDRs=["here"]),
+            spec(podCIDR="here", podCIDRs=["10.244.1.0/24"]),
             [
                 'spec.podCIDRs[0]: Invalid value: "here": must be a valid CIDR value, (e.g. '
                 "10.9.8.0/24 or 2001:db8::/64)"

@@ -20,6 +20,11 @@ def run(text, obj=None, purpose=ANYTHING, budget=None, **variables):
 EXAMPLES = {
     "[1, 2, 3].isSorted() && ['a', 'b', 'b'].isSorted() && [].isSorted()": True,
     "[2.0, 1.0].isSorted()": False,
+    "['2s', '-1500ms', '1µs'].map(d, duration(d).getMilliseconds())": [2000, -1500, 0],
+    "duration('1µs') == duration('1000ns')": True,
+    "['05.5Z', '00Z', '10.000120Z'].map(s, string(timestamp('2020-01-02T03:04:' + s)).substring(17))":
+        ["05.5Z", "00Z", "10.00012Z"],
+    "[duration('1s')].filter(d, false).sum() == duration('0s')": True,
     "[[1, 3].sum(), [1.0, 3.5].sum(), [].sum()]": [4, 4.5, 0],
     "[duration('1m'), duration('1s')].sum() == duration('1m1s')": True,
     "[[1, 3].min(), [1, 3].max()]": [1, 3],

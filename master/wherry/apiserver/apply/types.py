@@ -25,6 +25,7 @@ from wherry.kinds.schema.zeros import get_zeros
 
 SCALARS = frozenset({INT_OR_STRING, MICRO_TIME, QUANTITY, TIME})
 """Types that are any scalar to apply."""
+_RAW = "io.k8s.apimachinery.pkg.runtime.RawExtension"
 _KEY_DEFAULTS = {"protocol": "TCP"}
 """Keys of built-in kinds that may be left out: containers' and Services' ports are TCP."""
 
@@ -84,7 +85,7 @@ class _Compiler:
         found = self._named.get(name)
         if found is None:
             definition = self._definitions.types.get(name, {})
-            found = LEAF if name in SCALARS else self._struct(name, definition)
+            found = LEAF if name in SCALARS or name == _RAW else self._struct(name, definition)
             self._named[name] = found
         return found
 
@@ -100,6 +101,11 @@ class _Compiler:
     def type_of(self, schema: dict[str, Any]) -> Type:
         if schema.get("x-kubernetes-map-type") == "atomic":
             return LEAF
+        if "$ref" in schema and schema.get("x-kubernetes-map-type") == "granular":
+            name = schema["$ref"]  # a volume's claimRef, whose type is atomic elsewhere
+            return self._struct(
+                name, self._definitions.types[name] | {"x-kubernetes-map-type": None}
+            )
         if "$ref" in schema:
             return self.named(schema["$ref"])
         kind = schema.get("type")

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import orjson
 
-from wherry.api.errors import AlreadyExistsError, NotFoundError
+from wherry.api.errors import AlreadyExistsError, Cause, NotFoundError
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Attempt, Operation
 from wherry.apiserver.bodies.patch import copy_json
@@ -24,6 +24,7 @@ from wherry.apiserver.verbs import ApiRequest, Written
 from wherry.client.api import PatchType
 from wherry.kinds.custom.validation import same
 from wherry.kinds.resource import Resource
+from wherry.kinds.rules.names import check_finalizer
 from wherry.kinds.scale import SCALE_VIEW
 
 Object = dict[str, Any]
@@ -138,6 +139,7 @@ async def _plan_part(
             new = resize.resized(request, sent, old)
         case _:
             new = _finalized(sent, old)
+            prepare.check_status(request, new, old, _added_finalizers)
     attempt.object = managed.on_change(request, new, old, edited, now=now)
     await parts.admission.validate(attempt, parts)
     return Plan(_planned(request, attempt.object, old, stored, current).value, attempt.guards)
@@ -269,4 +271,14 @@ def plan_of(resource: Resource, new: Object, old: Object, current: Current) -> P
 def _finalized(sent: Object, old: Object) -> Object:
     """Return a namespace with the `spec.finalizers` that were sent."""
     finalizers = sent.get("spec", {}).get("finalizers", [])
-    return {**old, "spec": {**old.get("spec", {}), "finalizers": finalizers}}
+    return {**old, "spec": {"finalizers": finalizers} if finalizers else {}}
+
+
+def _added_finalizers(new: Object, old: Object) -> list[Cause]:
+    had = old.get("spec", {}).get("finalizers", ())
+    return [
+        cause
+        for index, name in enumerate(new["spec"].get("finalizers", ()))
+        if name not in had
+        for cause in check_finalizer(f"spec.finalizers[{index}]", name)
+    ]

@@ -101,6 +101,8 @@ def warnings(kind: Kind, options: DeleteOptions) -> tuple[str, ...]:
 
 def _finalizers(kind: Kind, finalizers: list[str], propagation: str) -> list[str]:
     """Return the finalizers with the one that this propagation asks for, and no other."""
+    if kind == kinds.EVENT:  # nothing depends on one, and the garbage collector does not watch them
+        return finalizers
     if not propagation:
         undecided = ORPHAN not in finalizers and FOREGROUND not in finalizers
         return [*finalizers, ORPHAN] if undecided and kind in _ORPHANING else finalizers

@@ -48,7 +48,7 @@ _INITIALIZER: Final = re.compile(
 )
 """`Object.spec{`; or a comment or a string, in which that means nothing."""
 _LITERALS: Final = {
-    "duration": "duration(text)",
+    "duration": "duration(text.replace('µ', 'u').replace('μ', 'u'))",
     "timestamp": "timestamp(text)",
     **dict.fromkeys(("matches", "find", "findAll"), "''.matches(text)"),
 }

@@ -17,7 +17,7 @@ from typing import Final
 
 from wherry.kinds.cel import cost, engine, tree, unordered
 from wherry.kinds.cel.checker import Checked
-from wherry.kinds.cel.library import FUNCTIONS, IN_CEL, SHARED
+from wherry.kinds.cel.library import AS_IN_GO, EMPTY_SUM, FUNCTIONS, IN_CEL, SHARED
 from wherry.kinds.cel.types import EMPTY_BY_DEFAULT, Type
 from wherry.wire.cel.syntax_pb2 import Expr
 
@@ -116,10 +116,14 @@ class Rewriter:
             self.types.append(types[0])
             arguments = _for_python(f"[{len(self.types) - 1}, {names}]", types)
             return f"__unordered('{function}', {arguments})"
+        if types and (function, types[0].name) in AS_IN_GO:
+            return AS_IN_GO[function, types[0].name]
         overloads = [each for each in FUNCTIONS.get(function, ()) if len(each.takes) == len(types)]
         if not overloads:
             return IN_CEL.get(function, "NATIVE")
         text = f"__call('{function}', {_for_python(f'[{names}]', types)})"
+        if function == "sum" and types[0].element.name in EMPTY_SUM:
+            text = f"size(__0) == 0 ? {EMPTY_SUM[types[0].element.name]} : {text}"
         if function in SHARED:
             return f"type(__0) in [type([]), type({{}})] ? {text} : NATIVE"
         optional = overloads[0].gives.name == "optional_type"

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import date
 from typing import Any, Final
+from unicodedata import category
 from urllib.parse import urlsplit
 
 from wherry.api.duration import parse_duration
@@ -82,10 +83,35 @@ def _uuid(version: str = _HEX, variant: str = _HEX) -> Format:
 
 
 def _hostname(text: str) -> bool:
-    return len(text) <= 255 and all(
-        len(label) <= 63 and label.strip("-") == label and label.replace("-", "").isalnum()
-        for label in text.split(".")
+    """Take one label with a dash in second place at most, or several whose last has letters only."""
+    *labels, last = text.split(".")
+    if len(text.encode()) > 255 or any(len(label.encode()) > 63 for label in (*labels, last)):
+        return False
+    if not labels:
+        return _is_word(last[:1] + last[1:].removeprefix("-"))
+    return (
+        len(last) > 1
+        and last.isalpha()
+        and all(label.strip("-") == label and _is_word(label.replace("-", "")) for label in labels)
     )
+
+
+def _is_word(text: str) -> bool:
+    """Take letters, symbols and ASCII digits."""
+    return bool(text) and all(each in "0123456789" or category(each)[0] in "LS" for each in text)
+
+
+def _sloppy(parse: Callable[[str], Any]) -> Format:
+    """Take leading zeros in the numbers of an IPv4 address, as Go did before 1.17."""
+    return _parses(lambda text: parse(re.sub(r"(?<![0-9a-fA-F])0+(?=[0-9]+(?:[./]|$))", "", text)))
+
+
+def _uri(text: str) -> None:
+    """Refuse what Go's `ParseRequestURI` refuses in a host or a path."""
+    parts = urlsplit(text)
+    host = parts.netloc.rpartition("@")[2] if parts.scheme else ""
+    if re.search(r"[ \\^`{|}]", host) or re.search(r"%(?![0-9a-fA-F]{2})", parts.path):
+        raise ValueError(text)
 
 
 def _mac(text: str) -> bool:
@@ -119,8 +145,8 @@ _isbn10: Final = _isbn("[0-9]{9}[0-9X]", tuple(range(1, 11)), 11)
 _isbn13: Final = _isbn("[0-9]{13}", (1, 3) * 6 + (1,), 10)
 FORMATS: Final[dict[str, Format]] = {
     "bsonobjectid": _matches(f"{_HEX}{{24}}"),
-    "byte": _parses(scalar.base64),
-    "cidr": _all(_matches(r"[^%/]+/\d+"), _parses(ipaddress.ip_interface)),
+    "byte": _all(bool, _parses(scalar.base64)),
+    "cidr": _all(_matches(r"[^%/]+/\d+"), _sloppy(ipaddress.ip_interface)),
     "creditcard": _credit_card,
     "date": _date,
     "datetime": lambda text: _date(text[:10]) and _time(text[10:]),
@@ -128,7 +154,7 @@ FORMATS: Final[dict[str, Format]] = {
     "email": _matches(f"{_ADDRESS}|[^<>]*<{_ADDRESS}>"),
     "hexcolor": _matches(f"#?({_HEX}{{3}}){{1,2}}"),
     "hostname": _hostname,
-    "ipv4": _parses(ipaddress.IPv4Address),
+    "ipv4": _all(lambda text: "." in text, _sloppy(ipaddress.ip_address)),
     "ipv6": _all(_matches("[^%]+"), _parses(ipaddress.IPv6Address)),
     "isbn": _any(_isbn10, _isbn13),
     "isbn10": _isbn10,
@@ -139,7 +165,7 @@ FORMATS: Final[dict[str, Format]] = {
     "password": lambda _: True,
     "rgbcolor": _matches(rf"rgb\({_BYTE},{_BYTE},{_BYTE}\)"),
     "ssn": _matches(r"\d{3}[- ]\d\d[- ]\d{4}"),
-    "uri": _all(_matches(r"(/|[a-z][-+.a-z0-9]*:)[^\x00-\x1f\x7f]*"), _parses(urlsplit)),
+    "uri": _all(_matches(r"(/|[a-z][-+.a-z0-9]*:)[^\x00-\x1f\x7f]*"), _parses(_uri)),
     "uuid": _uuid(),
     "uuid3": _uuid("3"),
     "uuid4": _uuid("4", "[89ab]"),

@@ -48,20 +48,28 @@ def same(one: Any, other: Any) -> bool:
 
 def validate(schema: Schema, path: str, value: Any, old: Any = ABSENT) -> Iterator[Cause]:
     """Yield what is wrong with the value at `path`."""
-    if (old is not ABSENT and same(value, old)) or (value is None and schema.get("nullable")):
+    if old is not ABSENT and same(value, old):
+        return
+    if value is None and schema.get("nullable"):
+        yield from _enum(schema, path, value)
         return
     actual = _TYPES[type(value)]
     wanted = "integer,string" if schema.get(INT_OR_STRING) else schema.get("type")
     if wanted and actual not in wanted and (wanted, actual) != ("number", "integer"):
         yield _not_of_type(path, wanted, actual)
         return
-    if (enum := schema.get("enum")) and not any(_is_constant(value, each) for each in enum):
-        texts = [each if isinstance(each, str) else canonical(each).decode() for each in enum]
-        yield fields.unsupported(path or ROOT, value, texts)
+    if "enum" in schema:
+        yield from _enum(schema, path, value)
     if actual in _BY_TYPE:
         yield from _BY_TYPE[actual](schema, path, value, old)
     if not JUNCTORS.isdisjoint(schema):
         yield from _junctors(schema, path, value)
+
+
+def _enum(schema: Schema, path: str, value: Any) -> Iterator[Cause]:
+    if (enum := schema.get("enum")) and not any(_is_constant(value, each) for each in enum):
+        texts = [each if isinstance(each, str) else canonical(each).decode() for each in enum]
+        yield fields.unsupported(path or ROOT, value, texts)
 
 
 def _is_constant(value: Any, constant: Any) -> bool:

@@ -6,7 +6,7 @@ spec           validates the whole spec, and templates; it uses
   volume         one volume; volume_source: sources that PersistentVolumes have as well
   resources      requests and limits, QoS classes
   scheduling     affinity, tolerations, spreading
-  security       security contexts
+  security       security contexts; windows: their `windowsOptions`
 annotations    annotations with a meaning for pods
 warnings       what is allowed and probably a mistake
 status, update which changes of an existing pod are allowed
@@ -16,7 +16,13 @@ columns        what `kubectl get pods` shows
 from wherry.api import kinds
 from wherry.api.errors import Cause
 from wherry.kinds.pod import defaults, spec, status, update
-from wherry.kinds.pod.annotations import MIRROR, validate_annotations, validate_annotations_update
+from wherry.kinds.pod.annotations import (
+    MIRROR,
+    copy_app_armor,
+    validate_annotations,
+    validate_annotations_update,
+    validate_profiles,
+)
 from wherry.kinds.pod.columns import COLUMNS
 from wherry.kinds.pod.resources import qos_class
 from wherry.kinds.pod.scheduling import select_own_labels
@@ -26,6 +32,7 @@ from wherry.kinds.rules import fields
 from wherry.kinds.strategy import Object, Strategy, keep
 
 __all__ = ["MIRROR", "PodStrategy"]
+_GRACE = "terminationGracePeriodSeconds"
 
 
 class PodStrategy(Strategy):
@@ -45,6 +52,16 @@ class PodStrategy(Strategy):
         if spec_.get("schedulingGates"):
             obj["status"]["conditions"] = [dict(status.GATED)]
         select_own_labels(spec_, obj["metadata"].get("labels", {}))
+        if annotations := _annotations(obj):
+            copy_app_armor(annotations, spec_)
+        if spec_.get(_GRACE, 0) < 0:
+            spec_[_GRACE] = 1
+
+    def prepare_update(self, new: Object, old: Object) -> None:
+        """Keep the status. The manifest that made the pod is no change, though its creation changed it."""
+        super().prepare_update(new, old)
+        if new.get("spec", {}).get(_GRACE, 0) < 0 < old["spec"].get(_GRACE, 0):
+            new["spec"][_GRACE] = 1
 
     def prepare_status(self, new: Object, old: Object) -> None:
         """Keep what follows from the spec."""
@@ -52,6 +69,7 @@ class PodStrategy(Strategy):
         qos = old.get("status", {}).get("qosClass")
         if qos and not new_status.get("qosClass"):
             new_status["qosClass"] = qos
+        status.default_addresses(new_status)
         status.keep_generations(new_status, old.get("status", {}))
         keep(new["metadata"], old["metadata"], "deletionTimestamp")
 
@@ -72,6 +90,8 @@ class PodStrategy(Strategy):
         if made.get("nodeName") and made.get("schedulingGates"):
             detail = "cannot be set until all schedulingGates have been cleared"
             wrong.append(fields.forbidden("spec.nodeName", detail))
+        if annotations := _annotations(obj):
+            wrong += validate_profiles(annotations, made)
         return wrong + spec.validate_env_files("spec", made)
 
     def validate_update(self, new: Object, old: Object) -> list[Cause]:

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from wherry.api.errors import Cause
+from wherry.kinds.pod.security import each_container
 from wherry.kinds.rules import fields
 
 Object = dict[str, Any]
@@ -12,6 +13,11 @@ MIRROR: Final = "kubernetes.io/config.mirror"
 APP_ARMOR: Final = "container.apparmor.security.beta.kubernetes.io/"
 SECCOMP: Final = "seccomp.security.alpha.kubernetes.io/pod"
 SECCOMP_OF: Final = "container.seccomp.security.alpha.kubernetes.io/"
+_TYPES: Final = {
+    "unconfined": "Unconfined",
+    "runtime/default": "RuntimeDefault",
+    "docker/default": "RuntimeDefault",
+}
 _COST = "controller.kubernetes.io/pod-deletion-cost"
 _COSTS = range(-(1 << 31), 1 << 31)
 _LONG: Final = 32
@@ -50,6 +56,53 @@ def _app_armor(path: str, name: str, profile: str, spec: Object) -> list[Cause]:
     ):
         detail = f'invalid AppArmor profile name: "{profile}"'
         wrong.append(fields.invalid(path, profile, detail))
+    return wrong
+
+
+def _profile_of(annotation: str) -> Object | None:
+    """Return the field that says what an AppArmor or seccomp annotation says."""
+    if annotation.startswith("localhost/"):
+        return {"type": "Localhost", "localhostProfile": annotation.removeprefix("localhost/")}
+    return {"type": _TYPES[annotation]} if annotation in _TYPES else None
+
+
+def copy_app_armor(annotations: Mapping[str, str], spec: Object) -> None:
+    """Put a new pod's AppArmor annotations into the fields, where policies look."""
+    if spec.get("os", {}).get("name") == "windows":
+        return
+    of_pod = spec.get("securityContext", {}).get("appArmorProfile")
+    for _, container in each_container("", spec):
+        text = annotations.get(APP_ARMOR + container.get("name", ""), "")
+        profile = None if text == "docker/default" else _profile_of(text)
+        name = (profile or {}).get("localhostProfile", "-")
+        if profile and profile != of_pod and name and name == name.strip():
+            container.setdefault("securityContext", {}).setdefault("appArmorProfile", profile)
+
+
+def validate_profiles(annotations: Mapping[str, str], spec: Object) -> list[Cause]:
+    """Refuse a new pod whose annotation and field name different profiles."""
+    said = [("spec", spec, "seccomp", SECCOMP)]
+    for at, container in each_container("spec", spec):
+        name = container.get("name", "")
+        said += [
+            (at, container, "seccomp", SECCOMP_OF + name),
+            (at, container, "appArmor", APP_ARMOR + name),
+        ]
+    wrong = []
+    for at, holder, what, key in said:
+        field = holder.get("securityContext", {}).get(f"{what}Profile")
+        if (
+            field is None
+            or key not in annotations
+            or field.get("type") not in (*_TYPES.values(), "Localhost")
+        ):
+            continue
+        told = _profile_of(annotations[key]) or {}
+        for name, word in (("type", "type"), ("localhostProfile", "profile")):
+            if told.get(name) != field.get(name):
+                detail = f"{what.lower()} {word} in annotation and field must match"
+                wrong.append(fields.forbidden(f"{at}.securityContext.{what}Profile.{name}", detail))
+                break
     return wrong
 
 

@@ -1,9 +1,11 @@
 """Security contexts of pods and containers, and what an operating system has of them."""
 
 import re
+from collections.abc import Iterator
 from typing import Any
 
 from wherry.api.errors import Cause
+from wherry.kinds.pod.windows import WINDOWS_OPTIONS
 from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import check_descending, check_id, option
 from wherry.kinds.rules.table import Rules, one_of
@@ -33,11 +35,18 @@ def validate_host_users(path: str, spec: Object) -> list[Cause]:
     """Check that users of the pod's own go with no namespace of the host. `path` is the spec's."""
     if spec.get("hostUsers") is not False:
         return []
-    return [
-        fields.forbidden(f"{path}.{name}", "when `pod.Spec.HostUsers` is false")
-        for field, name in _HOST_FIELDS.items()
-        if spec.get(field)
+    shared = [f"{path}.{name}" for field, name in _HOST_FIELDS.items() if spec.get(field)]
+    shared += [
+        f"{at}.volumeDevices" for at, c in each_container(path, spec) if c.get("volumeDevices")
     ]
+    return [fields.forbidden(at, "when `hostUsers` is false") for at in shared]
+
+
+def each_container(path: str, spec: Object) -> Iterator[tuple[str, Object]]:
+    """Yield init, app and ephemeral containers with their paths."""
+    for field in _LISTS:
+        for index, container in enumerate(spec.get(field, ())):
+            yield f"{path}.{field}[{index}]", container
 
 
 def validate_pod_security(path: str, spec: Object) -> list[Cause]:
@@ -135,7 +144,11 @@ def _app_armor(path: str, profile: Object) -> list[Cause]:
     return wrong
 
 
-_profiles = Rules(("seccompProfile", _seccomp), ("appArmorProfile", _app_armor))
+_profiles = Rules(
+    ("windowsOptions", WINDOWS_OPTIONS),
+    ("seccompProfile", _seccomp),
+    ("appArmorProfile", _app_armor),
+)
 
 
 # -- operating systems --------------------------------------------------------------------------
@@ -182,9 +195,8 @@ def validate_os(path: str, spec: Object) -> list[Cause]:
         return [fields.unsupported(f"{path}.os", system, _SYSTEMS)]
     contexts = [(f"{path}.securityContext", spec.get("securityContext", {}))]
     of_containers = [
-        (f"{path}.{field}[{index}].securityContext", container.get("securityContext", {}))
-        for field in _LISTS
-        for index, container in enumerate(spec.get(field, ()))
+        (f"{at}.securityContext", container.get("securityContext", {}))
+        for at, container in each_container(path, spec)
     ]
     if system == "linux":
         return [

@@ -14,8 +14,14 @@ from wherry.kinds.pod.container import (
 )
 from wherry.kinds.pod.resources import validate_pod_level, validate_resources
 from wherry.kinds.pod.scheduling import validate_affinity, validate_spreads, validate_toleration
-from wherry.kinds.pod.security import validate_host_users, validate_os, validate_pod_security
+from wherry.kinds.pod.security import (
+    each_container,
+    validate_host_users,
+    validate_os,
+    validate_pod_security,
+)
 from wherry.kinds.pod.volume import validate_volumes
+from wherry.kinds.pod.windows import validate_host_process
 from wherry.kinds.rules import fields, names
 from wherry.kinds.rules.formats import PREEMPTION, check_ip, choice, in_range
 from wherry.kinds.rules.table import LABEL, QUALIFIED, SUBDOMAIN, TEXT, Rules, Test, one_of
@@ -128,6 +134,7 @@ def validate_spec(path: str, spec: Object, meta: Object | None = None) -> list[C
         wrong += validate_affinity(f"{path}.affinity", spec["affinity"])
     wrong += _dns(path, spec)
     wrong += _GATES(path, spec)
+    wrong += validate_host_process(path, spec, each_container(path, spec))
     wrong += validate_host_users(path, spec)
     if "hostnameOverride" in spec:
         wrong += _hostname_override(f"{path}.hostnameOverride", spec)

@@ -1,6 +1,6 @@
 """Updates of a pod's status: core `ValidatePodStatusUpdate`."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
 from wherry.api.errors import Cause
@@ -31,15 +31,8 @@ def validate_status(new: Object, old: Object) -> list[Cause]:
         wrong += _nominated("status.nominatedNodeName", nominated, old.get("spec", {}))
     if was.get("qosClass") and status.get("qosClass") != was["qosClass"]:
         wrong.append(fields.invalid("status.qosClass", status.get("qosClass"), fields.IMMUTABLE))
-    policy = new.get("spec", {}).get("restartPolicy", "")
-    sidecars = {
-        container.get("name")
-        for container in new.get("spec", {}).get("initContainers", ())
-        if container.get("restartPolicy") == "Always"
-    }
-    for field in ("containerStatuses", "initContainerStatuses"):
-        wrong += _restarted(field, status, was, policy, sidecars)
-    wrong += _restarted("ephemeralContainerStatuses", status, was, "Never", set())
+    for field in ("container", "initContainer", "ephemeralContainer"):
+        wrong += _restarted(field, status, was, new.get("spec", {}))
     if "resourceClaimStatuses" in status:
         wrong += _claims(status["resourceClaimStatuses"], new.get("spec", {}))
     for field in ("podIPs", "hostIPs"):
@@ -49,6 +42,15 @@ def validate_status(new: Object, old: Object) -> list[Cause]:
         first = status["hostIPs"][0].get("ip", "")
         wrong.append(fields.invalid("status.hostIPs[0].ip", first, "must be equal to `hostIP`"))
     return wrong
+
+
+def default_addresses(status: Object) -> None:
+    """Keep `podIP` and `podIPs` the same; the older field wins."""
+    ip, first = status.get("podIP"), status.get("podIPs", [{}])[0].get("ip")
+    if ip and ip != first:
+        status["podIPs"] = [{"ip": ip}]
+    elif first:
+        status["podIP"] = first
 
 
 def keep_generations(status: Object, was: Object) -> None:
@@ -98,10 +100,10 @@ def _claims(statuses: list[Object], spec: Object) -> list[Cause]:
     return wrong
 
 
-def _restarted(
-    field: str, status: Object, was: Object, policy: str, sidecars: Collection[str]
-) -> list[Cause]:
+def _restarted(sort: str, status: Object, was: Object, spec: Object) -> list[Cause]:
     """Refuse a status in which a container runs again that ended and may not restart."""
+    field = f"{sort}Statuses"
+    policy = "Never" if sort == "ephemeralContainer" else spec.get("restartPolicy", "")
     if policy == "Always" or field not in was:
         return []
     detail = "may not be transitioned to non-terminated state"
@@ -110,12 +112,31 @@ def _restarted(
         for each in status.get(field, ())
         if "terminated" not in each.get("state", {})
     }
+    containers = {each.get("name"): each for each in spec.get(f"{sort}s", ())}
     wrong: list[Cause] = []
     for index, each in enumerate(was[field]):
         ended, name = each.get("state", {}).get("terminated"), each.get("name")
-        if ended is None or name not in running or name in sidecars:
+        if ended is None or name not in running or _all_restart(spec):
             continue
-        if policy == "OnFailure" and ended.get("exitCode", 0) != 0:
-            continue
-        wrong.append(fields.forbidden(f"status.{field}[{index}].state", detail))
+        if not _restarts(containers.get(name, {}), policy, ended.get("exitCode", 0)):
+            wrong.append(fields.forbidden(f"status.{field}[{index}].state", detail))
     return wrong
+
+
+def _restarts(container: Object, pod_policy: str, exit_code: int) -> bool:
+    """Tell whether a rule of the container, its own policy or else the pod's starts it again."""
+    for rule in container.get("restartPolicyRules", ()):
+        codes = rule.get("exitCodes", {})
+        if (exit_code in codes.get("values", ())) == (codes.get("operator") == "In"):
+            return True
+    policy = container.get("restartPolicy", pod_policy)
+    return policy == "Always" or (policy == "OnFailure" and exit_code != 0)
+
+
+def _all_restart(spec: Object) -> bool:
+    return any(
+        rule.get("action") == "RestartAllContainers"
+        for field in ("initContainers", "containers")
+        for container in spec.get(field, ())
+        for rule in container.get("restartPolicyRules", ())
+    )

@@ -17,6 +17,11 @@ from wherry.kinds.rules import fields
 from wherry.kinds.rules.formats import MAPPED_CIDR, MAPPED_IP
 
 _INDEX: Final = re.compile(r"\[\d+\]")
+_LATER: Final = re.compile(
+    r"\.windowsOptions\.\w+: Invalid|: If pod contains any hostProcess|: hostNetwork must be true if"
+    r"|\.volumeDevices: Forbidden|\.appProtocol: Invalid|^allowedTopologies\S+: Duplicate"
+)
+"""Causes of rules that release 8e0634af did not have, as `field: message`."""
 
 
 def ratcheted(causes: list[Cause], *of_old: Callable[[], list[Cause]]) -> list[Cause]:
@@ -29,7 +34,9 @@ def ratcheted(causes: list[Cause], *of_old: Callable[[], list[Cause]]) -> list[C
 
 
 def _is_ratcheted(cause: Cause) -> bool:
-    """Select IPv4-mapped addresses, and annotations, which a pod may have got by its status."""
+    """Select the later rules, and annotations, which a pod may have got by its status."""
+    if _LATER.search(f"{cause.field}: {cause.message}"):
+        return True
     annotation = cause.field.startswith("metadata.annotations[")
     return cause.reason == "FieldValueInvalid" and (
         annotation or cause.message.endswith((MAPPED_IP, MAPPED_CIDR))

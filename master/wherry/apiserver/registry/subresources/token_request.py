@@ -80,6 +80,14 @@ class TokenRequests:
             if asked.get(field, "") not in ("", meta[field]):
                 why = f"must match the service account {what} if specified"
                 raise _invalid(meta["name"], fields.invalid(f"metadata.{field}", asked[field], why))
+        if asked.get("uid", "") not in ("", meta["uid"]):
+            why = (
+                f"the UID in the token request ({asked['uid']}) does not match the UID of the "
+                f"service account ({meta['uid']})"
+            )
+            raise ConflictError(
+                f'Operation cannot be fulfilled on TokenRequest.authentication.k8s.io "{meta["name"]}": {why}'
+            )
         seconds = spec.get("expirationSeconds", _DEFAULT_S)
         for wrong in check_token_lifetime("spec.expirationSeconds", seconds):
             raise _invalid("", wrong)

@@ -42,6 +42,14 @@ IN_CEL: Final = {
     "format": "string(bytes(NATIVE))",
 }
 """Those that are written in CEL, as templates for `rewrite.py`."""
+AS_IN_GO: Final = {
+    ("getMilliseconds", "duration"): "__0.getSeconds() * 1000 + NATIVE",
+    ("string", "timestamp"): "__call('@trimFraction', [NATIVE])",
+    ("duration", "string"): "duration(__0.replace('µ', 'u').replace('μ', 'u'))",
+}
+"""Templates for calls in which the engine differs from cel-go, by function and type of the first operand."""
+EMPTY_SUM: Final = {"duration": "duration('0s')", "double": "0.0", "uint": "0u"}
+"""By the type of the elements, which Python does not see in an empty list."""
 DECLARED: Final = {name: each for name, each in FUNCTIONS.items() if "@" not in name} | _by_name(
     (*_COMPARISONS, "optional.unwrap([?T]) [T]", "<[?T]>.unwrapOpt() [T]")
 )

@@ -1,0 +1,171 @@
+"""Answers in which `scripts/compare` found Wherry unlike kube-apiserver; the expected ones are the latter's."""
+
+import orjson
+import pytest
+
+from support.apiserver import widgets
+from support.apiserver.registry_world import in_world
+from support.objects.every_kind import row_of, samples
+from wherry.api import kinds
+from wherry.api.errors import InvalidError, NotFoundError
+from wherry.apiserver.bodies.patch import merge_patch
+from wherry.apiserver.cache.storage import encode
+from wherry.kinds.catalogue import BUILT_IN
+from wherry.store.kv import Put
+
+ARMOR = "container.apparmor.security.beta.kubernetes.io/c"
+UNCONFINED = {"type": "Unconfined"}
+SAMPLES = {each["kind"]: each for each in reversed(samples())}
+
+
+def container(**fields):
+    return {"containers": [{"name": "c", "image": "i", **fields}]}
+
+
+def annotated(key, value, **spec):
+    return {"metadata": {"annotations": {key: value}}, "spec": spec}
+
+
+def windows(**options):
+    return {"spec": {"securityContext": {"windowsOptions": options}}}
+
+
+async def create(w, name, change):
+    obj = merge_patch(SAMPLES[name], change)
+    kind = row_of(obj).kind
+    del obj["kind"]
+    return kind, await w.create(kind, "default" if kind.namespaced else "", **obj)
+
+
+def at(obj, path):
+    for step in path.split("."):
+        obj = obj[int(step)] if step.isdigit() else obj[step]
+    return obj
+
+
+DEVICE = container(volumeDevices=[{"name": "v", "devicePath": "/dev/v"}])
+CLAIM = [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]
+ZONES = [{"matchLabelExpressions": [{"key": "zone", "values": [zone]} for zone in "ab"]}]
+REFUSED = [
+    ("Pod", windows(runAsUserName="a:b"), "runAsUserName's User cannot contain"),
+    ("Pod", windows(gmsaCredentialSpec=""), "cannot be an empty string"),
+    ("Pod", windows(hostProcess=True), "hostNetwork must be true"),
+    ("Pod", {"spec": {"hostUsers": False, "volumes": CLAIM, **DEVICE}}, "volumeDevices: Forbidden"),
+    ("Pod", annotated(ARMOR, "runtime/default", **container(securityContext={"appArmorProfile": UNCONFINED})), "apparmor type in annotation"),
+    ("Pod", annotated("seccomp.security.alpha.kubernetes.io/pod", "runtime/default", securityContext={"seccompProfile": UNCONFINED}), "seccomp type in annotation"),
+    ("CronJob", {"spec": {"timeZone": "Europe/Berln"}}, "unknown time zone Europe/Berln"),
+    ("EndpointSlice", {"ports": [{"port": 80, "appProtocol": ""}]}, "appProtocol: Invalid"),
+    ("StorageClass", {"allowedTopologies": ZONES}, "key: Duplicate value"),
+    ("ResourceClaimTemplate", {"spec": {"metadata": {"name": "a"}}}, "name: Forbidden: cannot be set"),
+]  # fmt: skip
+BACKEND = {"service": {"name": "2048-game", "port": {"number": 80}}}
+STORED = [
+    ("Pod", annotated(ARMOR, "unconfined"), "spec.containers.0.securityContext.appArmorProfile", UNCONFINED),
+    ("Pod", {"spec": {"terminationGracePeriodSeconds": -1}}, "spec.terminationGracePeriodSeconds", 1),
+    ("Node", {"spec": {"podCIDR": None}}, "spec.podCIDR", "10.1.0.0/24"),
+    ("Ingress", {"spec": {"defaultBackend": BACKEND}}, "spec.defaultBackend", BACKEND),
+    ("PodDisruptionBudget", {"metadata": {"name": "A_b"}}, "metadata.name", "A_b"),
+]  # fmt: skip
+STATUSES = [
+    ("Pod", {"podIPs": [{"ip": "10.1.2.3"}]}, "podIP", "10.1.2.3"),
+    ("Pod", {"podIP": "10.1.2.3"}, "podIPs.0.ip", "10.1.2.3"),
+    ("Node", {"capacity": {"cpu": "2"}}, "allocatable.cpu", "2"),
+    ("PersistentVolume", {"phase": None}, "phase", "Pending"),
+    ("PersistentVolumeClaim", {"phase": None}, "phase", "Pending"),
+    ("Namespace", {"phase": None}, "phase", "Active"),
+]
+
+
+async def patch(w, kind, change, part=""):
+    namespace = "default" if kind.namespaced else ""
+    body = orjson.dumps(change)
+    return orjson.loads(await w.api.patch(kind, "sample", body, namespace, subresource=part))
+
+
+@pytest.mark.parametrize(("name", "change", "message"), REFUSED)
+def test_what_is_refused(name, change, message):
+    async def story(w):
+        with pytest.raises(InvalidError, match=message):
+            await create(w, name, change)
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(("name", "change"), [REFUSED[at][:2] for at in (0, 2, 3, 6, 7, 8, 9)])
+def test_what_an_earlier_release_stored_can_still_be_changed(name, change):
+    async def story(w):
+        kind, made = await create(w, name, {})
+        old, row = merge_patch(made, change), BUILT_IN[kind]
+        row.strategy.default(old)
+        key = row.key(made["metadata"].get("namespace", ""), "sample")
+        await w.store.txn((), [Put(key, encode(old))])
+        assert (await patch(w, kind, {"metadata": {"labels": {"a": "b"}}}))["metadata"]["labels"][
+            "a"
+        ]
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(("name", "change", "path", "value"), STORED)
+def test_what_is_stored(name, change, path, value):
+    async def story(w):
+        assert at((await create(w, name, change))[1], path) == value
+
+    in_world(story)
+
+
+@pytest.mark.parametrize(("name", "status", "path", "value"), STATUSES)
+def test_defaults_of_a_status(name, status, path, value):
+    async def story(w):
+        kind, _ = await create(w, name, {})
+        assert at((await patch(w, kind, {"status": status}, "status"))["status"], path) == value
+
+    in_world(story)
+
+
+def test_a_container_with_a_policy_of_its_own_may_run_again():
+    async def story(w):
+        await create(
+            w, "Pod", {"spec": {"restartPolicy": "Never", **container(restartPolicy="OnFailure")}}
+        )
+        for state in (
+            {"terminated": {"exitCode": 1}},
+            {"running": {}},
+            {"terminated": {"exitCode": 0}},
+        ):
+            status = {"containerStatuses": [{"name": "c", "state": state}]}
+            await patch(w, kinds.POD, {"status": status}, "status")
+        status["containerStatuses"][0]["state"] = {"running": {}}
+        with pytest.raises(InvalidError, match="may not be transitioned"):
+            await patch(w, kinds.POD, {"status": status}, "status")
+
+    in_world(story)
+
+
+def test_an_event_gets_no_finalizer_that_nobody_would_remove():
+    async def story(w):
+        await create(w, "Event", {})
+        await w.api.delete(kinds.EVENT, "sample", "default", propagation="Foreground")
+        with pytest.raises(NotFoundError):
+            await w.get(kinds.EVENT, "sample", "default")
+
+    in_world(story)
+
+
+def test_finalize_takes_no_invalid_name():
+    async def story(w):
+        _, made = await create(w, "Namespace", {})
+        body = orjson.dumps(made | {"spec": {"finalizers": ["a b"]}})
+        with pytest.raises(InvalidError, match="finalizers"):
+            await w.api.update(kinds.NAMESPACE, "sample", body, subresource="finalize")
+
+    in_world(story)
+
+
+def test_null_must_be_in_an_enum():
+    async def story(w):
+        await widgets.define(w, widgets.version("{type: string, nullable: true, enum: [a]}"))
+        with pytest.raises(InvalidError, match="Unsupported value: null"):
+            await widgets.make(w, spec=None)
+
+    in_world(story)
