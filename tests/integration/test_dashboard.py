@@ -291,6 +291,14 @@ def test_what_was_broken_and_repaired_is_explained_in_the_past(cluster, page):
     expect(page.locator(".w-state")).to_contain_text("This moment is not recorded")
 
 
+@pytest.mark.parametrize(
+    "url", ["/pods?ns=SLASHED", "/logs?ns=SLASHED", "/pods/SLASHED/x", "/nodes/SLASHED"]
+)
+def test_a_link_cannot_lead_the_dashboard_to_another_path_of_the_api(page, url):
+    go(page, url.replace("SLASHED", quote("shop/services/web/proxy", safe="")))
+    expect(page.locator(".w-state")).to_contain_text("may not be '.' or '..', or contain '/'")
+
+
 def test_a_secrets_values_are_shown_on_request(page):
     go(page, "/secrets/shop/db?tab=yaml")
     expect(page.locator(".w-yaml")).to_contain_text("password: (hidden)")
@@ -382,6 +390,15 @@ def test_markup_stays_text(cluster, page):
             shown = MARKUP.partition('"')[0]  # YAML and messages quote the rest in their own ways
             expect(page.locator(place, has_text=shown).first, f"{url} {place}").to_be_visible()
     assert not page.evaluate("window.marked")
+
+
+def test_a_reload_keeps_the_key_the_view_and_the_theme(page):
+    go(page, "/pods?ns=*&q=web-&sort=-Name")
+    page.get_by_label("Light or dark").click()
+    page.reload()
+    expect(rows(page)).to_have_count(2)
+    expect(page.locator("[aria-sort=descending]")).to_have_text("Name")
+    expect(page.locator("body.body--dark")).to_be_attached()
 
 
 def test_nothing_is_wider_than_a_phone(page):

@@ -132,6 +132,8 @@ class Cluster:
 
     async def listable(self, namespace: str) -> set[Kind]:
         """Return the kinds that the user may list there, or everywhere; all, if that is unknown."""
+        if self.trouble:
+            return set(self.kinds.values())
         everywhere = await self._listable(_NO_NAMESPACE)
         if not namespace or len(everywhere) == len(self.kinds):
             return everywhere

@@ -65,7 +65,7 @@ class Frame:
     async def run(self) -> None:
         """Draw the frame, and the views one after the other."""
         namespace = self.place.query.get("ns") or await self._first_namespace()
-        self._allowed = await self._cluster.listable(namespace.replace(ALL_NAMESPACES, ""))
+        self._allowed = await self._cluster.listable(self.place.changed(ns=namespace).namespace)
         with box("w-app"):
             navigation = Navigation(self._cluster)
             with box("w-notices"):
@@ -95,19 +95,19 @@ class Frame:
         """Return the context's namespace; all, if that is `default` and the user may see them."""
         own = self._cluster.api.config.namespace
         with suppress(WherryError):
-            if own == "default" and await self._cluster.may("list", POD):
+            if (
+                own == "default"
+                and not self._cluster.trouble
+                and await self._cluster.may("list", POD)
+            ):
                 return ALL_NAMESPACES
         return own
-
-    @property
-    def _namespace(self) -> str:
-        return self.place.query.get("ns", "").replace(ALL_NAMESPACES, "")
 
     def _announce_moment(self, notice: ui.element, slider: Slider) -> None:
         at = None
         with suppress(WherryError):  # the view says what is wrong with it
             at = moment_of(self.place)
-        slider.follow(at, self._namespace)
+        slider.follow(at, self.place.namespace)
         with notice.clear():
             if at is not None:
                 with box("w-notice w-past"):
@@ -130,9 +130,12 @@ class Frame:
             await asyncio.sleep(0.5)
 
     async def _keep_current(self, navigation: Navigation, tasks: asyncio.TaskGroup) -> None:
+        """Read the user's rights and the namespaces again and again."""
         while True:
-            self._allowed = await self._cluster.listable(self._namespace)
-            names = {self._cluster.api.config.namespace, self._namespace} - {""}
+            while self._cluster.trouble:  # noqa: ASYNC110  # what was read last stays
+                await asyncio.sleep(1)
+            self._allowed = await self._cluster.listable(self.place.namespace)
+            names = {self._cluster.api.config.namespace, self.place.namespace} - {""}
             with suppress(WherryError):
                 session = Session(self._cluster, self, tasks)
                 offered = [page for page in PAGES if page.offered(self._cluster)]

@@ -32,6 +32,12 @@ class Place:
         return [unquote(part) for part in self.path.split("/") if part]
 
     @property
+    def namespace(self) -> str:
+        """The chosen namespace; "" for all."""
+        chosen = self.query.get("ns", "")
+        return "" if chosen == ALL_NAMESPACES else chosen
+
+    @property
     def url(self) -> str:
         """The path with the query."""
         return f"{self.path}?{urlencode(self.query, safe='*:')}" if self.query else self.path

@@ -19,8 +19,8 @@ from wherry.api.errors import (
 from wherry.api.kinds import Kind
 from wherry.api.times import parse_time
 from wherry.dashboard.cluster import Cluster
-from wherry.dashboard.place import ALL_NAMESPACES, Place, object_path
-from wherry.dashboard.source import PASSING, Json, Query, Source
+from wherry.dashboard.place import Place, object_path
+from wherry.dashboard.source import PASSING, Json, Query, Source, checked
 from wherry.dashboard.widgets import box, failure, toast
 from wherry.explain.reader import CachedReader
 
@@ -60,7 +60,7 @@ class Session:
         self._window = window
         self._tasks = tasks
         self.at = moment_of(window.place)
-        self.namespace = window.place.query.get("ns", "").replace(ALL_NAMESPACES, "")
+        self.namespace = checked(window.place.namespace)
         self.source = Source(cluster, self.at)
 
     @property
@@ -160,12 +160,15 @@ class Session:
         clock = self.cluster.clock
         began = clock.monotonic()
         last = await read()
+        took_s = clock.monotonic() - began
         yield last
         while self.at is None:
-            await asyncio.sleep(max(period_s, 4 * min(clock.monotonic() - began, 10)))
+            await asyncio.sleep(max(period_s, 4 * took_s))
             began = clock.monotonic()
-            with suppress(*PASSING):
-                if (found := await read()) != last:
+            with suppress(*PASSING, InternalError):
+                found = await read()
+                took_s = clock.monotonic() - began
+                if found != last:
                     yield (last := found)
 
     async def read(self, explain: Callable[[CachedReader], T], *, thorough: bool = False) -> T:

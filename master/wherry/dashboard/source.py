@@ -12,9 +12,10 @@ import msgspec
 import orjson
 
 from wherry.api.errors import (
+    BadRequestError,
     ExpiredError,
     ForbiddenError,
-    NotFoundError,
+    InternalError,
     ServiceUnavailableError,
     TimeoutStatusError,
     TooManyRequestsError,
@@ -87,8 +88,6 @@ class Source:
 
     async def get(self, kind: Kind, name: str, namespace: str = "", accept: str = OBJECTS) -> bytes:
         """Return an object, or its Table."""
-        if name in ("", ".", "..") or "/" in name:
-            raise NotFoundError(f'{kind.qualified} "{name}" not found')
         return await self._read(kind.path(_segment(namespace), _segment(name)), accept)
 
     async def items(self, query: Query) -> Sequence[bytes]:
@@ -145,7 +144,7 @@ class Source:
                 if self._at is not None:  # that moment is not recorded
                     raise
                 await asyncio.sleep(0.2)
-            except PASSING:
+            except (*PASSING, InternalError):
                 if not listed:
                     raise
                 await asyncio.sleep(1)
@@ -177,8 +176,22 @@ def escaped(value: str) -> str:
     return re.sub(r"([\\,=])", r"\\\1", value)
 
 
+def checked(name: str) -> str:
+    """Return a name or namespace that may stand in a path.
+
+    Any site can link to the dashboard, and kube-apiserver reads `%2F` as a slash: the namespace
+    `shop/services/web/proxy` would send a request to a pod with the user's rights.
+
+    Raises:
+        BadRequestError: it may not.
+    """
+    if name in (".", "..") or "/" in name:
+        raise BadRequestError(f"invalid name {name!r}: may not be '.' or '..', or contain '/'")
+    return name
+
+
 def _segment(name: str) -> str:
-    return quote(name, safe="")
+    return quote(checked(name), safe="")
 
 
 def _event(event: Mapping[str, Any]) -> tuple[str, Json]:

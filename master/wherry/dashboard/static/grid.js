@@ -53,7 +53,9 @@ export default {
       const byCell = ({ cells: { [index]: a } }, { cells: { [index]: b } }) =>
         collator.compare(plain(a), plain(b)) || (Array.isArray(a) && Array.isArray(b) ? b[1] - a[1] : 0);
       const rows = this.version ? [...this.rows.values()] : [];
-      return rows.sort(index < 0 ? byKey : (a, b) => sign * byCell(a, b) || byKey(a, b));
+      rows.sort(index < 0 ? byKey : (a, b) => sign * byCell(a, b) || byKey(a, b));
+      if (index >= 0) this.rows = new Map(rows.map((row) => [row.key, row])); // the next sort has little to do
+      return rows;
     },
     found() {
       return this.search.trim() ? this.sorted.filter(matcher(this.search)) : this.sorted;
