@@ -120,6 +120,7 @@ class Gateway:
         self._to_program, self._to_report = asyncio.Event(), asyncio.Event()
         self._programming = Trouble(log, "the gateway is set up again")
         self._saving = Trouble(log, "the links are saved again")
+        self._forgetting = Trouble(log, "stale conntrack entries are deleted again")
         self._reporting = Trouble(log, "the gateway reports again")
 
     async def run(self) -> None:
@@ -174,11 +175,19 @@ class Gateway:
             await nft.apply(removal(TABLE) + script)
             self._script, self._listed = script, await nft.read(TABLE)
         if fronts != self._fronts:
-            conntrack = NetlinkConntrack(self._host)
+            await self._forget_stale(fronts)
+        await self._keep_sessions(links if OWN_KEY in self._keys else [])
+
+    async def _forget_stale(self, fronts: dict[Front, Forward]) -> None:
+        """A failure here opens nothing, so it must not close the tunnels."""
+        conntrack = NetlinkConntrack(self._host)
+        try:
             for protocol in PROTOCOLS:
                 await conntrack.delete(stale(await conntrack.read(protocol), self._fronts, fronts))
             self._fronts = fronts
-        await self._keep_sessions(links if OWN_KEY in self._keys else [])
+            self._forgetting.succeeded()
+        except HostError as error:
+            self._forgetting.failed(str(error))
 
     async def _save(self, held: Held) -> None:
         try:
