@@ -114,11 +114,24 @@ def test_mutual_tls_and_its_modes(run):
     run(story)
 
 
+def test_ipv6(run):
+    async def story(s):
+        six = service("six", "fd96::1", ipFamilies=["IPv6"], selector={"app": "web"})
+        at = endpoints(six, [s.v2.body]) | {"addressType": "IPv6"}
+        at["endpoints"][0]["addresses"] = [s.v2.place.address6]
+        await s.rig.put(six, at, STRICT)
+        await s.until({"status": "closed"}, by=s.bare, to=s.v2.place.address6, port=8080)
+        await s.until({"to": "web-v2", "peer": "::6"}, to="fd96::1")
+        await s.until({"to": "web-v1"}, to=s.v1.place.address6, port=8080)
+
+    run(story)
+
+
 POLICIES = """
 - {action: DENY, rules: [{to: [{operation: {paths: [/admin*], ports: ["8080"]}}]}]}
 - rules:
   - from: [{source: {principals: [cluster.local/ns/shop/sa/client]}}]
-    to: [{operation: {methods: [GET], notHosts: ["*.example"]}}]
+    to: [{operation: {methods: [GET], hosts: ["*"], notHosts: ["*.example"]}}]
   - from: [{source: {namespaces: [sh*], serviceAccounts: [web], notIpBlocks: [10.0.0.0/8]}}]
   - when: [{key: "request.headers[key]", values: [secret]}, {key: destination.ip, values: [192.168.0.0/16]}]
 """

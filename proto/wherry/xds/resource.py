@@ -9,6 +9,8 @@ CLUSTER: Final = ENVOY + "config.cluster.v3.Cluster"
 ENDPOINTS: Final = ENVOY + "config.endpoint.v3.ClusterLoadAssignment"
 LISTENER: Final = ENVOY + "config.listener.v3.Listener"
 ROUTES: Final = ENVOY + "config.route.v3.RouteConfiguration"
+INBOUND: Final = "inbound"
+"""The name of a pod's own listener, routes and cluster."""
 ADS: Final = {"ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": "0s"}
 """Without a timeout, nothing is put to use before all that it needs has come."""
 

@@ -7,6 +7,9 @@ Envoy answers 503 for a route whose cluster it lacks, so a change goes out in th
     3. the removal of clusters, once it has acknowledged listeners and routes
 
 A cluster that changes stays warming until its endpoints come again, so they follow it unchanged.
+
+A pod's own routes hold its policies. If Envoy refuses them, it would go on with older ones that may allow
+more, so it gets routes that match no request.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -20,7 +23,7 @@ from wherry.wire.xds.discovery_pb2 import (
     Packed,
     Resource,
 )
-from wherry.xds.resource import CLUSTER, ENDPOINTS, LISTENER, ROUTES, SECRET, Key
+from wherry.xds.resource import CLUSTER, ENDPOINTS, INBOUND, LISTENER, ROUTES, SECRET, Key
 
 Store = Mapping[Key, Resource]
 """Each resource has the name by which Envoy knows it."""
@@ -38,6 +41,11 @@ class _Subscription:
     """The nonce of the last response, until Envoy accepts or refuses it."""
 
 
+def _empty(kind: str, name: str) -> Resource:
+    content = Packed(type_url=kind, value=Named(name=name).SerializeToString())
+    return Resource(name=name, version="empty", resource=content)
+
+
 class Session:
     """The stream of the sidecar of the pod with that uid. It never sees another pod's resources."""
 
@@ -47,6 +55,9 @@ class Session:
         self._unused: set[str] = set()
         """Clusters that wait for step 3."""
         self._nonce = 0
+        self._policies = ""
+        """The nonce with which the pod's own routes were last sent."""
+        self._refused = False
 
     def receive(self, request: DeltaDiscoveryRequest, store: Store) -> None:
         """Take note of a subscription or an acknowledgement.
@@ -74,6 +85,8 @@ class Session:
             raise ValueError(f"more than {_MOST_NAMES} resources of one type")
         if request.response_nonce == one.unanswered:
             one.unanswered = ""
+        if request.HasField("error_detail") and request.response_nonce == self._policies != "":
+            self._refused = True
 
     def notice(self, keys: Iterable[Key]) -> None:
         """Take note of resources that were added, changed or removed."""
@@ -84,8 +97,11 @@ class Session:
 
     def responses(self, store: Store) -> Iterator[DeltaDiscoveryResponse]:
         """Yield what can be sent now. While Pilot does not know the pod, its sidecar stays as it is."""
-        if Key(self._pod, LISTENER, "inbound") not in store:
+        if Key(self._pod, LISTENER, INBOUND) not in store:
             return
+        if self._refused:
+            self._refused = False
+            yield self._response(ROUTES, [_empty(ROUTES, INBOUND)], [])
         for kind in (SECRET, CLUSTER, ENDPOINTS):
             yield from self._changes(kind, store)
         if self._waits(CLUSTER):
@@ -116,18 +132,21 @@ class Session:
             self._repeat_endpoints(each.name for each in found)
             gone = []
         if kind == ROUTES:  # one by one: Envoy drops the rest of a response after a bad route
-            yield from (self._response(kind, [each], []) for each in found)
+            yield from map(self._routes, found)
         elif found or gone:
             yield self._response(kind, found, gone)
+
+    def _routes(self, resource: Resource) -> DeltaDiscoveryResponse:
+        response = self._response(ROUTES, [resource], [])
+        if resource.name == INBOUND:
+            self._policies = response.nonce
+        return response
 
     def _find(self, kind: str, name: str, store: Store) -> Resource | None:
         found = store.get(Key(self._pod, kind, name)) or store.get(Key("", kind, name))
         if found is None and kind in (ENDPOINTS, ROUTES):
             # Deleted since Envoy heard of it. Something that stayed warming would hold up all else.
-            if self._types[kind].versions[name]:
-                return None
-            empty = Packed(type_url=kind, value=Named(name=name).SerializeToString())
-            return Resource(name=name, version="empty", resource=empty)
+            return None if self._types[kind].versions[name] else _empty(kind, name)
         return found
 
     def _repeat_endpoints(self, clusters: Iterable[str]) -> None:

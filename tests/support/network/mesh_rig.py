@@ -7,7 +7,7 @@ import asyncio
 import os
 import socket
 import subprocess
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -53,13 +53,16 @@ exec setpriv --reuid {mesh.SIDECAR_UID} --regid {mesh.SIDECAR_UID} --clear-group
 class Pod:
     def __init__(self, rig: "Rig", place: Place, body: Json) -> None:
         self.rig, self.place, self.body = rig, place, body
-        self.name, self.address = body["metadata"]["name"], place.address
+        self.name: str = body["metadata"]["name"]
+        self.address = place.address
         self.uid = ""
         self.envoy: subprocess.Popen[bytes] | None = None
 
     async def listen(self, port: int = 8080, handler: Any = None) -> asyncio.Server:
         """Start an application; by default one that answers HTTP with the pod's name."""
-        sock = await self.place.call(socket.create_server, ("", port))
+        sock = await self.place.call(
+            partial(socket.create_server, ("", port), family=socket.AF_INET6, dualstack_ipv6=True)
+        )
         server = await asyncio.start_server(handler or partial(echo, self.name), sock=sock)
         self.rig.stack.callback(server.close)
         return server
@@ -71,13 +74,13 @@ class Pod:
         config = config or await self.rig.relay.open(self.uid, service)
         folders = (program(), config, self.issue(account))
         enter = ("nsenter", f"--net={self.place.path}", "unshare", "--mount")
-        self.envoy = subprocess.Popen(
+        self.envoy = envoy = subprocess.Popen(
             [*enter, "sh", "-ec", _CONTAINER, "sh", *map(str, folders)],
             env=os.environ | {"OTEL_RESOURCE_ATTRIBUTES": f"service.name={service}"},
         )
 
         async def ready() -> bool:
-            assert self.envoy.poll() is None
+            assert envoy.poll() is None
             return "LIVE" in await self.page(mesh.HEALTH_PORT, mesh.HEALTH_PATH)
 
         await eventually(ready, within_s=60)
@@ -90,9 +93,9 @@ class Pod:
     def issue(self, account: str = "") -> Path:
         now, key = SystemClock().now(), create_key()
         identity = mesh.spiffe_id("shop", account or self.body["spec"]["serviceAccountName"])
-        public = load_pem_private_key(key, None).public_key()
+        public: Any = load_pem_private_key(key, None).public_key()
         chain = issue(self.rig.root, identity, public, now - 60, now + 3600)
-        folder = self.rig.directory / self.name
+        folder: Path = self.rig.directory / self.name
         folder.mkdir(exist_ok=True)
         (folder / mesh.KEY_FILE).write_bytes(key)
         (folder / mesh.CHAIN_FILE).write_text(chain)
@@ -127,7 +130,7 @@ class Pod:
                 return sock.makefile().read()
             return ""
 
-        return await self.place.call(read)
+        return str(await self.place.call(read))
 
 
 class Rig:
@@ -139,7 +142,7 @@ class Rig:
         (self.port,) = claim(1)
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
-    async def _start(self, name: str, *runs: Callable[[], Awaitable[None]]) -> None:
+    async def _start(self, name: str, *runs: Callable[[], Coroutine[Any, Any, None]]) -> None:
         async def together() -> None:
             async with asyncio.TaskGroup() as tasks:
                 for run in runs:
@@ -190,10 +193,14 @@ class Rig:
         made = Pod(self, place, objects.pod(name, place.address, sidecar=sidecar))
         self.stack.callback(made.stop_envoy)
         await place.sh("ip", "route", "add", "10.96.0.0/16", "dev", "eth0")
+        await place.sh("ip", "-6", "route", "add", "fd96::/64", "dev", "eth0")
+        made.body["status"]["podIPs"] = [{"ip": place.address}, {"ip": place.address6}]
         stored = orjson.loads(await self.api.create(kinds.POD, orjson.dumps(made.body)))
         made.uid = stored["metadata"]["uid"]
         if sidecar:
             sh("ip", "netns", "exec", place.name, "iptables-restore", stdin=redirect.render({}, 4))
+            sh("ip", "netns", "exec", place.name, "ip6tables-restore", stdin=redirect.render({}, 6))
+            await place.sh("ip", "address", "add", redirect.SOURCES[6], "dev", "lo")
             if start:
                 await made.start_envoy()
         return made

@@ -3,11 +3,14 @@
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+import orjson
 import yaml
 
 from wherry.addons.mesh.objects import DECODERS
+from wherry.addons.mesh.translate import Output, Translator
 from wherry.api import mesh
 from wherry.api.kinds import Kind
+from wherry.xds.resource import Key
 
 Json = dict[str, Any]
 KINDS: dict[str, Kind] = {kind.kind: kind for kind in DECODERS}
@@ -66,3 +69,46 @@ def settings(**data: str) -> Json:
     """The ConfigMap; `_` in a key stands for a dot."""
     keys = {key.replace("_", "."): value for key, value in data.items()}
     return obj("ConfigMap", "kube-system/wherry-mesh", data=keys)
+
+
+class Translated:
+    """A translator, and all that it has said so far."""
+
+    def __init__(self, *bodies: Json) -> None:
+        self._translator = Translator()
+        self.bodies: dict[tuple[str, str], Json] = {}
+        self.units: dict[tuple[str, ...], Output] = {}
+        self.put(*bodies)
+
+    def put(self, *bodies: Json, delete: bool = False) -> set[tuple[str, ...]]:
+        """Return the units that were translated anew."""
+        for body in bodies:
+            kind, meta = KINDS[body["kind"]], body["metadata"]
+            key = (kind.kind, f"{meta['namespace']}/{meta['name']}")
+            versions = (self.bodies.pop(key, None), None if delete else body)
+            if any(versions):
+                self._translator.put(
+                    kind, *(v and DECODERS[kind](orjson.dumps(v)) for v in versions)
+                )
+            if not delete:
+                self.bodies[key] = body
+        changes = dict(self._translator.changes())
+        self.units |= changes
+        return set(changes)
+
+    @property
+    def resources(self) -> dict[Key, Json]:
+        return {key: each for unit in self.units.values() for key, each in unit.resources.items()}
+
+    def verdicts(self, kind: str, key: str) -> list[tuple[str, str]]:
+        """Reason and message of each condition that is not plainly good."""
+        report = self.units["object", kind, key if "/" in key else f"shop/{key}"].report
+        every = [one for each in (report.verdicts.values() if report else ()) for one in each]
+        return [(each.reason, each.message) for each in every if each.message]
+
+    def read(self, kind: Kind, namespace: str = "") -> list[Json]:
+        """As `wherry why` lists objects."""
+        start = f"{namespace}/"
+        return [
+            b for (of, key), b in self.bodies.items() if of == kind.kind and key.startswith(start)
+        ]

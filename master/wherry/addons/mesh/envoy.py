@@ -79,6 +79,7 @@ def cluster(name: str, *, http2: bool = False, **fields: Any) -> Json:
     return {
         "name": name,
         "connect_timeout": "5s",
+        "upstream_connection_options": {"tcp_keepalive": {}},
         "circuit_breakers": {"thresholds": [_NO_LIMIT]},
         **protocol_options(
             common_http_protocol_options={"max_connection_duration": "3600s"},

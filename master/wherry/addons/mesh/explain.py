@@ -81,8 +81,8 @@ class Explainer:
     def __init__(self, connection: Connection, read: Read) -> None:
         self._connection = connection
         self._client: Workload = _view(kinds.POD, connection.client)
-        self._service: Service | None = connection.service and _view(
-            kinds.SERVICE, connection.service
+        self._service: Service | None = (
+            _view(kinds.SERVICE, connection.service) if connection.service else None
         )
         meta = (self._service or self._client).metadata
         self._objects = _OnDemand(read, meta.namespace)
@@ -229,7 +229,7 @@ class Explainer:
 
     def _authenticate(self, server: Workload, port: int, *, mutual: bool) -> Step:
         mode, config = Authentication.of(self._objects, server).mode(port)
-        about = (Ref.of(config.kind, config.metadata),) if config else ()
+        about = tuple(Ref.of(each.kind, each.metadata) for each in [config] if each)
         if mutual:
             text = f"the sidecars use mutual TLS; the caller is {self._client.identity}"
             return _step(FINE, "MutualTLS", text, objects=about)

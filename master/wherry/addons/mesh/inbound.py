@@ -14,14 +14,15 @@ from wherry.addons.mesh.policy import Authentication, Authorization
 from wherry.addons.mesh.settings import Options, options
 from wherry.addons.mesh.views import Workload
 from wherry.api import mesh
-from wherry.xds.resource import CLUSTER, LISTENER, ROUTES, Json, address, extension, typed
+from wherry.xds.resource import CLUSTER, INBOUND, LISTENER, ROUTES, Json, address, extension, typed
 
 PASSTHROUGH: Final = "passthrough"
-_INBOUND: Final = "inbound"
 _SILENCE: Final = "2s"
 """How long a client in plain text waits for the greeting of a server that speaks first."""
 _OWN_SOURCE: Final = {4: "127.0.0.6", 6: "::6"}
 """By these the pod's iptables tell a sidecar's connections to its application from all others."""
+_KEEPALIVE: Final = {"level": 1, "name": 9, "int_value": 1}
+"""SO_KEEPALIVE. Nothing else ends the idle TCP connection of a caller whose node has died."""
 _ORIGINAL: Final = extension("original", "filters.listener.original_dst.v3.OriginalDst")
 _INSPECTOR: Final = extension("inspector", "filters.listener.tls_inspector.v3.TlsInspector")
 
@@ -58,13 +59,13 @@ def resources(objects: Objects, pod: Workload) -> Iterator[tuple[str, Json]]:
                 port, _tcp_filters(for_tcp), for_tcp.callers(pod, port), strict=strict
             )
     has_ipv6 = any(":" in each for each in pod.addresses)
-    yield from _listeners(_INBOUND, "0.0.0.0", "outbound", "127.0.0.1", chains)  # noqa: S104
+    yield from _listeners(INBOUND, "0.0.0.0", "outbound", "127.0.0.1", chains)  # noqa: S104
     if has_ipv6:
         yield from _listeners("inbound6", "::", "outbound6", "::1", chains)
     bind: Json = {"source_address": {"address": _OWN_SOURCE[4], "port_value": 0}}
     if has_ipv6:
         bind["extra_source_addresses"] = [{"address": {"address": _OWN_SOURCE[6], "port_value": 0}}]
-    yield CLUSTER, envoy.original_destination(_INBOUND, upstream_bind_config=bind)
+    yield CLUSTER, envoy.original_destination(INBOUND, upstream_bind_config=bind)
     yield ROUTES, _routes(for_http)
 
 
@@ -87,8 +88,9 @@ def _listeners(
     yield LISTENER, {
         "name": inbound,
         "address": address(anywhere, mesh.INBOUND_PORT),
-        "stat_prefix": _INBOUND,
+        "stat_prefix": INBOUND,
         "traffic_direction": "INBOUND",
+        "socket_options": [_KEEPALIVE],
         "listener_filters": [_ORIGINAL, _INSPECTOR],
         "listener_filters_timeout": _SILENCE,
         "continue_on_listener_filters_timeout": True,
@@ -110,12 +112,12 @@ def _tcp_filters(policies: Authorization) -> list[Json]:
         extension(
             action.lower(),
             "filters.network.rbac.v3.RBAC",
-            stat_prefix=f"{_INBOUND}.",
+            stat_prefix=f"{INBOUND}.",
             rules={"action": action, "policies": rules},
         )
         for action, rules in policies.rules.items()
     ]
-    return [*checks, envoy.tcp(_INBOUND, _INBOUND)]
+    return [*checks, envoy.tcp(INBOUND, INBOUND)]
 
 
 def _http_filter(settings: Options, *, exact_paths: bool) -> Json:
@@ -131,8 +133,8 @@ def _http_filter(settings: Options, *, exact_paths: bool) -> Json:
         "headers_to_add": [{"header": {"key": envoy.RETRY_HEADER, "value": "1"}}],
     }
     return envoy.http(
-        _INBOUND,
-        _INBOUND,
+        INBOUND,
+        INBOUND,
         settings,
         *(extension(name, "filters.http.rbac.v3.RBAC") for name in ("deny", "allow")),
         normalize_path=True,
@@ -153,5 +155,5 @@ def _routes(policies: Authorization) -> Json:
         for action, rules in policies.rules.items()
     }
     retry = {"retry_on": "reset-before-request", "num_retries": 2}
-    action = {"cluster": _INBOUND, "timeout": "0s", "retry_policy": retry}
-    return envoy.route_table(_INBOUND, [{"match": {"prefix": "/"}, "route": action}], checks)
+    action = {"cluster": INBOUND, "timeout": "0s", "retry_policy": retry}
+    return envoy.route_table(INBOUND, [{"match": {"prefix": "/"}, "route": action}], checks)

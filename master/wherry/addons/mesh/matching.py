@@ -74,7 +74,8 @@ def _leaf(kind: str, value: Any, request: Request) -> bool:
             ip = request.source if kind == "direct_remote_ip" else request.destination
             block = ip_network((value["address_prefix"], value["prefix_len"]))
             return bool(ip) and ip_address(ip) in block
-    return kind == "any"
+        case _:
+            return kind == "any"
 
 
 def _field(matcher: Json, fields: Mapping[str, str]) -> bool:

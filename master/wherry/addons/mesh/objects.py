@@ -63,9 +63,13 @@ class Objects:
 
     def oldest_first(self, *topic: str) -> list[Any]:
         """Return the views of a topic in the order in which they win conflicts."""
-        return sorted(
-            self.find(*topic), key=lambda o: (o.metadata.creation_timestamp or "", o.metadata.key)
-        )
+        return sorted(self.find(*topic), key=_age)
+
+    def selecting(self, kind: Kind, namespace: str, pod: Workload) -> list[Config]:
+        """Return those policies of a namespace that have a selector and select the pod, oldest first."""
+        labels = pod.metadata.labels.items()
+        found = (each for label in labels for each in self.find(kind.kind, namespace, *label))
+        return sorted((each for each in found if pod.has(each.labels)), key=_age)
 
     def service(self, key: str) -> Service | None:
         """Return the Service `namespace/name`."""
@@ -78,6 +82,10 @@ class Objects:
     def pod_at(self, address: str) -> Workload | None:
         """Return the pod with an address; of two, the older has not yet reported its end."""
         return next(reversed(self.oldest_first("address", address)), None)
+
+
+def _age(view: Any) -> tuple[str, str]:
+    return view.metadata.creation_timestamp or "", view.metadata.key
 
 
 def service_key(host: str, namespace: str) -> str:
@@ -124,7 +132,7 @@ def _topics(view: Any) -> Iterator[Topic]:
 def _config_topics(config: Config) -> Iterator[Topic]:
     kind, namespace = config.kind, config.metadata.namespace
     if kind not in (VIRTUAL_SERVICE, DESTINATION_RULE):
-        yield kind.kind, namespace
+        yield kind.kind, namespace, *min(config.labels.items(), default=())
     elif config.spec is not None:
         hosts = config.spec.hosts if kind == VIRTUAL_SERVICE else [config.spec.host]
         yield from _own(kind, config, [service_key(each, namespace) for each in hosts])

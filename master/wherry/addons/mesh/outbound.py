@@ -59,7 +59,7 @@ def _listeners(objects: Objects, service: Service, port: ServicePort) -> Resourc
     name = str(Target(service.metadata.key, port.port))
     sticky = service.spec.session_affinity == "ClientIP"
     if (routes := table.routes(objects, service, port)) is None:
-        by_client = [{"source_ip": {}}] * sticky
+        by_client: list[Json] = [{"source_ip": {}}] * sticky
         handler = envoy.tcp(_OUTBOUND, name, max_connect_attempts=3, hash_policy=by_client)
     else:
         routes = [one for each in routes for one in parts.with_repeats(each)]
@@ -96,7 +96,7 @@ def of_target(objects: Objects, target: Target, name: str, *, http2: bool = Fals
     """Yield a cluster and its endpoints."""
     found = hosts(objects, target)
     service, policy = objects.service(target.service), _subset(objects, target).traffic_policy
-    balance = policy.load_balancer.simple if policy.load_balancer else "LEAST_REQUEST"
+    balance: str = (policy.load_balancer.simple if policy.load_balancer else "") or "LEAST_REQUEST"
     if service and service.spec.session_affinity == "ClientIP" and not policy.load_balancer:
         balance = "RING_HASH"
     cluster = envoy.cluster(
@@ -158,7 +158,7 @@ def _host(objects: Objects, endpoint: Endpoint, port: int, subset: Subset) -> Ho
     ref = endpoint.target_ref
     if ref and ref.kind == "Pod":
         pod = objects.pod(f"{ref.namespace}/{ref.name}")
-        if pod is None:  # not seen yet; it may have a sidecar, and must not get plain text
+        if pod is None or pod.ended:  # whoever has the address must not get plain text by mistake
             return None
     else:
         pod = objects.pod_at(ip)

@@ -45,12 +45,11 @@ class Authentication:
     @classmethod
     def of(cls, objects: Objects, pod: Workload) -> "Authentication":
         """Take the oldest of each scope: the pod, its namespace, the mesh."""
-        own = objects.oldest_first(PEER_AUTHENTICATION.kind, pod.metadata.namespace)
-        root = objects.oldest_first(PEER_AUTHENTICATION.kind, ROOT_NAMESPACE)
+        namespace = pod.metadata.namespace
         scopes = (
-            [each for each in own if each.labels and pod.has(each.labels)],
-            [each for each in own if not each.labels],
-            [each for each in root if not each.labels],
+            objects.selecting(PEER_AUTHENTICATION, namespace, pod),
+            objects.oldest_first(PEER_AUTHENTICATION.kind, namespace),
+            objects.oldest_first(PEER_AUTHENTICATION.kind, ROOT_NAMESPACE),
         )
         return cls(tuple(min(each, key=lambda one: not one.problem) for each in scopes if each))
 
@@ -82,8 +81,9 @@ class Authorization:
         """Translate the policies that select a pod, for its HTTP ports or for its others."""
         found = cls()
         for namespace in dict.fromkeys((ROOT_NAMESPACE, pod.metadata.namespace)):
-            for each in objects.oldest_first(AUTHORIZATION_POLICY.kind, namespace):
-                if pod.has(each.labels) and not is_dry_run(each):
+            for_all = objects.oldest_first(AUTHORIZATION_POLICY.kind, namespace)
+            for each in (*for_all, *objects.selecting(AUTHORIZATION_POLICY, namespace, pod)):
+                if not is_dry_run(each):
                     found._add(each, http=http)
         found.rules = dict(sorted(found.rules.items(), reverse=True))
         return found
@@ -270,7 +270,8 @@ def _port(value: str) -> Json:
 
 
 def _header(name: str, value: str, *, ignore_case: bool = False) -> Json:
-    return {"header": {"name": name, "string_match": _text(value) | {"ignore_case": ignore_case}}}
+    folded = {"ignore_case": ignore_case and value != "*"}  # Envoy refuses it beside an expression
+    return {"header": {"name": name, "string_match": _text(value) | folded}}
 
 
 def _path(value: str) -> Json:

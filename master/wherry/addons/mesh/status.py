@@ -69,8 +69,8 @@ class Report:
         new = []
         for ref, verdicts in self.verdicts.items():
             parent = msgspec.to_builtins(ref)
-            before = next((each for each in own if each["parentRef"] == parent), {})
-            conditions = self._conditions(before, verdicts, now)
+            earlier: Json = next((each for each in own if each["parentRef"] == parent), {})
+            conditions = self._conditions(earlier, verdicts, now)
             new.append(
                 {"parentRef": parent, "controllerName": CONTROLLER, "conditions": conditions}
             )
@@ -130,8 +130,7 @@ def _policy(objects: Objects, config: Config) -> Verdict:
         except ValueError as error:
             return _refused("Invalid", f"denies all requests to the pods that it selects: {error}")
     elif not config.labels:
-        peers = objects.oldest_first(config.kind.kind, config.metadata.namespace)
-        first = next(each.metadata for each in peers if not each.labels)
+        first = objects.oldest_first(config.kind.kind, config.metadata.namespace)[0].metadata
         if first.name != config.metadata.name:
             return _refused("Conflicted", f"the older PeerAuthentication {first.name} holds")
     bare = objects.find("pods without sidecar", config.metadata.namespace)

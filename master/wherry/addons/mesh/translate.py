@@ -84,6 +84,8 @@ class Translator:
             case ("base",):
                 resources += [(SECRET, each) for each in envoy.secrets()]
                 resources.append((CLUSTER, envoy.original_destination(inbound.PASSTHROUGH)))
+            case _:
+                pass  # a pod without a sidecar
         for kind, each in resources:
             found.resources[Key(uid, kind, each.get("name") or each["cluster_name"])] = each
         return found

@@ -272,7 +272,7 @@ class HttpRule(Strict, frozen=True, kw_only=True):
 
     name: str = ""
     match: Annotated[list[HttpMatch], Meta(max_length=64)] = []
-    route: Annotated[list[WeightedDestination], Meta(min_length=1, max_length=32)]
+    route: Annotated[list[WeightedDestination], Meta(min_length=1, max_length=32)] = []
     timeout: Duration | None = None
     retries: Retries | None = None
     fault: Fault | None = None
@@ -285,13 +285,18 @@ class VirtualService(Strict, frozen=True, kw_only=True):
 
     hosts: Annotated[list[Host], Meta(min_length=1, max_length=64)]
     gateways: Annotated[list[Gateway], Meta(max_length=64)] = []
-    http: Annotated[list[HttpRule], Meta(min_length=1, max_length=128)]
+    http: Annotated[list[HttpRule], Meta(min_length=1, max_length=128)] = []
+
+    def __post_init__(self) -> None:
+        # Not by the schema: its "Required value" would hide that `tcp` or `redirect` is not served.
+        if not self.http or not all(each.route for each in self.http):
+            raise ValueError("http is required, and a route in each of its rules")
 
 
-class LoadBalancer(Strict, frozen=True, kw_only=True):
+class LoadBalancer(Filled, frozen=True, kw_only=True):
     """How an endpoint is chosen."""
 
-    simple: Literal["LEAST_REQUEST", "ROUND_ROBIN", "RANDOM"]
+    simple: Literal["LEAST_REQUEST", "ROUND_ROBIN", "RANDOM"] | None = None
 
 
 class ClientTls(Strict, frozen=True, kw_only=True):
@@ -381,6 +386,7 @@ class Workload(View, frozen=True, kw_only=True):
     metadata: ObjectMeta
     node: str
     account: str
+    ended: bool
     meshed: bool
     guarded: bool
     """Its sidecar also gets the connections to it, which that of an ingress does not."""
@@ -392,7 +398,8 @@ class Workload(View, frozen=True, kw_only=True):
         """Read a pod. One that has ended has no sidecar, and its address may be another's."""
         pod = msgspec.json.decode(raw, type=Pod)
         spec, status = pod.spec, pod.status
-        live = not spec.host_network and status.phase not in ("Succeeded", "Failed")
+        ended = status.phase in ("Succeeded", "Failed")
+        live = not spec.host_network and not ended
         names = ([each.name for each in spec.init_containers], [v.name for v in spec.volumes])
         meshed = live and mesh.has_sidecar(*names)
         ips = [each.ip for each in status.pod_ips] or [status.pod_ip]
@@ -401,6 +408,7 @@ class Workload(View, frozen=True, kw_only=True):
             metadata=msgspec.structs.replace(pod.metadata, annotations={}),
             node=spec.node_name,
             account=msgspec.json.decode(raw, type=_PodAccount).spec.service_account_name,
+            ended=ended,
             meshed=meshed,
             guarded=meshed and mesh.takes_inbound(pod.metadata.annotations),
             addresses=tuple(filter(None, ips)) if live else (),

@@ -1,0 +1,95 @@
+"""Definitions, admission and Pilot's statuses on the real registry."""
+
+import asyncio
+from random import Random
+
+import orjson
+import pytest
+
+from support.apiserver.mesh_identity import running
+from support.apiserver.registry_world import in_world
+from support.objects.mesh import KINDS, obj
+from wherry.addons.mesh.istio import real_istio
+from wherry.addons.mesh.master import define
+from wherry.addons.mesh.pilot import Pilot
+from wherry.api import kinds
+from wherry.api.errors import StatusError
+
+TO_WEB = "route: [{destination: {host: web}}]"
+REFUSED = [
+    ("AuthorizationPolicy", "rules: [{from: [{source: {requestPrincipals: [a]}}], too: []}]", "does not serve spec.rules[].too, spec.rules[].from[].source.requestPrincipals;"),
+    ("AuthorizationPolicy", "targetRefs: []", "does not serve spec.targetRefs;"),
+    ("AuthorizationPolicy", "action: CUSTOM", "supported values"),
+    ("AuthorizationPolicy", "rules: [{from: [{source: {principals: []}}]}]", "at least 1"),
+    ("AuthorizationPolicy", "rules: [{from: [{source: {principals: null}}]}]", "at least 1"),
+    ("AuthorizationPolicy", "rules: [{when: [{key: request.auth.principal, values: [a]}]}]", "when[0].key"),
+    ("PeerAuthentication", "portLevelMtls: {'80': {mod: STRICT}}", "spec.portLevelMtls.*.mod;"),
+    ("VirtualService", f"{{hosts: ['*'], http: [{{{TO_WEB}}}]}}", "only Services are served"),
+    ("VirtualService", f"{{hosts: [web], gateways: [a], http: [{{{TO_WEB}}}]}}", "Istio's Gateway is not served"),
+    ("VirtualService", f"{{hosts: [web], http: [{{{TO_WEB}, mirror: {{}}}}]}}", "spec.http[].mirror;"),
+    ("VirtualService", "{hosts: [web], tcp: []}", "does not serve spec.tcp;"),
+    ("VirtualService", "{hosts: [web], http: [{redirect: {}}]}", "does not serve spec.http[].redirect;"),
+    ("DestinationRule", "{host: web, trafficPolicy: {outlierDetection: {}}}", "spec.trafficPolicy.outlierDetection;"),
+    ("DestinationRule", "{host: web, trafficPolicy: {loadBalancer: {consistentHash: {}}}}", "loadBalancer.consistentHash;"),
+]  # fmt: skip
+
+
+async def prepare(w):
+    for name in ("shop", "kube-system"):
+        await w.create(kinds.NAMESPACE, name=name)
+    await w.create(kinds.CLUSTER_ROLE, name="wherry:mesh")
+
+
+async def create(w, kind, spec):
+    body = obj(kind, "a", spec) | {"apiVersion": KINDS[kind].api_version}
+    await w.api.create(KINDS[kind], orjson.dumps(body), "shop")
+
+
+def test_what_is_not_served_is_refused_by_name_and_the_rest_gets_a_status():
+    async def run(w):
+        await prepare(w)
+        pilot = Pilot(w.api, w.clock, Random(1))
+        async with running(
+            define(w.api, w.clock, Random(1)), pilot.follow(), pilot.write_statuses()
+        ):
+            for kind, spec, words in REFUSED:
+                with pytest.raises(StatusError) as refusal:
+                    await create(w, kind, spec)
+                assert words in refusal.value.message
+            await create(w, "AuthorizationPolicy", None)
+            await create(
+                w, "VirtualService", f"{{hosts: [web], gateways: [mesh], http: [{{{TO_WEB}}}]}}"
+            )
+
+            async def reason():
+                await asyncio.sleep(10)
+                stored = await w.get(KINDS["VirtualService"], "a", "shop")
+                return stored["status"]["conditions"][0]["reason"]
+
+            assert await reason() == "NoMatchingHost"
+            await w.create(kinds.SERVICE, "shop", name="web", spec={"ports": [{"port": 80}]})
+            assert await reason() == "Accepted"
+
+    in_world(run)
+
+
+def test_the_add_on_stands_back_where_istio_is_applied_over_it(caplog):
+    async def run(w):
+        await prepare(w)
+        name = KINDS["VirtualService"].qualified
+        async with running(define(w.api, w.clock, Random(1))):
+            assert not await real_istio(w.api)
+            theirs = {
+                "metadata": {"labels": {"release": "istio"}},
+                "spec": {"names": {"shortNames": ["x"]}},
+            }
+            await w.api.patch(kinds.CUSTOM_RESOURCE_DEFINITION, name, orjson.dumps(theirs))
+            await asyncio.sleep(10)
+            assert await real_istio(w.api)
+            stored = await w.get(kinds.CUSTOM_RESOURCE_DEFINITION, name)
+            assert stored["spec"]["names"]["shortNames"] == ["x"]
+            await create(w, "AuthorizationPolicy", "targetRefs: []")
+            assert "MeshStandsBack" in [each["reason"] for each in await w.objects(kinds.EVENT)]
+
+    in_world(run)
+    assert "the add-on mesh stands back" in caplog.text

@@ -1,0 +1,151 @@
+"""What Pilot sends a node, and what the node's relay sends one Envoy, in which order."""
+
+import pytest
+
+from wherry.addons.mesh.feed import Feed
+from wherry.addons.mesh.translate import Output
+from wherry.wire.xds.discovery_pb2 import DeltaDiscoveryRequest, Resource
+from wherry.xds.resource import CLUSTER, ENDPOINTS, LISTENER, ROUTES, Key
+from wherry.xds.session import Session
+
+WORDS = {CLUSTER: "cluster", ENDPOINTS: "endpoints", LISTENER: "listener", ROUTES: "routes"}
+
+
+def listener(name: str, pod: str = "", node: str = "", prefix: str = "a") -> Output:
+    return Output({Key(pod, LISTENER, name): {"name": name, "stat_prefix": prefix}}, node)
+
+
+def sent(feed: Feed, to) -> list[str]:
+    feed.publish()
+    response = feed.difference(to)
+    names = [f"+{Key.parse(each.name).name}" for each in response.resources]
+    return sorted(names + [f"-{Key.parse(each).name}" for each in response.removed_resources])
+
+
+def test_a_node_gets_what_changed_and_nothing_of_other_nodes():
+    feed = Feed()
+    node = feed.subscribe("n1", {})
+    feed.put(("a",), listener("shared"))
+    feed.put(("b",), listener("mine", "p1", "n1"))
+    feed.put(("c",), listener("theirs", "p2", "n2"))
+    assert not feed.difference(node).resources
+    assert sent(feed, node) == ["+mine", "+shared"]
+    feed.put(("a",), listener("shared"))
+    feed.put(("b",), listener("mine", "p1", "n1", "b"))
+    assert sent(feed, node) == ["+mine"]
+
+    feed.put(("a",), Output())
+    feed.publish()
+    claimed = {**node.versions, str(Key("p2", LISTENER, "theirs")): "old"}
+    assert sent(feed, feed.subscribe("n1", claimed)) == ["-shared", "-theirs"]
+
+
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+def test_a_cluster_ip_passes_to_another_service(order):
+    feed = Feed()
+    node = feed.subscribe("n1", {})
+    feed.put(("old",), listener("ip"))
+    sent(feed, node)
+    changes = [(("old",), Output()), (("new",), listener("ip", prefix="b"))]
+    for each in order:
+        feed.put(*changes[each])
+    assert sent(feed, node) == ["+ip"]
+
+
+class Envoy:
+    """The sidecar of pod `p`, which has the cluster `a` and the routes `r`."""
+
+    def __init__(self):
+        self.session, self.store, self.nonces = Session("p"), {}, {}
+        self.change({("p", LISTENER, "inbound"): "1", ("other", LISTENER, "secret"): "1"})
+        self.change(
+            {
+                ("", kind, name): "1"
+                for kind, name in ((CLUSTER, "a"), (ENDPOINTS, "a"), (ROUTES, "r"))
+            }
+        )
+        assert self.ask(CLUSTER) == ["cluster +a"]
+        assert self.ask(ENDPOINTS, "a") == ["endpoints +a"]
+        assert self.ask(LISTENER) == []
+        assert self.ack(CLUSTER) == ["listener +inbound"]
+        assert self.ask(ROUTES, "r") == ["routes +r"]
+        self.ack(LISTENER)
+        self.ack(ROUTES)
+
+    def change(self, versions):
+        for key, version in versions.items():
+            self.store[Key(*key)] = Resource(name=key[2], version=version)
+            if not version:
+                del self.store[Key(*key)]
+        self.session.notice(Key(*key) for key in versions)
+        return self.heard()
+
+    def ask(self, kind, *names, **fields):
+        request = DeltaDiscoveryRequest(type_url=kind, resource_names_subscribe=names, **fields)
+        self.session.receive(request, self.store)
+        return self.heard()
+
+    def ack(self, kind):
+        return self.ask(kind, response_nonce=self.nonces[kind])
+
+    def heard(self):
+        lines = []
+        for each in self.session.responses(self.store):
+            self.nonces[each.type_url] = each.nonce
+            names = [f"+{one.name}" for one in each.resources] + [
+                f"-{n}" for n in each.removed_resources
+            ]
+            lines.append(" ".join([WORDS[each.type_url], *names]))
+        return lines
+
+
+def test_a_route_comes_after_its_new_cluster_and_before_the_removal_of_the_old():
+    envoy = Envoy()
+    new = {("", CLUSTER, "b"): "1", ("", ENDPOINTS, "b"): "1", ("", ROUTES, "r"): "2"}
+    assert envoy.change(new | {("", CLUSTER, "a"): "", ("", ENDPOINTS, "a"): ""}) == ["cluster +b"]
+    assert envoy.ask(ENDPOINTS, "b") == ["endpoints +b"]
+    assert envoy.ack(CLUSTER) == ["routes +r"]
+    assert envoy.ack(ROUTES) == ["cluster -a"]
+
+
+def test_a_changed_cluster_gets_its_endpoints_again():
+    assert Envoy().change({("", CLUSTER, "a"): "2"}) == ["cluster +a", "endpoints +a"]
+
+
+def test_what_was_deleted_meanwhile_or_is_another_pods_comes_empty():
+    envoy = Envoy()
+    assert envoy.change({("other", ROUTES, "inbound"): "theirs"}) == []
+    envoy.session.receive(
+        DeltaDiscoveryRequest(type_url=ROUTES, resource_names_subscribe=["inbound"]), envoy.store
+    )
+    assert [
+        one.version for each in envoy.session.responses(envoy.store) for one in each.resources
+    ] == ["empty"]
+
+
+def test_policies_that_envoy_refuses_close_the_pod():
+    envoy = Envoy()
+    envoy.change({("p", ROUTES, "inbound"): "1"})
+    assert envoy.ask(ROUTES, "inbound") == ["routes +inbound"]
+    refusal = DeltaDiscoveryRequest(
+        type_url=ROUTES, response_nonce=envoy.nonces[ROUTES], error_detail={"message": "no"}
+    )
+    envoy.session.receive(refusal, envoy.store)
+    (response,) = envoy.session.responses(envoy.store)
+    assert [(each.name, each.version) for each in response.resources] == [("inbound", "empty")]
+    assert envoy.ack(ROUTES) == []
+    assert envoy.change({("p", ROUTES, "inbound"): "2"}) == ["routes +inbound"]
+
+
+def test_a_new_stream_gets_only_the_difference():
+    envoy = Envoy()
+    envoy.session = Session("p")
+    assert envoy.ask(LISTENER, initial_resource_versions={"inbound": "1", "gone": "1"}) == [
+        "listener -gone"
+    ]
+    assert envoy.ask(ROUTES, "r", initial_resource_versions={"r": "1"}) == []
+
+
+def test_a_sidecar_keeps_its_configuration_while_pilot_does_not_know_its_pod():
+    envoy = Envoy()
+    assert envoy.change(dict.fromkeys(envoy.store, "")) == []

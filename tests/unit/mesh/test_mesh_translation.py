@@ -1,0 +1,248 @@
+"""From objects to Envoy's resources and to statuses. tests/netns has what Envoy does with them."""
+
+from random import Random
+
+import pytest
+
+from support.objects.mesh import Translated, endpoints, obj, pod, service, settings
+from wherry.addons.mesh.encode import encode
+from wherry.api import mesh
+from wherry.xds.resource import CLUSTER, ENDPOINTS, LISTENER, ROUTES, Key
+
+WEB = service("web", "10.96.0.1", [("http", 80, 8080), ("db", 3306, 3306)])
+V1, V2 = pod("web-v1", "10.1.0.1"), pod("web-v2", "10.1.0.2", node="n2")
+BARE = pod("web-bare", "10.1.0.3", sidecar=False)
+SHOP = (WEB, V1, V2, endpoints(WEB, [V1, V2]))
+HTTP = "outbound|80||shop/web"
+TO_WEB = "route: [{destination: {host: web}}]"
+PARENT = "parentRefs: [{group: '', kind: Service, name: web}]"
+
+
+def virtual(rule: str, name: str = "web", host: str = "web"):
+    return obj("VirtualService", name, f"{{hosts: [{host}], http: [{{{rule}}}]}}")
+
+
+def hosts(found: Translated, cluster: str = HTTP) -> dict[str, bool]:
+    """Whether each endpoint gets mutual TLS."""
+    (group,) = found.resources[Key("", ENDPOINTS, cluster)]["endpoints"]
+    return {
+        each["endpoint"]["address"]["socket_address"]["address"]: "metadata" in each
+        for each in group["lb_endpoints"]
+    }
+
+
+def chains(found: Translated, port: int) -> list[str]:
+    """What happens to a sidecar's connection to a port of V1, and to that of anybody else."""
+    every = found.resources[Key("web-v1", LISTENER, "inbound")]["filter_chains"]
+    on = {
+        n: [c for c in every if c["filter_chain_match"].get("destination_port", 0) == n]
+        for n in (port, 0)
+    }
+    return [
+        "tls" if "transport_socket" in each else "plain" if "filters" in each else "closed"
+        for each in on[port] or on[0]
+    ]
+
+
+def test_endpoints_get_mutual_tls_if_they_have_a_sidecar():
+    ingress = pod("web-ingress", "10.1.0.4")
+    ingress["metadata"]["annotations"] = {mesh.INBOUND_PORTS: ""}
+    unseen, ended = pod("web-unseen", "10.1.0.5"), pod("web-ended", "10.1.0.6")
+    ended["status"]["phase"] = "Failed"
+    found = Translated(
+        WEB, V1, BARE, ingress, ended, endpoints(WEB, [V1, BARE, ingress, unseen, ended])
+    )
+    assert hosts(found) == {"10.1.0.1": True, "10.1.0.3": False, "10.1.0.4": False}
+    for mode, expected in (("ISTIO_MUTUAL", [True]), ("DISABLE", [False] * 3)):
+        found.put(
+            obj("DestinationRule", "web", {"host": "web", "trafficPolicy": {"tls": {"mode": mode}}})
+        )
+        assert list(hosts(found).values()) == expected
+
+
+def test_the_cluster_knows_an_identity_before_its_pod_is_ready():
+    found = Translated(WEB, V1, endpoints(WEB, [V1], ready=False))
+    before = found.resources[Key("", CLUSTER, HTTP)]
+    assert (
+        hosts(found),
+        V1["spec"]["serviceAccountName"] in str(before["transport_socket_matches"]),
+    ) == ({}, True)
+    found.put(endpoints(WEB, [V1], ready=False, serving=True))
+    assert hosts(found) == {"10.1.0.1": True}
+    assert found.resources[Key("", CLUSTER, HTTP)] == before
+
+
+def test_an_address_belongs_to_the_newest_pod():
+    found = Translated(*SHOP)
+    assert Key("", LISTENER, "10.1.0.1_8080") in found.resources
+    heir = pod("other-v1", "10.1.0.1", sidecar=False)
+    heir["metadata"]["creationTimestamp"] = "2030-01-01T00:00:00Z"
+    found.put(heir)
+    assert Key("", LISTENER, "10.1.0.1_8080") not in found.resources
+
+
+STRICT, OPEN, FOR_V1 = (
+    "mtls: {mode: STRICT}",
+    "mtls: {mode: PERMISSIVE}",
+    "selector: {matchLabels: {version: v1}}",
+)
+
+
+@pytest.mark.parametrize(
+    ("policies", "others"),
+    [
+        ({}, "plain"),
+        ({"istio-system/a": STRICT}, "tls"),
+        ({"istio-system/a": f"{FOR_V1}, {STRICT}"}, "plain"),
+        ({"other/a": STRICT}, "plain"),
+        ({"istio-system/a": STRICT, "a": OPEN}, "plain"),
+        ({"a": STRICT, "b": FOR_V1}, "tls"),
+        ({"a": STRICT, "b": f"{FOR_V1}, {OPEN}"}, "plain"),
+        ({"a": f"{FOR_V1}, {STRICT}, portLevelMtls: {{'8080': {{mode: PERMISSIVE}}}}"}, "plain"),
+        ({"a": f"{FOR_V1}, {STRICT}, portLevelMtls: {{'80': {{mode: PERMISSIVE}}}}"}, "tls"),
+        ({"a": OPEN, "b": "mtls: {mode: STRIKT}"}, "tls"),
+        ({"a": "portLevelMtls: {'8080': {mode: PERMISSIVE}}"}, "tls"),
+    ],
+)
+def test_the_narrowest_peer_authentication_holds_and_a_bad_one_closes(policies, others):
+    given = [obj("PeerAuthentication", key, f"{{{spec}}}") for key, spec in policies.items()]
+    assert chains(Translated(*SHOP, *given), 8080) == ["tls", others]
+
+
+@pytest.mark.parametrize(
+    ("spec", "expected"),
+    [
+        ("{}", ["closed"]),
+        ("rules: [{}]", ["tls", "plain"]),
+        ("rules: [{from: [{source: {namespaces: [shop]}}]}]", ["tls", "tls"]),
+        (
+            "rules: [{from: [{source: {namespaces: [shop]}}, {source: {ipBlocks: [10.1.0.0/16]}}]}]",
+            ["tls", "plain"],
+        ),
+        ("rules: [{to: [{operation: {methods: [GET]}}]}]", ["closed"]),
+        ("rules: [{to: [{operation: {ports: ['8080']}}]}]", ["closed"]),
+        ("{action: DENY, rules: [{to: [{operation: {methods: [POST]}}]}]}", ["closed"]),
+        (
+            "{action: DENY, rules: [{to: [{operation: {methods: [POST], ports: ['8080']}}]}]}",
+            ["tls", "plain"],
+        ),
+        ("{action: DENY, rules: [{from: [{source: {ipBlocks: [nonsense]}}]}]}", ["closed"]),
+        ("{action: CUSTOM}", ["closed"]),
+        ("{selector: {matchLabels: {version: v2}}, action: CUSTOM}", ["tls", "plain"]),
+    ],
+)
+def test_a_tcp_port_keeps_out_before_the_first_byte_whom_no_rule_allows(spec, expected):
+    assert chains(Translated(*SHOP, obj("AuthorizationPolicy", "a", spec)), 3306) == expected
+
+
+@pytest.mark.parametrize(
+    ("bodies", "reason", "words"),
+    [
+        ([virtual(TO_WEB, host="gone")], "NoMatchingHost", "shop/gone is not found"),
+        ([virtual(TO_WEB, "other/web", "web.shop.svc")], "NoMatchingHost", "another namespace"),
+        ([service("web", "None"), virtual(TO_WEB)], "NoMatchingHost", "no cluster IP"),
+        ([service("web", "10.96.0.1", [("a", 1, 1), ("b", 2, 2)]), virtual(TO_WEB)], "NoMatchingHost", "name the port http"),
+        ([virtual(TO_WEB, "a"), virtual(TO_WEB, "b")], "Conflicted", "VirtualService a"),
+        ([virtual("route: [{destination: {host: web, subset: v9}}]")], "DestinationNotFound", "subset v9"),
+        ([virtual(f"{TO_WEB}, match: [{{uri: {{regex: '(?=a)'}}}}]")], "Invalid", "http[0]: regular expression"),
+        ([virtual(f"{TO_WEB}, headers: {{request: {{set: {{Host: a}}}}}}")], "Invalid", "Host"),
+        ([virtual(f"{TO_WEB}, headers: {{request: {{set: {{'a b': a}}}}}}")], "Invalid", "'a b'"),
+        ([virtual(f"{TO_WEB}, mirror: {{}}")], "Invalid", "`mirror`"),
+        ([obj("DestinationRule", "a", "{host: web, subsets: [{name: a}, {name: a}]}")], "Invalid", "same name"),
+        ([obj("AuthorizationPolicy", "a", "rules: [{when: [{key: source.ip}]}]")], "Invalid", "denies all"),
+        ([obj("AuthorizationPolicy", "a", "rules: [{from: [{source: {principals: []}}]}]")], "Invalid", "denies all"),
+        ([obj("AuthorizationPolicy", "a", metadata={"annotations": {"istio.io/dry-run": "true"}})], "DryRun", "not enforced"),
+        ([BARE, obj("PeerAuthentication", "a", STRICT)], "PodsWithoutSidecar", "web-bare"),
+        ([obj("PeerAuthentication", name, STRICT) for name in "ab"], "Conflicted", "PeerAuthentication a"),
+        ([virtual(TO_WEB), obj("HTTPRoute", "a", PARENT)], "Conflicted", "VirtualService web"),
+        ([obj("HTTPRoute", "a", f"{{{PARENT}, rules: [{{backendRefs: [{{name: web, port: 9}}]}}]}}")], "BackendNotFound", "port 9"),
+        ([obj("HTTPRoute", "a", f"{{{PARENT}, rules: [{{filters: [{{type: CORS}}]}}]}}")], "UnsupportedValue", "CORS"),
+    ],
+)  # fmt: skip
+def test_the_status_says_why_an_object_does_not_act(bodies, reason, words):
+    found, meta = Translated(*SHOP, *bodies), bodies[-1]["metadata"]
+    ((said, message),) = found.verdicts(bodies[-1]["kind"], f"{meta['namespace']}/{meta['name']}")
+    assert (said, words in message) == (reason, True), message
+
+
+def test_another_namespace_cannot_redirect_a_service():
+    theirs = "{parentRefs: [{group: '', kind: Service, name: web, namespace: shop}], rules: [{}]}"
+    others = [
+        obj("HTTPRoute", "other/a", theirs),
+        virtual(TO_WEB, "other/a", "web.shop.svc.cluster.local"),
+        obj(
+            "DestinationRule",
+            "other/a",
+            "{host: web.shop.svc, trafficPolicy: {tls: {mode: DISABLE}}}",
+        ),
+    ]
+    assert Translated(*SHOP, *others).resources == Translated(*SHOP).resources
+
+
+def test_a_route_keeps_the_status_of_other_controllers():
+    theirs = {"parentRef": {"name": "gateway"}, "controllerName": "wherry.io/ingress"}
+    route = obj("HTTPRoute", "a", PARENT, status={"parents": [theirs]})
+    unit = ("object", "HTTPRoute", "shop/a")
+    (write,) = Translated(*SHOP, route).units[unit].report.actions(1.0)
+    assert [each["controllerName"] for each in write.body["status"]["parents"]] == [
+        "wherry.io/ingress",
+        "wherry.io/mesh",
+    ]
+    assert Translated(*SHOP, route | write.body).units[unit].report.actions(99.0) == []
+
+
+def test_wrong_settings_get_a_warning():
+    found = Translated(
+        settings(tracing_otlp="jaeger.shop:4317\r\n", tracing_sampling="1,5", trace="on")
+    )
+    messages = [each.message for each in found.units["settings",].report.actions(0)]
+    assert [each.split()[0] for each in messages] == ["trace", "tracing.sampling:", "Service"]
+
+
+def test_a_change_concerns_only_its_own_service():
+    other = service("other", "10.96.0.2")
+    found = Translated(*SHOP, other, pod("other-v1", "10.1.0.9"))
+    assert found.put(endpoints(WEB, [V1])) == {("service", "shop/web")}
+    policy = obj("AuthorizationPolicy", "a", f"{{{FOR_V1.replace('version: v1', 'app: web')}}}")
+    assert {unit[-1] for unit in found.put(policy)} == {"shop/a", "shop/web-v1", "shop/web-v2"}
+
+
+def test_policies_and_routes_of_http_leave_the_listeners_alone():
+    """Envoy closes the connections of a filter chain that changes."""
+    found = Translated(*SHOP, obj("AuthorizationPolicy", "a", "rules: [{}]"))
+    before = found.resources
+    get = "rules: [{}, {to: [{operation: {methods: [GET]}}]}]"
+    found.put(virtual(f"{TO_WEB}, timeout: 1s"), obj("AuthorizationPolicy", "a", get))
+    assert {key.type for key, each in found.resources.items() if before[key] != each} == {ROUTES}
+
+
+VARIANTS = [
+    *SHOP,
+    BARE,
+    pod("web-v1", "10.1.0.2", version="v2"),
+    service("web", "10.96.0.7", [("", 80, 9090)], sessionAffinity="ClientIP"),
+    service("cart", "None"),
+    endpoints(WEB, [V2, BARE]),
+    virtual("route: [{destination: {host: web, subset: v1}, weight: 1}, {destination: {host: cart}, weight: 2}]"),
+    obj("DestinationRule", "web", "{host: web, subsets: [{name: v1, labels: {version: v1}}]}"),
+    obj("HTTPRoute", "a", f"{{{PARENT}, rules: [{{backendRefs: [{{name: cart, port: 80}}]}}]}}"),
+    obj("PeerAuthentication", "istio-system/a", "mtls: {mode: DISABLE}"),
+    obj("PeerAuthentication", "a", f"{{{FOR_V1}, {STRICT}}}"),
+    obj("AuthorizationPolicy", "a", f"{{{FOR_V1}, rules: [{{from: [{{source: {{namespaces: [a]}}}}]}}]}}"),
+    settings(tracing_zipkin="web.shop:80", accessLog="true"),
+    settings(tracing_otlp="cart.shop:80"),
+]  # fmt: skip
+
+
+def test_any_history_of_changes_gives_what_a_fresh_start_gives():
+    rng, found, encoded = Random(1), Translated(), set()
+    for _ in range(200):
+        found.put(*rng.sample(VARIANTS, rng.randint(1, 3)), delete=rng.random() < 0.25)
+        fresh = Translated(*found.bodies.values())
+        assert {
+            unit: each for unit, each in found.units.items() if each.resources or each.report
+        } == {unit: each for unit, each in fresh.units.items() if each.resources or each.report}
+        for key, content in found.resources.items():
+            if str(content) not in encoded:
+                encoded.add(str(content))
+                encode(key, content)  # fails for a field that Envoy lacks
