@@ -260,9 +260,8 @@ def test_a_table_is_live_and_is_used_by_keyboard(cluster, page):
 def test_what_was_broken_and_repaired_is_explained_in_the_past(cluster, page):
     cluster.apply(deployment("cart", "past", "does-not-exist/cart", 1))
     go(page, "/?ns=past")
-    expect(page.locator(".w-problem")).to_contain_text(
-        re.compile("does-not-exist/cart.*What helps")
-    )
+    problem = page.locator(".w-problem", has_text="does-not-exist/cart").first
+    expect(problem).to_contain_text("What helps")
     expect(page.locator(".w-pods a.w-broken")).to_have_count(1)
     then = recorded_now(cluster)
     cluster.apply(deployment("cart", "past", "cart", 1))
@@ -277,7 +276,7 @@ def test_what_was_broken_and_repaired_is_explained_in_the_past(cluster, page):
     go(page, f"/deployments.apps/past/cart?ns=past&at={then}")
     expect(page.locator(".w-why-broken")).to_contain_text("does-not-exist/cart")
     expect(page.locator(".w-tree")).to_contain_text(re.compile("ReplicaSet.*Pod.*Image"))
-    expect(page.locator(".w-notice")).to_contain_text("Read-only")
+    expect(page.locator(".w-notice.w-past")).to_contain_text("Read-only")
     expect(page.locator(".w-view .w-tools button")).to_have_count(0)
     page.locator(".w-nav").get_by_text("Pods").click()
     expect(page.locator(".w-grid-row")).to_contain_text("Image")

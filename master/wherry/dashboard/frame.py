@@ -37,8 +37,9 @@ _RIGHTS_EVERY_S: Final = 5.0
 class Frame:
     """Runs one view at a time; it is the `Window` of their sessions."""
 
-    def __init__(self, cluster: Cluster, client: Client, url: str) -> None:
+    def __init__(self, cluster: Cluster, client: Client, url: str, visit: int) -> None:
         self.place = parse_place(url)
+        self._visit = visit
         self._cluster = cluster
         self._client = client
         self._moved = asyncio.Event()
@@ -50,16 +51,20 @@ class Frame:
 
     def go(self, url: str) -> None:
         """See `Window.go`."""
-        self._client.run_javascript(f"wherry.go({json.dumps(parse_place(url).url)})")
+        self._tell(parse_place(url), replace=False)
 
     def remember(self, place: Place) -> None:
         """See `Window.remember`."""
         self.place = place
-        self._client.run_javascript(f"history.replaceState(null, '', {json.dumps(place.url)})")
+        self._tell(place, replace=True)
 
-    def arrived(self, url: str) -> None:
-        """Take note that the browser shows another URL."""
-        self.place = parse_place(url)
+    def _tell(self, place: Place, *, replace: bool) -> None:
+        arguments = json.dumps([place.url, replace, self._visit])
+        self._client.run_javascript(f"wherry.obey(...{arguments})")
+
+    def arrived(self, url: str, visit: int) -> None:
+        """Take note that the browser shows another URL; it counts its visits."""
+        self.place, self._visit = parse_place(url), visit
         self._moved.set()
 
     async def run(self) -> None:
@@ -126,7 +131,7 @@ class Frame:
                     if shown:
                         with box("w-notice w-away"):
                             icon("cloud_off")
-                            text(f"The API server is away, and what you see may be old. {shown}")
+                            text(f"The API server is away, and what you see may be old: {shown}")
             await asyncio.sleep(0.5)
 
     async def _keep_current(self, navigation: Navigation, tasks: asyncio.TaskGroup) -> None:

@@ -19,6 +19,7 @@ from wherry.dashboard.cluster import Cluster
 from wherry.dashboard.frame import Frame
 from wherry.dashboard.guard import Guard
 
+Visits = asyncio.Queue[tuple[str, int] | None]
 STATIC: Final = Path(__file__).with_name("static")
 RECONNECT_S: Final = 60.0
 """How long a tab whose socket broke is kept. NiceGUI derives its ping timeout from this."""
@@ -77,13 +78,13 @@ def _application(cluster: Cluster) -> FastAPI:
     @ui.page("/{_path:path}")
     async def page(client: Client, _path: str) -> None:
         """Send the empty page. All else follows on its socket, which the guard has let in."""
-        urls: asyncio.Queue[str | None] = asyncio.Queue()
-        ui.on("place", lambda event: urls.put_nowait(str(event.args)))
+        urls: Visits = asyncio.Queue()
+        ui.on("place", lambda event: urls.put_nowait((event.args[0], event.args[1])))
         ui.on("left", lambda: urls.put_nowait(None))
         client.on_delete(lambda: urls.put_nowait(None))
         await client.connected()
         if first := await urls.get():
-            await _run_frame(Frame(cluster, client, first), client, urls)
+            await _run_frame(Frame(cluster, client, *first), client, urls)
 
     outer = FastAPI(openapi_url=None)
     ui.run_with(
@@ -100,7 +101,7 @@ def _application(cluster: Cluster) -> FastAPI:
     return outer
 
 
-async def _run_frame(frame: Frame, client: Client, urls: asyncio.Queue[str | None]) -> None:
+async def _run_frame(frame: Frame, client: Client, urls: Visits) -> None:
     """Run the frame, and hand it the browser's URLs; None ends it."""
 
     async def run() -> None:
@@ -109,6 +110,6 @@ async def _run_frame(frame: Frame, client: Client, urls: asyncio.Queue[str | Non
 
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(run())
-        while url := await urls.get():
-            frame.arrived(url)
+        while visit := await urls.get():
+            frame.arrived(*visit)
         running.cancel()

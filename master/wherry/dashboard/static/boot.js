@@ -42,13 +42,18 @@
   };
 
   // Links change the URL, and the server draws the view.
+  let visit = 0;
   function announce() {
     document.body.classList.remove("w-nav-open");
-    emitEvent("place", here());
+    emitEvent("place", here(), ++visit);
   }
   function go(url) {
     if (url !== here()) history.pushState(null, "", url);
     announce();
+  }
+  /** Obey a view that changes its URL, unless the user has left it meanwhile. */
+  function obey(url, replace, ofVisit) {
+    if (ofVisit === visit) replace ? history.replaceState(null, "", url) : go(url);
   }
   addEventListener("popstate", announce);
   // Watches and shells end with the tab, not only when the server gives up on its socket.
@@ -92,7 +97,8 @@
   addEventListener("DOMContentLoaded", applyTheme);
 
   function copy(button) {
-    navigator.clipboard.writeText(button.closest(".w-command, .w-card").querySelector("code, pre").innerText);
+    const code = button.closest(".w-command, .w-card").querySelector("code, pre");
+    navigator.clipboard.writeText(code.matches("pre") ? [...code.children].map((line) => `${line.textContent}\n`).join("") : code.textContent);
     button.firstElementChild.textContent = "check";
     setTimeout(() => (button.firstElementChild.textContent = "content_copy"), 1500);
   }
@@ -122,5 +128,5 @@
     else target.click();
   });
 
-  window.wherry = { go, changed, age, moment, clock };
+  window.wherry = { go, obey, changed, age, moment, clock };
 })();

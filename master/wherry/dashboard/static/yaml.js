@@ -6,8 +6,8 @@ export default {
   props: { text: String },
   render() {
     let block = Infinity; // lines that are indented further belong to a block scalar
-    const lines = this.text.trimEnd().split("\n").map((line) => {
-      if (line.search(/\S|$/) > block || !line) return Vue.h("div", line || " ");
+    const lines = (this.text ?? "").replace(/\n$/, "").split("\n").map((line) => {
+      if (line.search(/\S|$/) > block || !line) return Vue.h("div", line);
       const [, indent, key, value] = KEYED.exec(line) ?? [line, "", "", line];
       block = /(^|\s)\|[-+\d]*$/.test(value) ? (key ? indent.length : line.search(/\S/)) : Infinity;
       return Vue.h("div", [

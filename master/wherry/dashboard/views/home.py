@@ -197,8 +197,8 @@ def _show_problems(session: Session, found: Survey) -> None:
                 f"{count - MOST_PROBLEMS} more: choose a namespace, or run wherry why.",
                 "w-more w-muted",
             )
-        if found.unread:
-            names = ", ".join(title_of(kind) for kind in found.unread)
+        served = (kind for kind in found.unread if kind.qualified in session.cluster.kinds)
+        if names := ", ".join(map(title_of, served)):
             text(f"Not checked, because you may not list them: {names}.", "w-more w-muted")
 
 
