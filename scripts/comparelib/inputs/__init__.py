@@ -1,0 +1,42 @@
+"""Generates cases from a seed. Each family has a file, and draws from a random source of its own.
+
+Neither server may be made to call anybody. So a changed webhook, APIService or definition is only
+ever sent as a dry run, and the stored samples of these kinds name nobody to call.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from random import Random
+
+from comparelib.case import Case
+from comparelib.inputs import access, custom, fields, managers, options, pairs
+from comparelib.inputs.world import World
+from comparelib.session import Session
+
+Family = Callable[[World, Random], Iterator[Case]]
+"""Yields the cases that prepare, and then others without end."""
+FAMILIES: dict[str, tuple[Family, int]] = {
+    "fields": (fields.cases, 40),
+    "pairs": (pairs.cases, 2),
+    "write-back": (fields.write_backs, 3),
+    "managers": (managers.cases, 4),
+    "custom": (custom.cases, 12),
+    "options": (options.cases, 6),
+    "discovery": (options.discovery, 1),
+    "access": (access.cases, 6),
+}
+"""With the share of cases that each one has."""
+
+
+def cases(session: Session, seed: int, names: Sequence[str]) -> Iterator[Case]:
+    world, rng = World(session), Random(seed)  # noqa: S311
+    yield from world.prepare()
+    streams = [FAMILIES[name][0](world, Random(f"{seed} {name}")) for name in names]  # noqa: S311
+    for stream in streams:
+        for case in stream:
+            yield case
+            if not case.prepares:
+                break
+    weights = [FAMILIES[name][1] for name in names]
+    while True:
+        yield from (next(stream) for stream in rng.choices(streams, weights, k=3000))
+        yield from world.renew_events()

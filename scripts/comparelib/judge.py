@@ -1,0 +1,175 @@
+"""Compares two answers. Each difference is a line, with Kubernetes on the left of `<>`:
+
+    Pod create: object .spec.hostNetwork: nothing <> false
+    Role create: null: .rules                     in a built-in kind, Kubernetes has null and Wherry nothing or []
+    Pod create: status 422 <> 201: spec.hostname: Invalid value: "A": ...
+    Pod create: cause spec.hostname: Required value <> nothing
+    Deployment apply: owner a/Apply .spec.replicas: yes <> no
+    ConfigMap list: message: ... <> ...
+
+What two runs of one server would not have in common is masked first: uids, resourceVersions, the present
+time, allocated addresses, generated names, and the order of causes and of managers. Of a message, the
+first line is compared, without the structs that it quotes: Kubernetes prints its internal Go types there.
+"""
+
+import re
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
+
+import orjson
+
+from comparelib.case import CUSTOM_GROUP, Request
+from wherry.apiserver.apply.fieldset import format_path, paths
+from wherry.kinds.custom.validation import same
+
+_NOTHING = object()
+_YEAR = datetime.now(UTC).year
+_CHOSEN = re.compile(
+    r"(?P<uid>[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})"
+    r"|(?P<address>\b10\.9[67]\.\d+\.\d+)"
+    r"|(?P<token>kube-api-access-\w{5})"
+    r"|(?P<pointer>0xc[0-9a-f]{8,})"
+    r'|(?P<port>(?<=odePort":)3[0-2]\d{3}\b)'
+    r'|(?P<version>(?<="resourceVersion":")\d+|(?<="continue":")[^"]+|(?<=in object meta \()\d+|(?<=in record \()\d+)'
+    r"|(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)"
+)
+_QUOTED = re.compile(r'( value: )(?:\{.*\}|\[.*\]|"\{.*\}")(?=: |$)')
+GIVEN_TIME = "2026-01-02T03:0"
+"""How the times in requests begin; they are not masked."""
+
+
+class Answer(NamedTuple):
+    status: int
+    body: Any
+
+
+class Difference(NamedTuple):
+    """`place` names the difference without its values, so that a report shows each once."""
+
+    topic: str
+    place: str
+    values: str
+    lasts: bool = False
+    """The servers may now have different objects."""
+
+    def ends(self, request: Request) -> bool:
+        """Tell whether the rest of the case would only repeat it. A write-back is worth trying anyway."""
+        return self.place.startswith("status") or (
+            self.lasts and request.method not in ("POST", "GET")
+        )
+
+    def __str__(self) -> str:
+        return f"{self.topic}: {self.place}: {self.values}".replace("\n", " ")
+
+    @property
+    def signature(self) -> str:
+        return self.topic + ": " + re.sub(r"\[[^]]*]", "[]", self.place)
+
+
+def differences(request: Request, theirs: Answer, ours: Answer) -> list[Difference]:
+    one, other = _masked(theirs.body), _masked(ours.body)
+    topic = request.topic
+    if theirs.status != ours.status:
+        place = f"status {theirs.status} <> {ours.status}"
+        left, right = _causes(one), _causes(other)
+        if left and right:
+            left, right = {"": f"{one.get('message')} <> {other.get('message')}"}, {}
+        return [
+            Difference(topic, f"{place}: {field}" if field else place, text, lasts=True)
+            for field, text in (left or right or {"": ""}).items()
+        ]
+    if same(one, other):
+        return []
+    if theirs.status >= 400:
+        return list(_refusals(topic, one, other))
+    found = list(_values(topic, "", one, other))
+    if CUSTOM_GROUP in request.path:
+        return [*_managers(topic, one, other), *found]
+    nulls = [each for each in found if each.values in ("null <> nothing", "null <> []")]
+    unowned = tuple(each.place[each.place.rindex(".") :] for each in nulls)
+    owners = [each for each in _managers(topic, one, other) if not each.place.endswith(unowned)]
+    marked = [Difference(topic, "null", each.place.removeprefix("object ")) for each in nulls]
+    return [*owners, *marked, *(each for each in found if each not in nulls)]
+
+
+def _masked(body: Any) -> Any:
+    def mask(found: re.Match[str]) -> str:
+        if found.lastgroup == "port":
+            return "30000"
+        given = found.lastgroup == "time" and (
+            found[0].startswith(GIVEN_TIME) or abs(int(found[0][:4]) - _YEAR) > 1
+        )
+        return found[0] if given else f"({found.lastgroup})"
+
+    text = orjson.dumps(body).decode()
+    meta = body.get("metadata") if isinstance(body, dict) else None
+    if isinstance(meta, dict) and meta.get("generateName") and "name" in meta:
+        text = text.replace(meta["name"], "(generated)")
+    return orjson.loads(_CHOSEN.sub(mask, text))
+
+
+def _causes(body: Any) -> dict[str, str]:
+    """Return what a Status says of each field, or its message under ""."""
+    if not isinstance(body, dict) or body.get("status") == "Success" or "message" not in body:
+        return {}
+    found: dict[str, set[str]] = {}
+    for cause in (body.get("details") or {}).get("causes") or ():
+        found.setdefault(cause.get("field", ""), set()).add(_plain(cause.get("message", "")))
+    texts = {field: "; ".join(sorted(messages)) for field, messages in found.items()}
+    return texts or {"": _plain(body["message"])}
+
+
+def _plain(message: str) -> str:
+    """Leave out of a message the structs that it quotes, and the diff or the source text below it."""
+    line = message.partition("\n")[0].rstrip()
+    return _QUOTED.sub(r"\1(struct)", line)
+
+
+def _refusals(topic: str, one: Any, other: Any) -> Iterator[Difference]:
+    if one.get("reason") != other.get("reason"):
+        yield Difference(topic, "reason", f"{one.get('reason')} <> {other.get('reason')}")
+    left, right = _causes(one), _causes(other)
+    for field in sorted(left.keys() | right.keys()):
+        if left.get(field) != right.get(field):
+            values = f"{left.get(field, 'nothing')} <> {right.get(field, 'nothing')}"
+            yield Difference(topic, f"cause {field}" if field else "message", values)
+
+
+def _managers(topic: str, one: Any, other: Any) -> Iterator[Difference]:
+    left, right = _owned(one), _owned(other)
+    for place in sorted(left ^ right):
+        yield Difference(topic, place, "yes <> no" if place in left else "no <> yes", lasts=True)
+
+
+def _owned(obj: Any) -> set[str]:
+    meta = obj.get("metadata") if isinstance(obj, dict) else None
+    return {
+        f"owner {'/'.join(filter(None, map(entry.get, ('manager', 'operation', 'subresource'))))} "
+        + format_path(path)
+        for entry in (meta or {}).get("managedFields") or ()
+        for path in paths(entry.get("fieldsV1") or {})
+    }
+
+
+def _values(topic: str, path: str, one: Any, other: Any) -> Iterator[Difference]:
+    if isinstance(one, dict) and isinstance(other, dict):
+        for name in sorted((one.keys() | other.keys()) - {"managedFields"}):
+            left, right = one.get(name, _NOTHING), other.get(name, _NOTHING)
+            yield from _values(topic, f"{path}.{name}", left, right)
+    elif path == ".resources" and isinstance(one, list) and isinstance(other, list):
+        by_name = [{each["name"]: each for each in side} for side in (one, other)]
+        yield from _values(topic, path, *by_name)
+    elif isinstance(one, list) and isinstance(other, list) and len(one) == len(other):
+        for index, pair in enumerate(zip(one, other, strict=True)):
+            yield from _values(topic, f"{path}[{index}]", *pair)
+    elif one != other or isinstance(one, bool) != isinstance(other, bool):
+        yield Difference(topic, f"object {path}", f"{_shown(one)} <> {_shown(other)}", lasts=True)
+
+
+def _shown(value: Any) -> str:
+    return (
+        "nothing"
+        if value is _NOTHING
+        else orjson.dumps(value, option=orjson.OPT_SORT_KEYS).decode()
+    )

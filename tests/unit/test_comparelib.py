@@ -1,0 +1,78 @@
+"""The parts of `scripts/compare` that decide: what is a difference, which is known, what is a small case."""
+
+import pytest
+
+from comparelib.case import Case, Request
+from comparelib.judge import Answer, differences
+from comparelib.known import PAGE, Known
+from comparelib.shrink import shrink
+
+CREATE = Request("Pod create", "POST", "/api/v1/pods")
+
+
+def refusal(**causes):
+    listed = [{"field": field, "message": message} for field, message in causes.items()]
+    return Answer(
+        422, {"reason": "Invalid", "message": "it is invalid", "details": {"causes": listed}}
+    )
+
+
+def owned(*names):
+    entry = {"manager": "m", "operation": "Apply", "fieldsV1": {f"f:{name}": {} for name in names}}
+    return Answer(201, {"metadata": {"managedFields": [entry]}})
+
+
+@pytest.mark.parametrize(
+    ("theirs", "ours", "lines"),
+    [
+        (Answer(201, {"metadata": {"resourceVersion": "1"}}), Answer(201, {"metadata": {"resourceVersion": "2"}}), []),
+        (Answer(201, {"a": {}}), Answer(201, {"a": {"b": False}}), ["object .a.b: nothing <> false"]),
+        (Answer(201, {"a": 1}), Answer(201, {"a": True}), ["object .a: 1 <> true"]),
+        (Answer(201, {"a": None}), Answer(201, {}), ["null: .a"]),
+        (owned("a", "b"), owned("a"), ["owner m/Apply .b: yes <> no"]),
+        (refusal(a="Required value"), Answer(201, {}), ["status 422 <> 201: a: Required value"]),
+        (refusal(a="x", b="y"), refusal(b="y", a="x"), []),
+        (refusal(a="x", b="y"), refusal(a="z"), ["cause a: x <> z", "cause b: y <> nothing"]),
+        (refusal(a='Invalid value: {"A":1}: no'), refusal(a='Invalid value: {"a":1}: no'), []),
+    ],
+)  # fmt: skip
+def test_differences(theirs, ours, lines):
+    assert [str(each) for each in differences(CREATE, theirs, ours)] == [
+        f"Pod create: {line}" for line in lines
+    ]
+
+
+def test_a_pattern_matches_whole_lines():
+    known = Known("## Why\n\n* A reason.\n  * `Pod {create,p{a,u}t*}: .a[*]: {} <> 1`\n")
+    assert known.pattern_of("Pod patch: .a[0]: {} <> 1")
+    assert not known.pattern_of("Pod delete: .a[0]: {} <> 1")
+    assert not known.pattern_of("Pod create: .a[0]: {} <> 12")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "Pod create: object .spec.hostNetwork: nothing <> false",
+        'StatefulSet create: object .spec.serviceName: "" <> nothing',
+        "Deployment update: object .metadata.generation: 1 <> 2",
+        "Deployment apply: status 200 <> 422: spec.template.spec.volumes[0].configMap: Forbidden: may not specify more than 1 volume type",
+        "Shared apply: status 409 <> 200: .spec.note: conflict",
+        "Shared apply: owner a/Apply .spec.note: yes <> no",
+        "Pod create: status 201 <> 500: anything",
+        "Secret get: status 403 <> 200: forbidden",
+        "SubjectAccessReview create: object .status.allowed: false <> true",
+    ],
+)
+def test_the_manual_excuses_no_grave_fault(line):
+    assert Known(PAGE.read_text()).pattern_of(line) is None
+
+
+def test_a_case_shrinks_to_what_shows_the_difference():
+    def put(**body):
+        return Request("", "PUT", "/", body)
+
+    def shows(case):
+        return any(2 in each.body.get("spec", {}).get("list", ()) for each in case.requests)
+
+    case = Case([put(a=1), put(kind="K", b=2, spec={"list": [1, 2, 3], "c": 4}), put(d=5)])
+    assert shrink(case, shows) == Case([put(kind="K", spec={"list": [2]})])
