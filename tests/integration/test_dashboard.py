@@ -299,7 +299,7 @@ def test_a_link_cannot_lead_the_dashboard_to_another_path_of_the_api(page, url):
 
 
 def test_a_secrets_values_are_shown_on_request(page):
-    go(page, "/secrets/shop/db?tab=yaml")
+    go(page, "/secrets/shop/db?ns=shop&tab=yaml")
     expect(page.locator(".w-yaml")).to_contain_text("password: (hidden)")
     page.get_by_role("button", name="Show values").click()
     expect(page.locator(".w-yaml")).to_contain_text("password: aHVudGVyMg==")

@@ -10,9 +10,9 @@
   addEventListener("hashchange", () => location.reload()); // the URL was pasted into an open tab
 
   async function validKey() {
-    for (const query of [given, new URLSearchParams({ key: localStorage.key ?? "" })]) {
+    for (const query of [given, new URLSearchParams({ key: localStorage.wherryKey ?? "" })]) {
       const key = query.size && (await (await fetch(`/_wherry/key?${query}`)).text());
-      if (key) return (localStorage.key = key);
+      if (key) return (localStorage.wherryKey = key);
     }
   }
 
