@@ -27,6 +27,7 @@ for own in {" ".join(OWN)}; do
   mount --make-slave --make-shared "$(findmnt --noheadings --first-only -o TARGET --target "/$own")"
   mount --rbind "$0/$own" "/$own"
 done
+printf %s "${{0##*/}}" >/proc/sys/kernel/hostname
 exec "$@"
 """
 
@@ -59,10 +60,10 @@ def has_own(layout: Layout, host: Host) -> bool:
 
 
 def inside(layout: Layout, host: Host, command: Sequence[str]) -> list[str]:
-    """The command line that runs `command` with the host's own directories."""
+    """The command line that runs `command` with the host's own directories and host name."""
     if not has_own(layout, host):
         return list(command)
-    unshare = ("unshare", "--mount", "--propagation=unchanged")
+    unshare = ("unshare", "--mount", "--uts", "--propagation=unchanged")
     return [*unshare, "sh", "-c", _ENTER, str(layout.data_of(host)), *command]
 
 

@@ -182,6 +182,7 @@ def test_a_node_has_directories_of_its_own(layout: Layout, disk_bytes: int) -> N
     assert (data / volume / "file").exists()
     assert Path(f"/proc/{earlier.pid}/root/{volume}/file").exists()
     assert run(on_node(f"cat /{volume}/file")) == "x\n"
+    assert run(on_node("uname -n")).strip() == node.name != os.uname().nodename
     assert (shutil.disk_usage(data).total <= 64 << 20) == bool(disk_bytes)
     teardown.destroy(name)
     until(lambda: name not in run(["losetup", "--list"]), "a free loop device", timeout_s=60)
