@@ -186,3 +186,20 @@ def test_evaluations_share_a_budget():
     assert run("object.all(a, a >= 0)", items, budget=budget)
     with pytest.raises(BudgetError):
         run("true", budget=budget)
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("object.l.all(a, object.l.exists_one(b, a == b))", True),
+        ("object.twice.all(a, object.twice.exists_one(b, a == b))", False),
+        ("object.l.all(a, object.l.filter(b, b >= a).size() == 201 - a)", True),
+        ("object.l.exists(a, !object.l.exists(b, b == 200))", False),
+        ("object.l.exists(a, !object.l.all(b, a + b < 400))", True),
+        ("object.long.map(a, a * 2).filter(a, a % 9000 == 0)", [0, 9000, 18000]),
+        ("object.long.exists(a, 1 / a == 0 && a == 10999)", True),
+    ],
+)
+def test_loops_are_limited_by_their_cost_alone(text, value):
+    items = list(range(201))
+    assert run(text, {"l": items, "twice": [*items, 200], "long": list(range(11_000))}) == value

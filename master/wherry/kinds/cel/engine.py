@@ -14,7 +14,7 @@ import orjson
 from google.protobuf import any_pb2, descriptor_pool
 from google.protobuf.message import DecodeError, EncodeError
 
-from wherry.kinds.cel.errors import CompileError, CostError, ExpressionError
+from wherry.kinds.cel.errors import CompileError, ExpressionError, IterationError
 from wherry.wire.cel.syntax_pb2 import CheckedExpr, Expr, ParsedExpr
 
 Declaration = dict[str, Any]
@@ -141,7 +141,7 @@ def evaluate(loaded: Any, activation: Any) -> Any:
     """Return the value of an expression.
 
     Raises:
-        CostError: its loops made more than 10,000 iterations, which is the engine's own limit.
+        IterationError: its loops made more than 10,000 iterations, which is the engine's own limit.
         ExpressionError: it has no value.
     """
     try:
@@ -149,7 +149,7 @@ def evaluate(loaded: Any, activation: Any) -> Any:
         value = result.plain_value()
     except (RuntimeError, UnicodeError) as error:
         if "Iteration budget exceeded" in str(error):
-            raise CostError from error
+            raise IterationError from error
         raise ExpressionError(_message(error)) from error
     if isinstance(value, str) and result.type() == _library().Type.ERROR:
         raise ExpressionError(_message(value))

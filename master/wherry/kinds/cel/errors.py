@@ -3,6 +3,7 @@
 ExpressionError          the evaluation failed: a missing key, a division by zero
 +-- CompileError         wrong syntax or types
 +-- CostError            one evaluation was too expensive
+|   +-- IterationError   the engine's own limit, which `unroll.py` gets around
 +-- BudgetError          all evaluations for one object together were
 """
 
@@ -22,6 +23,10 @@ class CostError(ExpressionError):
 
     def __init__(self) -> None:
         super().__init__("operation cancelled: actual cost limit exceeded")
+
+
+class IterationError(CostError):
+    """An evaluation exceeded the engine's limit of iterations."""
 
 
 class BudgetError(ExpressionError):

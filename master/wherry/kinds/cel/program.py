@@ -3,15 +3,16 @@
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, cached_property
 from typing import Any, Final
 
 from wherry.kinds.cel import cost, engine, library, tree, unordered
 from wherry.kinds.cel.checker import Checked
-from wherry.kinds.cel.errors import BudgetError, CostError
+from wherry.kinds.cel.errors import BudgetError, CompileError, CostError, IterationError
 from wherry.kinds.cel.library.function import Opaque
 from wherry.kinds.cel.rewrite import Rewriter
 from wherry.kinds.cel.types import Type
+from wherry.kinds.cel.unroll import unrolled
 from wherry.kinds.cel.values import encode
 
 _CROSSING: Final = 50
@@ -73,9 +74,19 @@ class Program:
     def __init__(self, checked: Checked, definitions: Mapping[str, Checked] | None = None) -> None:
         rewriter = Rewriter(definitions or {})
         with engine.compiling():
-            self._loaded = _runtime().load(rewriter.rewrite(checked))
+            self._tree = rewriter.rewrite(checked)
+            self._loaded = _runtime().load(self._tree)
         self._types = rewriter.types
         self._least = _CROSSING + len(list(tree.walk(checked.root)))
+
+    @cached_property
+    def _unrolled(self) -> Any:
+        """The form for large inputs; None if it would nest too deeply."""
+        try:
+            with engine.compiling():
+                return _runtime().load(unrolled(self._tree))
+        except CompileError:
+            return None
 
     def evaluate(self, activation: Activation, budget: cost.Budget) -> Any:
         """Return the expression's value and take its cost from the budget.
@@ -89,6 +100,11 @@ class Program:
         token = _running.set(evaluation)
         try:
             return engine.evaluate(self._loaded, activation.native)
+        except IterationError:
+            if self._unrolled is None:
+                raise
+            evaluation.spent = self._least
+            return engine.evaluate(self._unrolled, activation.native)
         finally:
             _running.reset(token)
             budget.left -= min(evaluation.spent, cost.PER_EVALUATION)

@@ -27,13 +27,14 @@ _CHEAP: Final = 100
 _parsed = lru_cache(maxsize=512)(engine.parse)
 
 
-def _copy(node: Expr) -> Expr:
+def copy(node: Expr) -> Expr:
+    """Return a tree that can be changed."""
     return Expr.FromString(node.SerializeToString())
 
 
-def _replace(node: Expr, template: str, **parts: Expr) -> None:
+def replace(node: Expr, template: str, **parts: Expr) -> None:
     """Put CEL text in the place of a node, with trees for the identifiers in `parts`."""
-    made = _copy(_parsed(template))
+    made = copy(_parsed(template))
     for each in tree.walk(made):
         if each.ident.name in parts:
             each.CopyFrom(parts[each.ident.name])
@@ -53,7 +54,7 @@ class Rewriter:
     def rewrite(self, checked: Checked) -> Expr:
         """Return the tree to run."""
         root = self._tree(checked)
-        _replace(root, _for_python("A", [checked.result]), A=root)
+        replace(root, _for_python("A", [checked.result]), A=root)
         if not self._used:
             return root
         block = Expr()
@@ -68,7 +69,7 @@ class Rewriter:
             for node in tree.walk(checked.root)
             if node.HasField("loop") and tree.literal_size(node.loop.iter_range) != 0
         }
-        root = _copy(checked.root)
+        root = copy(checked.root)
         for node in tree.walk(root):
             if node.ident.name in self._definitions:
                 node.ident.name = self._slot(node.ident.name)
@@ -77,7 +78,7 @@ class Rewriter:
             elif node.id in bodies:
                 charge = f"__charge('{cost.LOOP}', [size(__0), {bodies[node.id]}])"
                 over = node.loop.iter_range
-                _replace(over, f"cel.bind(__0, A, {charge} ? __0 : null)", A=over)
+                replace(over, f"cel.bind(__0, A, {charge} ? __0 : null)", A=over)
             elif node.create_struct.message_name:
                 node.create_struct.message_name = ""
                 for entry in node.create_struct.entries:
@@ -100,13 +101,13 @@ class Rewriter:
             text = f"__charge('{function}', [{sizes}]) ? ({text}) : null"
         if text == "NATIVE":
             return
-        native = _copy(node)
+        native = copy(node)
         for name, operand in zip(names, tree.children(native), strict=True):
             operand.ident.name = name
         for name in reversed(names):
             text = f"cel.bind({name}, A{name}, {text})"
         parts = {f"A{name}": operand for name, operand in zip(names, operands, strict=True)}
-        _replace(node, text, NATIVE=native, **parts)
+        replace(node, text, NATIVE=native, **parts)
 
     def _implementation(self, function: str, types: list[Type], names: str) -> str:
         """Return the CEL text for a call; `NATIVE` stands for the engine's own function."""
