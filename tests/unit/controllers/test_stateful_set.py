@@ -330,3 +330,13 @@ def test_a_pod_that_waits_gets_a_claim_that_was_deleted_again() -> None:
     waiting = new(0, phase="Pending", ready=False)
     actions: list[Action] = list(decide(stateful_set(**WITH_DATA), waiting).actions)
     assert brief(actions) == [("create", "PersistentVolumeClaim", "data-web-0")]
+
+
+def test_another_owner_of_a_claim_is_written_back_as_it_was() -> None:
+    sts = stateful_set(
+        1, persistentVolumeClaimRetentionPolicy={"whenDeleted": "Delete"}, **WITH_DATA
+    )
+    other = {"apiVersion": "v1", "kind": "ConfigMap", "name": "c", "uid": "uid-c"}
+    actions = decide(sts, new(0), claims=claim(0, other)).actions
+    (patch,) = [a for a in actions if isinstance(a, Patch) and a.name == "data-web-0"]
+    assert patch.body["metadata"]["ownerReferences"] == [other, SET]

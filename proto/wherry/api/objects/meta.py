@@ -5,8 +5,8 @@ from wherry.api.selectors import LabelSelector as Selector
 from wherry.api.selectors import selector_from
 
 
-class OwnerReference(View, frozen=True, kw_only=True):
-    """Entry of `.metadata.ownerReferences`."""
+class OwnerReference(View, frozen=True, kw_only=True, omit_defaults=True):
+    """Entry of `.metadata.ownerReferences`; written back, it gets no flags that it did not have."""
 
     api_version: str = ""
     kind: str = ""
