@@ -114,6 +114,16 @@ def test_validations(validation, spec, expected):
     in_world(story)
 
 
+def test_a_policy_refuses_a_copied_object_before_its_resource_version_does():
+    async def story(w):
+        copied = await deploy(w)
+        await validating(w, {"expression": MANY, "message": "too few"})
+        with pytest.raises(InvalidError, match="too few"):
+            await w.registry.create(creation(), copied)
+
+    in_world(story)
+
+
 def test_a_policy_that_denies_everything_can_be_removed():
     async def story(w):
         await deploy(w)

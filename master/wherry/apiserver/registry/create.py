@@ -14,7 +14,7 @@ import orjson
 from msgspec.structs import replace
 
 from wherry.api import kinds
-from wherry.api.errors import AlreadyExistsError
+from wherry.api.errors import AlreadyExistsError, BadRequestError
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.builtin.quota import is_counted
 from wherry.apiserver.admission.chain import Attempt, Operation
@@ -62,6 +62,7 @@ async def create_checked(
 ) -> Written:
     """Create an object that fits its schema; a server-side apply brings its field `managers`."""
     resource, now, uid = request.resource, parts.clock.now(), new_uid(parts.rng)
+    revision = obj["metadata"].pop("resourceVersion", None)
     meta = prepare.begin_create(request, obj, now=now, uid=uid)["metadata"]
     large = is_large(orjson.dumps(obj))
     await computed(partial(managed.on_create, request, obj, managers), long=large)
@@ -78,6 +79,10 @@ async def create_checked(
         attempt.request = named
     finish = partial(prepare.finish_create, named, attempt.object)
     await validated(finish, resource.strategy, attempt.object)
+
+    if revision not in (None, "", "0"):  # upstream's storage refuses it, so policies come first
+        await parts.admission.validate(replace(attempt, guards=[]), parts)
+        raise BadRequestError("resourceVersion should not be set on objects to be created")
 
     plan = partial(_plan, parts, attempt, named.name)
     if not is_counted(request, parts):
