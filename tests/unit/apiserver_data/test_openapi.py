@@ -71,7 +71,7 @@ def test_every_kind_can_be_patched_with_dry_run() -> None:
         for item in read(path)["paths"].values():
             if "patch" in item:
                 gvk = item["patch"]["x-kubernetes-group-version-kind"]
-                parameters = {p["name"] for p in item["patch"]["parameters"]}
+                parameters = {p["name"] for p in item["patch"].get("parameters", ())}
                 found[tuple(gvk[k] for k in ("group", "version", "kind"))] = parameters
     for row in SERVED:
         if "patch" not in row.verbs:
@@ -312,3 +312,11 @@ def test_gnostic_of_one_small_document() -> None:
     small = OpenApi(Catalogue([BUILT_IN[kinds.NETWORK_CONFIG]]))
     content = orjson.loads(small.v2_json().body)
     assert gnostic.encode(content).startswith(b"\x0a\x032.0\x12")
+
+
+def test_version_3_has_nothing_that_go_would_omit() -> None:
+    """Go's tools read a document and write it again, and expect the same."""
+    for path in ("api/v1", "apis/apiextensions.k8s.io/v1", "apis/authorization.k8s.io/v1"):
+        text = orjson.dumps(read(path))
+        assert b":[]" not in text
+        assert b'"properties":{}' not in text

@@ -8,6 +8,7 @@ from wherry.apiserver.documents.openapi.operations import JSON_TYPES, TEXT, UNAU
 from wherry.kinds.schema.definitions import INT_OR_STRING, QUANTITY
 
 _PREFIX = "#/components/schemas/"
+_NOT_EMPTY = ("properties", "required", "enum", "allOf", "anyOf", "oneOf")
 _UNIONS: dict[str, dict[str, Any]] = {
     QUANTITY: {"oneOf": [{"type": "string"}, {"type": "number"}]},
     INT_OR_STRING: {
@@ -42,11 +43,12 @@ def _operation(op: Operation) -> dict[str, Any]:
     unauthorized, name = UNAUTHORIZED
     out: dict[str, Any] = {
         "operationId": op.id,
-        "parameters": [_parameter(name, "query", kind) for name, kind in op.query],
         "responses": responses | {unauthorized: {"description": name}},
         "x-kubernetes-action": op.action,
         "x-kubernetes-group-version-kind": op.described_gvk,
     }
+    if op.query:
+        out["parameters"] = [_parameter(name, "query", kind) for name, kind in op.query]
     if op.body:
         body: dict[str, Any] = {"content": _content(op.consumes, op.body)}
         out["requestBody"] = body | ({"required": True} if op.needs_body else {})
@@ -70,8 +72,9 @@ def _schema(schema: dict[str, Any], name: str = "") -> dict[str, Any]:
         reference = {"$ref": _PREFIX + schema["$ref"]}
         rest = {key: value for key, value in schema.items() if key != "$ref"}
         return {"allOf": [reference], **rest} if rest else reference
-    out = dict(schema)
-    if "properties" in schema:
+    # Go omits what is empty, so a document that has it does not survive being read and written.
+    out = {key: value for key, value in schema.items() if value or key not in _NOT_EMPTY}
+    if "properties" in out:
         out["properties"] = {key: _schema(sub) for key, sub in schema["properties"].items()}
     for key in ("items", "additionalProperties"):
         if isinstance(schema.get(key), dict):
