@@ -79,6 +79,10 @@ class Filters:
         if seat is not None and self._flows is not None:
             self._flows.leave(seat)
 
+    def classified(self, seat: Flow | None) -> list[tuple[str, str]]:
+        """Return the headers that tell a client its FlowSchema and priority level."""
+        return self._flows.headers(seat) if seat is not None and self._flows is not None else []
+
     def authorize(self, record: Record, attributes: Attributes) -> None:
         """Raise as `gate.authorize` does, and note the decision for the audit log."""
         if self.audited:

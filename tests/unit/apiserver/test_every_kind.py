@@ -14,6 +14,7 @@ from support.objects.every_kind import RESOURCES, SERVED, VIEWS, identify, row_o
 from wherry.api import kinds
 from wherry.api.errors import NotFoundError
 from wherry.apiserver.bodies.decode import decode_body
+from wherry.apiserver.bodies.protobuf.encode import encode as encode_answer
 from wherry.apiserver.cache.selection import Selection
 from wherry.apiserver.cache.storage import Codec
 from wherry.apiserver.cache.storage import encode as encode_stored
@@ -159,6 +160,8 @@ def test_json_to_protobuf_and_back(sample: dict[str, Any]) -> None:
     decoded, _ = decode_body(body, content_type, strict=True)
     kind = row_of(sample).kind
     assert normalize(kind, decoded, "Strict") == normalize(kind, copy_of(sample), "Strict")
+    answered, _ = decode_body(encode_answer(copy_of(sample)), content_type, strict=True)
+    assert normalize(kind, answered, "Strict") == normalize(kind, copy_of(sample), "Strict")
 
 
 @pytest.mark.parametrize(

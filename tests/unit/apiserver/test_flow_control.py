@@ -110,6 +110,12 @@ def test_defaults_come_back_and_a_schema_counts_once_its_level_exists() -> None:
             await w.api.delete(FLOW_SCHEMA, "probes")
             assert await state() == ("mine", "False")
             assert (await w.get(FLOW_SCHEMA, "probes"))["spec"] == SCHEMAS["probes"]
+            objects = (
+                await w.get(FLOW_SCHEMA, "a-mine"),
+                await w.get(PRIORITY_LEVEL_CONFIGURATION, "mine"),
+            )
+            told = flows.headers(await flows.enter(ANN, PODS))
+            assert [uid for _, uid in told] == [obj["metadata"]["uid"] for obj in objects]
             running.cancel()
 
     in_world(story)

@@ -319,7 +319,7 @@ def test_the_document() -> None:
     assert full["rows"] == [{"cells": ["x", 0, "<unknown>"], "object": partial}]
     assert table(resource, [obj], now=NOW, include="Object")["rows"][0]["object"] == obj
     assert "object" not in table(resource, [obj], now=NOW, include="None")["rows"][0]
-    assert table(resource, [obj], now=NOW, with_columns=False)["columnDefinitions"] == []
+    assert table(resource, [obj], now=NOW, with_columns=False)["columnDefinitions"] is None
     assert partial_object_list([obj], revision=9) == {
         "kind": "PartialObjectMetadataList",
         "apiVersion": "meta.k8s.io/v1",

@@ -150,7 +150,7 @@ def test_a_watched_table_tells_its_columns_once() -> None:
         reply = await world.ask("GET", "/api/v1/configmaps?watch=1", accept=TABLE)
         first, second, bookmark = await first_lines(reply, 3)
         assert first["object"]["columnDefinitions"][0]["name"] == "Name"
-        assert second["object"]["columnDefinitions"] == []
+        assert second["object"]["columnDefinitions"] is None
         assert second["object"]["rows"][0]["cells"][0] == "a"
         assert bookmark["type"] == "BOOKMARK"
         assert bookmark["object"]["rows"][0]["object"]["metadata"]["resourceVersion"] == "9"
@@ -296,6 +296,16 @@ def test_openapi_is_kept_by_clients() -> None:
             "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
         )
         assert (await world.get("/openapi/v3/apis/nosuch/v1")).status == 404
+
+    in_world(story)
+
+
+def test_health_checks_are_metrics_too() -> None:
+    async def story(world: World) -> None:
+        world.broken["store"] = "no leader"
+        lines = bytes((await world.get("/metrics/slis")).body).decode().splitlines()
+        assert 'kubernetes_healthcheck{name="store",type="readyz"} 0' in lines
+        assert 'kubernetes_healthcheck{name="ping",type="livez"} 1' in lines
 
     in_world(story)
 

@@ -32,7 +32,8 @@ FORMS = [
         "application/json;as=PartialObjectMetadata;v=v1beta1;g=meta.k8s.io",
         Form("PartialObjectMetadata", BETA),
     ),
-    ("application/vnd.kubernetes.protobuf,application/json", OBJECT),
+    ("application/vnd.kubernetes.protobuf,application/json", Form(bare=True)),
+    ("application/json,application/vnd.kubernetes.protobuf", OBJECT),
     (f"application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io,{TABLE}", Form("Table")),
     ("application/yaml", YAML),
     ("application/yaml;as=Table;v=v1;g=meta.k8s.io", Form("Table", yaml=True)),
@@ -42,7 +43,8 @@ FORMS = [
     ("application/json;q=nonsense", None),
     ("application/json;as=Table;v=v2;g=meta.k8s.io", None),
     ("text/html", None),
-    ("application/vnd.kubernetes.protobuf", None),
+    ("application/vnd.kubernetes.protobuf", Form(protobuf=True)),
+    ("application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io", None),
 ]
 
 

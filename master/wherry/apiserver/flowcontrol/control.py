@@ -91,6 +91,16 @@ class FlowControl(Collector):
         if self._seats.waiting:
             self._dispatch()
 
+    def headers(self, flow: Flow) -> list[tuple[str, str]]:
+        """Return the uids of a flow's objects, if both are stored: the names may be secret."""
+        schema, level = self._schema_uids.get(flow.schema), self._level_uids.get(flow.level)
+        if schema is None or level is None:
+            return []
+        return [
+            ("X-Kubernetes-PF-FlowSchema-UID", schema),
+            ("X-Kubernetes-PF-PriorityLevel-UID", level),
+        ]
+
     def _dispatch(self) -> None:
         for seated in self._seats.dispatch():
             seated.set()
@@ -110,6 +120,7 @@ class FlowControl(Collector):
         levels = defaults.LEVELS | _specs(self._level_cache)
         schemas = defaults.SCHEMAS | _specs(self._schema_cache)
         self._schemas = Schemas(schemas, levels)
+        self._schema_uids, self._level_uids = _uids(self._schema_cache), _uids(self._level_cache)
         for gone in [
             key for key in self._rejected if key[0] not in schemas or key[1] not in levels
         ]:
@@ -175,6 +186,11 @@ class FlowControl(Collector):
 
 def _specs(cache: WatchCache) -> dict[str, Object]:
     return {e.index.metadata.name: orjson.loads(e.object)["spec"] for e in cache.entries.all()}
+
+
+def _uids(cache: WatchCache) -> dict[str, str]:
+    stored = (orjson.loads(entry.object)["metadata"] for entry in cache.entries.all())
+    return {meta["name"]: meta["uid"] for meta in stored}
 
 
 def _dangling(level: str, levels: set[str]) -> Object:

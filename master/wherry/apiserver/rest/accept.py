@@ -1,7 +1,7 @@
 """Content negotiation: what form of an answer a client asked for. Pure.
 
-Answers are JSON in every case but one: a client that prefers YAML gets YAML. Clients that
-would rather have protobuf always accept JSON too (measured for kubectl 1.20 to 1.33).
+A client that prefers YAML gets YAML. One that prefers protobuf gets JSON if it accepts that too, as
+client-go does, because objects are stored as JSON and sent without being decoded.
 """
 
 from functools import lru_cache
@@ -15,6 +15,7 @@ TABLE = "Table"
 """Rows of printer columns."""
 METADATA = "PartialObjectMetadata"
 METADATA_LIST = "PartialObjectMetadataList"
+PROTOBUF = "application/vnd.kubernetes.protobuf"
 
 
 class Form(NamedTuple):
@@ -23,6 +24,10 @@ class Form(NamedTuple):
     kind: str = ""
     api_version: str = META
     yaml: bool = False
+    protobuf: bool = False
+    bare: bool = False
+    """The items of a list have no apiVersion and kind. In protobuf they never have, and a Go
+    client that asked for it compares them with objects from which it has removed both."""
 
 
 OBJECT = Form()
@@ -40,17 +45,42 @@ def negotiate(accept: str) -> Form:
     Raises:
         NotAcceptableError: nothing that we serve is in it.
     """
+    protobuf = None
     for media, parameters in _clauses(accept or "*/*"):
-        if media not in _ANY and media not in _YAML:
+        form = _shown_as(parameters)
+        if form is None:
             continue
-        plain = YAML if media in _YAML else OBJECT
-        kind, group, version = (parameters.get(name, "") for name in _CONVERSION)
-        if not (kind or group or version):
-            return plain
-        known = kind in (TABLE, METADATA, METADATA_LIST) and version in _VERSIONS
-        if known and group == "meta.k8s.io":
-            return Form(kind, _VERSIONS[version], plain.yaml)
-    raise NotAcceptableError(
+        if media in _ANY:
+            return form._replace(bare=True) if protobuf else form
+        if media in _YAML:
+            return form._replace(yaml=True)
+        if media == PROTOBUF and form.kind != TABLE:
+            protobuf = protobuf or form._replace(protobuf=True)
+    if protobuf is None:
+        raise not_acceptable()
+    return protobuf
+
+
+def _shown_as(parameters: dict[str, str]) -> Form | None:
+    kind, group, version = (parameters.get(name, "") for name in _CONVERSION)
+    if not (kind or group or version):
+        return OBJECT
+    known = kind in (TABLE, METADATA, METADATA_LIST) and version in _VERSIONS
+    return Form(kind, _VERSIONS[version]) if known and group == "meta.k8s.io" else None
+
+
+@lru_cache(maxsize=256)
+def only_protobuf(accept: str) -> bool:
+    """Tell whether protobuf is the only thing that a client accepts and we serve."""
+    try:
+        return negotiate(accept).protobuf
+    except NotAcceptableError:
+        return False
+
+
+def not_acceptable() -> NotAcceptableError:
+    """Return the 406 that names what every kind is served as."""
+    return NotAcceptableError(
         "only the following media types are accepted: application/json, application/yaml"
     )
 

@@ -15,7 +15,7 @@ from wherry.apiserver.access.authentication.tokens import TokenIssuer
 from wherry.apiserver.documents.discovery import Discovery, aggregated_version
 from wherry.apiserver.documents.document import Document
 from wherry.apiserver.documents.openapi import OpenApi
-from wherry.apiserver.rest.health import PING, health, single
+from wherry.apiserver.rest.health import PING, health, indicators, single
 from wherry.http.message import NO_CACHE, Query, Request, Response
 
 VERSION: Final = {
@@ -82,7 +82,7 @@ class Documents:
         self._address = address
         self._computing = asyncio.Lock()
 
-    async def answer(self, parts: Sequence[str], request: Request, query: Query) -> Response:
+    async def answer(self, parts: Sequence[str], request: Request, query: Query) -> Response:  # noqa: PLR0911 - one for each path
         """Answer by path segments.
 
         Raises:
@@ -98,6 +98,8 @@ class Documents:
                 return self._issuer_document("/" + "/".join(parts))
             case ["metrics"]:
                 return Response(200, await self._compute(_metrics), _METRICS, [NO_CACHE])
+            case ["metrics", "slis"]:
+                return Response(200, indicators({PING: "", **self._checks()}), _METRICS, [NO_CACHE])
             case ["openapi", *rest]:
                 return await self._openapi_document(rest, request, query)
             case ["api" | "apis", *_]:

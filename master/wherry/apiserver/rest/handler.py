@@ -28,7 +28,8 @@ from wherry.apiserver.audit.event import Record
 from wherry.apiserver.bodies.decode import decode_object
 from wherry.apiserver.filters import Filters
 from wherry.apiserver.metrics import Metrics, address_of
-from wherry.apiserver.rest.accept import check_plain
+from wherry.apiserver.rest import protobuf
+from wherry.apiserver.rest.accept import check_plain, negotiate, not_acceptable, only_protobuf
 from wherry.apiserver.rest.audit import describe, log_reply
 from wherry.apiserver.rest.documents import HEALTH, PUBLIC, Documents
 from wherry.apiserver.rest.history import OwnRoutes, target_of, without_time
@@ -143,7 +144,7 @@ class RestHandler:
         path, _, raw_query = http.target.partition("?")
         parts = self._paths.split(path)
         request = seat = None
-        served = False
+        served = binary = False
         reply: Reply
         try:
             query = Query(raw_query)
@@ -161,6 +162,7 @@ class RestHandler:
                 if request.subresource in STREAMS:
                     # A WebSocket begins with GET, and a role that only reads must not run commands.
                     self._filters.authorize(record, replace(asked, verb="create"))
+                binary = _is_binary(request, http)
                 reply = await self._perform(request, http, query)
             elif target is not None:
                 async with _allotted(query):
@@ -177,8 +179,11 @@ class RestHandler:
             reply = status_response(error, close=outdated)
         finally:
             self._filters.leave(seat)
-        if request is not None and request.warnings and not isinstance(reply, Upgrade):
-            reply.headers = [*reply.headers, *warning_headers(request.warnings)]
+        if binary:
+            reply = await protobuf.converted(reply)
+        if not isinstance(reply, Upgrade):
+            warned = warning_headers(request.warnings) if request and request.warnings else ()
+            reply.headers = [*reply.headers, *warned, *self._filters.classified(seat)]
         people = is_for_people(raw_query, http.headers.get("user-agent", ""))
         if people and path.startswith("/api") and record.asked.subresource != PROXY:
             reply = indented(reply)
@@ -295,7 +300,7 @@ class RestHandler:
         row = self._catalogue.at(parts[1], parts[2], parts[-1], by="reviews")
         return row if row is not None and row.kind.namespaced == namespaced else None
 
-    async def _review(self, row: Resource, namespace: str, http: Request, user: User) -> Response:
+    async def _review(self, row: Resource, namespace: str, http: Request, user: User) -> Reply:
         if http.method != "POST":
             raise not_allowed()
         check_plain(http.headers.get("accept", ""), row.kind.qualified)
@@ -303,7 +308,24 @@ class RestHandler:
         decoded, _ = decode_object(http.body, content_type, row.kind)
         obj, _ = normalize(row.kind, decoded, "Ignore")
         answered = await self._reviews.answer(row.kind.kind, obj, user, namespace)
-        return Response(201, orjson.dumps(answered), headers=[NO_CACHE])
+        reply = Response(201, orjson.dumps(answered), headers=[NO_CACHE])
+        binary = only_protobuf(http.headers.get("accept", ""))
+        return await protobuf.converted(reply) if binary else reply
+
+
+def _is_binary(request: ApiRequest, http: Request) -> bool:
+    """Tell whether the answer has to be protobuf.
+
+    Raises:
+        NotAcceptableError: it has to, and cannot.
+    """
+    accept = http.headers.get("accept", "")
+    if not only_protobuf(accept) or request.subresource in (PROXY, "log", *STREAMS):
+        return False
+    if http.upgrade:  # a WebSocket carries lines of JSON
+        raise not_acceptable()
+    protobuf.check(request.resource.kind, negotiate(accept))
+    return True
 
 
 @asynccontextmanager

@@ -59,6 +59,16 @@ def health(name: str, checks: Mapping[str, str], query: Query, warning: str = ""
     return _text(200, "\n".join([*lines, f"{name} check passed", ""]))
 
 
+def indicators(checks: Mapping[str, str]) -> bytes:
+    """Return `/metrics/slis`: the present result of each check, for Prometheus."""
+    name = "kubernetes_healthcheck"
+    lines = [f"# HELP {name} 1 if a health check passes.", f"# TYPE {name} gauge"]
+    for check, why in checks.items():
+        pages = ("healthz", "livez", "readyz") if check == PING else ("readyz",)
+        lines += [f'{name}{{name="{check}",type="{page}"}} {int(not why)}' for page in pages]
+    return "\n".join([*lines, ""]).encode()
+
+
 def single(check: str, checks: Mapping[str, str]) -> Response:
     """Answer for one check.
 

@@ -118,7 +118,7 @@ class Objects:
             lines = self._live.lines(batch)
             return len(lines) <= PIECE_BYTES and stream.push(lines)
 
-        events = self._verbs.watch(request, options, None if form.kind else push)
+        events = self._verbs.watch(request, options, None if form.kind or form.protobuf else push)
         stream = Stream(self._lines(request, events, renderer), headers=[NO_CACHE])
         return stream
 
@@ -220,7 +220,7 @@ class Objects:
     async def _one(
         self, request: ApiRequest, raw: bytes, form: Form, query: Query, code: int = 200
     ) -> Response:
-        if form is OBJECT:
+        if not form.kind:
             return await _answer(code, raw, form)
         resource = request.resource
         if request.subresource == "scale":

@@ -47,6 +47,10 @@ def partial(raw: bytes, api_version: str = META) -> bytes:
     return b"%b%b}" % (head, bytes(_metadata_of(raw).metadata))
 
 
+def _bare_partial(raw: bytes) -> bytes:
+    return b'{"metadata":%b}' % bytes(_metadata_of(raw).metadata)
+
+
 def to_yaml(raw: bytes) -> bytes:
     """Return a JSON document as YAML."""
     text: str = yaml.dump(orjson.loads(raw), Dumper=_DUMPER, sort_keys=False, allow_unicode=True)
@@ -93,7 +97,13 @@ async def collection(
         items = await _each(lambda raw: _encoded(row(resource, orjson.loads(raw), *shown)), items)
     elif form.kind == METADATA_LIST:
         envelope |= {"kind": METADATA_LIST, "apiVersion": form.api_version}
-        items = await _each(lambda raw: partial(raw, form.api_version), items)
+        items = await _each(
+            _bare_partial if form.bare else lambda raw: partial(raw, form.api_version), items
+        )
+    elif form.bare and resource.custom is None:
+        # Stored objects have both right after their metadata; a string would have the quotes escaped.
+        head = b'},"apiVersion":"%b","kind":"%b"' % (kind.api_version.encode(), kind.kind.encode())
+        items = await _each(lambda raw: raw.replace(head, b"}", 1), items)
     empty = orjson.dumps(envelope)
     return await _yaml_list(empty, items) if form.yaml else _json_list(empty, items)
 
@@ -207,18 +217,19 @@ class WatchRenderer:
                 "kind": "Table",
                 "apiVersion": api_version,
                 "metadata": {"resourceVersion": str(event.revision)},
-                "columnDefinitions": [],
+                "columnDefinitions": None,
                 "rows": [
                     {"cells": [], "object": orjson.Fragment(partial(event.object, api_version))}
                 ],
             }
         else:
+            obj = orjson.loads(event.object)
             shown = table(
                 self._resource,
-                [orjson.loads(event.object)],
+                [obj],
                 now=now,
                 include=self._include,
-                revision=event.revision,
+                revision=obj["metadata"].get("resourceVersion", event.revision),
                 with_columns=self._first,
                 api_version=api_version,
             )

@@ -39,12 +39,12 @@ def table(
         metadata["continue"] = continue_token
     if remaining is not None:
         metadata["remainingItemCount"] = remaining
-    shown = resource.columns.shown if with_columns else ()
+    shown = [column.to_dict() for column in resource.columns.shown] if with_columns else None
     return {
         "kind": "Table",
         "apiVersion": api_version,
         "metadata": metadata,
-        "columnDefinitions": [column.to_dict() for column in shown],
+        "columnDefinitions": shown,
         "rows": [row(resource, obj, now, include, api_version) for obj in objects],
     }
 

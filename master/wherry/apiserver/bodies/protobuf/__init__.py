@@ -48,7 +48,7 @@ _PREFIXES = (
     "io.k8s.kube-aggregator.pkg.apis.",
     "io.k8s.apiextensions-apiserver.pkg.apis.",
 )
-_RAW = (f"{_META}runtime.RawExtension", f"{_META}apis.meta.v1.FieldsV1")
+RAW = (f"{_META}runtime.RawExtension", f"{_META}apis.meta.v1.FieldsV1")
 _TOKEN = re.compile(r"@\d+|[()]|[^\s()]+")
 _VARINT_BYTES = 10
 _TOO_DEEP = f"proto: exceeded max depth of {MAX_DEPTH}"
@@ -271,6 +271,7 @@ class Tables:
         lines = (line.partition(":") for line in text.splitlines() if not line.startswith("#"))
         self._lines = {name: fields for name, _, fields in lines if name}
         self._messages: dict[str, _Message] = {}
+        self._numbers: dict[str, Numbers] = {}
 
     def message(self, name: str, data: bytes) -> dict[str, Any]:
         """Decode a message of the definition `name`."""
@@ -279,9 +280,16 @@ class Tables:
             table = self._messages[name] = self._compile(name)
         return _read(table, data)
 
+    def numbers(self, name: str) -> Numbers:
+        """Return the field numbers of the definition `name`."""
+        if name not in self._numbers:
+            prefix = next((p for p in _PREFIXES if name.startswith(p)), "")
+            line = self._lines.get(name[len(prefix) :], "")
+            self._numbers[name] = _parse_numbers(iter(_TOKEN.findall(line)))
+        return self._numbers[name]
+
     def _compile(self, name: str) -> _Message:
-        prefix = next((p for p in _PREFIXES if name.startswith(p)), "")
-        numbers = _parse_numbers(iter(_TOKEN.findall(self._lines.get(name[len(prefix) :], ""))))
+        numbers = self.numbers(name)
         return self._table(numbers, self.definitions.types[name], get_zeros().of(name).omitted)
 
     def _table(
@@ -322,7 +330,7 @@ class Tables:
 
 
 def _special(name: str) -> Decode | None:
-    if name in _RAW:
+    if name in RAW:
         return _raw_json
     return {
         ANY_JSON: _any_json,
