@@ -299,6 +299,37 @@ def test_a_resize_waits_until_another_pod_leaves_room() -> None:
     play(scenario)
 
 
+@pytest.mark.parametrize(("policy", "restarts"), [("NotRequired", 0), ("RestartContainer", 1)])
+def test_pod_level_resources_are_resized(policy: str, restarts: int) -> None:
+    def cpu(amount: str) -> Json:
+        return {"requests": {"cpu": amount}, "limits": {"cpu": amount}}
+
+    async def resize(bench: Bench, amount: str) -> None:
+        await bench.api.patch(
+            POD, "p", orjson.dumps({"spec": {"resources": cpu(amount)}}), "default"
+        )
+
+    async def scenario(bench: Bench) -> None:
+        policies = [{"resourceName": "cpu", "restartPolicy": policy}]
+        containers = [{"name": "c", "image": "nginx", "resizePolicy": policies}]
+        await bench.create("p", containers=containers, resources=cpu("1"))
+        assert (await bench.until(ready))["status"]["resources"] == cpu("1")
+        await resize(bench, "99")
+        await bench.until(lambda p: "Infeasible" in str(p["status"]))
+        await bench.kill()
+        bench.start()
+        await asyncio.sleep(30)
+        status = (await bench.until(ready))["status"]
+        assert (status["resources"], status["allocatedResources"]) == (cpu("1"), {"cpu": "1"})
+        await resize(bench, "2")
+        await bench.until(lambda p: p["status"]["resources"] == cpu("2"))
+        await asyncio.sleep(60)
+        pod = await bench.until(ready)
+        assert (restart_count(pod), "PodResize" in str(pod["status"])) == (restarts, False)
+
+    play(scenario)
+
+
 def test_pods_that_left_while_the_agent_was_dead_are_removed() -> None:
     async def scenario(bench: Bench) -> None:
         await bench.create("p")

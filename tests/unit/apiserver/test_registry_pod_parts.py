@@ -125,7 +125,7 @@ def test_a_resize_changes_cpu_and_memory_and_nothing_else() -> None:
         ),
         (
             {"spec": {"resources": {"limits": {"memory": "1Gi"}}}},
-            "spec.resources: Forbidden: pod-level resources cannot be resized",
+            "spec.resources: Forbidden: pod-level resources cannot be added",
         ),
         (
             resources(requests={"cpu": "1", "memory": "128Mi"}),
@@ -156,6 +156,22 @@ def test_resizes_that_are_refused(patch: Object, message: str) -> None:
         with pytest.raises(InvalidError) as refused:
             await patched(w, "resize", patch)
         assert message in refused.value.message
+
+    in_world(run)
+
+
+def test_pod_level_resources_are_resized_where_the_agent_reports_them() -> None:
+    async def run(w: World) -> None:
+        spec = {"containers": [{"name": "c", "image": "nginx"}], "resources": SMALL}
+        await w.create(kinds.POD, "default", name="p", spec=spec)
+        more = {"spec": {"resources": {"limits": {"memory": "1Gi"}}}}
+        with pytest.raises(InvalidError, match="resource limits cannot be removed"):
+            await patched(w, "resize", {"spec": {"resources": {"limits": None}}})
+        await patched(w, "status", {"status": {"containerStatuses": [{"name": "c"}]}})
+        with pytest.raises(InvalidError, match="node without support for resize"):
+            await patched(w, "resize", more)
+        await patched(w, "status", {"status": {"resources": SMALL}})
+        assert (await patched(w, "resize", more))["spec"]["resources"]["limits"]["memory"] == "1Gi"
 
     in_world(run)
 

@@ -11,7 +11,13 @@ from wherry.agent.plugins.events import PodEvents
 from wherry.agent.pod.actions import NodeServices
 from wherry.agent.pod.failures import Failures
 from wherry.agent.pod.lifecycle.plan import ResizeContainer, Snapshot
-from wherry.agent.pod.lifecycle.resize import as_running, resize_key, resize_pending, wanted
+from wherry.agent.pod.lifecycle.resize import (
+    as_running,
+    pod_level_key,
+    resize_key,
+    resize_pending,
+    wanted,
+)
 from wherry.agent.pod.lifecycle.state import ending
 from wherry.agent.resources.cgroups.values import container_resources
 from wherry.agent.runtime.interface import RuntimePod, RuntimeRefusedError, ended
@@ -43,7 +49,9 @@ class Resizer:
         if (pod := snapshot.pod) is None or ending(snapshot) is not None:
             return
         known = {c.id for c in snapshot.runtime.containers}
-        self.applied = {i: r for i, r in self.applied.items() if i in known}
+        self.applied = {i: r for i, r in self.applied.items() if i.rpartition("/")[2] in known}
+        if pod.spec.resources is not None:
+            self._note_pod_level(snapshot.runtime, pod.status.resources or pod.spec.resources)
         running = as_running(pod, snapshot.runtime, self.applied)
         granted = running
         if running is not pod and not resize_pending(snapshot, pod)[0]:
@@ -53,8 +61,14 @@ class Resizer:
         self.granted = granted
         await self._node.host.limit(granted, running)
 
+    def _note_pod_level(self, runtime: RuntimePod, given: ResourceRequirements) -> None:
+        for container in runtime.containers:
+            self.applied.setdefault(pod_level_key(container.id), given)
+
     def mark(self, runtime: RuntimePod) -> RuntimePod:
         """Mark containers that were stopped for a resize: they have neither finished nor crashed."""
+        if self.granted is not None and self.granted.spec.resources is not None:
+            self._note_pod_level(runtime, self.granted.spec.resources)  # new ones have these
         if not self._replaced:
             return runtime
         marked = (
@@ -73,14 +87,24 @@ class Resizer:
             return
         self._failures.end(resize_key(action.id))
         self.applied[action.id] = container.resources
+        if pod.spec.resources is not None:
+            self.applied[pod_level_key(action.id)] = pod.spec.resources
         text = f"Container {container.name} was resized"
         self._events.container(pod, container, "Normal", "Resized", text)
 
     async def _update(self, pod: Pod, container: Container, container_id: str) -> str:
         runtime, limit = self._node.runtime, memory_bytes(container.resources.limits)
         resources = container_resources(pod, container, self._node.settings.node_memory_bytes)
+        pod_limit = memory_bytes(pod.spec.resources.limits) if pod.spec.resources else 0
         try:
-            for stats in await runtime.stats() if limit else ():
+            every = await runtime.stats() if limit or pod_limit else ()
+            used = sum(s.memory_working_set_bytes for s in every if s.pod.uid == pod.metadata.uid)
+            if used > pod_limit > 0:
+                return (
+                    "cannot decrease memory limits: attempting to set pod memory limit "
+                    f"({pod_limit}) below current usage ({used})"
+                )
+            for stats in every if limit else ():
                 if stats.id == container_id and stats.memory_working_set_bytes > limit:
                     return (
                         "cannot decrease memory limits: attempting to set container "

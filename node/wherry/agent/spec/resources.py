@@ -148,10 +148,19 @@ def with_resources(pod: Pod, by_name: Mapping[str, ResourceRequirements | None])
     return replace(pod, spec=replace(spec, containers=apps, init_containers=inits))
 
 
+def with_pod_level(pod: Pod, of: ResourceRequirements | None) -> Pod:
+    """Return the pod with other pod-level cpu and memory; the same object if nothing changes."""
+    own = pod.spec.resources
+    if own is None or of is None or same(own, of):
+        return pod
+    return replace(pod, spec=replace(pod.spec, resources=with_compute(own, of)))
+
+
 def as_reported(pod: Pod) -> Pod:
     """Return the pod with the resources that its status shows."""
     statuses = (*pod.status.container_statuses, *pod.status.init_container_statuses)
-    return with_resources(pod, {s.name: s.resources for s in statuses})
+    containers = with_resources(pod, {s.name: s.resources for s in statuses})
+    return with_pod_level(containers, pod.status.resources)
 
 
 def size_of(pod: Pod) -> NodeSize:

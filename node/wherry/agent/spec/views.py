@@ -248,6 +248,7 @@ class PodStatus(View, frozen=True, kw_only=True):
     pod_ip: str = msgspec.field(name="podIP", default="")
     pod_ips: tuple[PodIP, ...] = msgspec.field(name="podIPs", default=())
     start_time: str | None = None
+    resources: ResourceRequirements | None = None
     resource_claim_statuses: tuple[PodResourceClaim, ...] = ()
     container_statuses: list[ContainerStatus] = []
     init_container_statuses: list[ContainerStatus] = []

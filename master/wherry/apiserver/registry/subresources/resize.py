@@ -1,7 +1,8 @@
 """The resize subresource of pods: changes requests and limits of running containers. Pure.
 
 Only cpu and memory can change, no request or limit can be removed, and the pod keeps its QoS class.
-Source: core `ValidatePodResize`, without its beta features (pod-level resources, init containers).
+The same holds for pod-level resources, which a pod must have had from its creation.
+Source: core `ValidatePodResize`, without the resize of plain init containers.
 """
 
 from collections.abc import Iterator
@@ -35,7 +36,10 @@ def resized(request: ApiRequest, sent: Object, old: Object) -> Object:
             keep(container, new, "resources")
             keep(container, new, "resizePolicy")
     return prepare.update_containers(
-        request, old, spec, lambda new: order or _causes(new["spec"], old["spec"])
+        request,
+        old,
+        spec,
+        lambda new: order or _causes(new["spec"], old["spec"]) + _pod_level(new["spec"], old),
     )
 
 
@@ -77,10 +81,24 @@ def _causes(new: Object, old: Object) -> list[Cause]:
                     wrong.append(fields.forbidden(path, why))
                 continue
             wrong += _container(path, container, was)
-    if new.get("resources") != old.get("resources"):
-        wrong.append(fields.forbidden("spec.resources", "pod-level resources cannot be resized"))
     if any(_fixed(a) != _fixed(b) for a, b in _pairs(new, old)):
         wrong.append(fields.forbidden("spec", "only cpu and memory resources are mutable"))
+    return wrong
+
+
+def _pod_level(new: Object, pod: Object) -> list[Cause]:
+    old, status = pod["spec"], pod.get("status", {})
+    if new.get("resources", {}) == old.get("resources", {}):
+        return []
+    if not (old.get("resources") and new.get("resources")):
+        why = f"pod-level resources cannot be {'removed' if old.get('resources') else 'added'}"
+        return [fields.forbidden("spec.resources", why)]
+    if status.get("containerStatuses") and "resources" not in status:  # an older agent
+        return [fields.forbidden("spec", "Pod running on node without support for resize")]
+    wrong = _container("spec.resources", new, old)
+    if _fixed(new)["resources"] != _fixed(old)["resources"]:
+        why = "only cpu and memory resources are mutable at pod-level"
+        wrong.append(fields.forbidden("spec", why))
     return wrong
 
 

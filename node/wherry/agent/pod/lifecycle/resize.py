@@ -9,6 +9,9 @@
 A container's present resources are those that this agent set (`Applied`), else those in its status,
 else those of its creation, which are an annotation of the container. An agent that died between the
 runtime's change and the status update sets them once more.
+
+A container without a limit has the pod's, so a change of pod-level resources resizes every container.
+The pod has its old resources until the last one is done.
 Source: the kubelet's `allocation` and `kuberuntime` packages.
 """
 
@@ -34,6 +37,7 @@ from wherry.agent.spec.resources import (
     same,
     size_of,
     with_compute,
+    with_pod_level,
     with_resources,
 )
 from wherry.agent.spec.views import Container, Pod
@@ -71,6 +75,29 @@ def actual(pod: Pod, record: ContainerRecord, applied: Applied) -> ResourceRequi
     return _decode(text) if text else None
 
 
+def pod_level_key(container_id: str) -> str:
+    """Return the key in `Applied` of the pod-level resources that a container was given."""
+    return f"pod/{container_id}"
+
+
+def _outdated(pod: Pod, record: ContainerRecord, applied: Applied) -> ResourceRequirements | None:
+    """Return the pod-level resources of a container, if they are not those of the spec."""
+    if (asked := pod.spec.resources) is None:
+        return None
+    had = applied.get(pod_level_key(record.id), pod.status.resources)
+    return None if had is None or same(had, asked) else had
+
+
+def _pod_level(pod: Pod, runtime: RuntimePod, applied: Applied) -> ResourceRequirements | None:
+    """Return the pod's own resources, if a resize of them is not complete."""
+    if pod.spec.resources is None:
+        return None
+    names = (c.name for c in (*pod.spec.containers, *pod.spec.sidecars))
+    records = [record for name in names if (record := newest(runtime, name))]
+    running = [record for record in records if record.state is ContainerState.RUNNING]
+    return next(filter(None, (_outdated(pod, r, applied) for r in running or records)), None)
+
+
 def wanted(pod: Pod, runtime: RuntimePod, applied: Applied) -> list[Wanted]:
     """Return the running containers whose resources are not those of the spec."""
     found = []
@@ -78,11 +105,22 @@ def wanted(pod: Pod, runtime: RuntimePod, applied: Applied) -> list[Wanted]:
         record = next((r for r in runtime.containers if r.name == container.name), None)
         if record is None or record.state is not ContainerState.RUNNING:
             continue
-        now = actual(pod, record, applied)
-        if now is None or same(now, container.resources):
+        now = actual(pod, record, applied) or container.resources
+        outdated = _outdated(pod, record, applied)
+        if outdated is None and same(now, container.resources):
             continue
-        found.append(Wanted(record, container, _restarts(container, now)))
+        own = pod.spec.resources
+        before, after = _inheriting(now, outdated or own), _inheriting(container.resources, own)
+        found.append(Wanted(record, container, _restarts(container, before, after)))
     return found
+
+
+def pod_level_granted(snapshot: Snapshot, pod: Pod, record: ContainerRecord) -> bool:
+    """Tell whether the next attempt of a container gets other pod-level resources."""
+    return (
+        _outdated(pod, record, snapshot.applied) is not None
+        and not resize_pending(snapshot, pod)[0]
+    )
 
 
 def resize_key(container_id: str) -> str:
@@ -92,9 +130,8 @@ def resize_key(container_id: str) -> str:
 
 def as_running(pod: Pod, runtime: RuntimePod, applied: Applied) -> Pod:
     """Return the pod with the resources that its newest containers have."""
-    return with_resources(
-        pod, {r.name: actual(pod, r, applied) for r in reversed(runtime.containers)}
-    )
+    by_name = {r.name: actual(pod, r, applied) for r in reversed(runtime.containers)}
+    return with_pod_level(with_resources(pod, by_name), _pod_level(pod, runtime, applied))
 
 
 def promised(pod: Pod, runtime: RuntimePod, applied: Applied) -> NodeSize:
@@ -133,9 +170,16 @@ def resize_pending(snapshot: Snapshot, pod: Pod) -> tuple[str, str]:
     return pending(pod, has, snapshot.size, snapshot.others)
 
 
-def _restarts(container: Container, now: ResourceRequirements) -> bool:
+def _inheriting(
+    own: ResourceRequirements, pod: ResourceRequirements | None
+) -> ResourceRequirements:
+    limits = {**pod.limits, **own.limits} if pod else own.limits
+    return ResourceRequirements(requests=own.requests, limits=limits)
+
+
+def _restarts(container: Container, now: ResourceRequirements, then: ResourceRequirements) -> bool:
     """Tell whether a resource changed whose resizePolicy is RestartContainer."""
-    before, after = compute_amounts(now), compute_amounts(container.resources)
+    before, after = compute_amounts(now), compute_amounts(then)
     changed = {"cpu": before[::2] != after[::2], "memory": before[1::2] != after[1::2]}
     return any(
         changed.get(policy.resource_name, False) and policy.restart_policy == "RestartContainer"
@@ -179,7 +223,20 @@ def resource_fields(pod: Pod, container: Container, snapshot: Snapshot) -> dict[
     record, asked = newest(snapshot.runtime, container.name), container.resources
     if record is None:
         return {}
-    has = with_compute(asked, actual(pod, record, snapshot.applied))
+    return _fields(asked, actual(pod, record, snapshot.applied), pod, snapshot)
+
+
+def pod_level_fields(pod: Pod, snapshot: Snapshot) -> dict[str, Any]:
+    """Return the same two fields for a pod that has pod-level resources."""
+    if (asked := pod.spec.resources) is None:
+        return {}
+    return _fields(asked, _pod_level(pod, snapshot.runtime, snapshot.applied), pod, snapshot)
+
+
+def _fields(
+    asked: ResourceRequirements, now: ResourceRequirements | None, pod: Pod, snapshot: Snapshot
+) -> dict[str, Any]:
+    has = with_compute(asked, now)
     granted = has if has is asked or resize_pending(snapshot, pod)[0] else asked
     shown = {"requests": has.requests, "limits": has.limits}
     status: dict[str, Any] = {"resources": {k: dict(v) for k, v in shown.items() if v}}

@@ -28,7 +28,7 @@ from wherry.agent.pod.lifecycle.plan import (
     StartContainer,
     StopSandbox,
 )
-from wherry.agent.pod.lifecycle.resize import actual, resize_pending, resize_step
+from wherry.agent.pod.lifecycle.resize import actual, pod_level_granted, resize_pending, resize_step
 from wherry.agent.pod.lifecycle.restart import (
     current_round,
     next_backoff_s,
@@ -212,6 +212,8 @@ def _container_step(
 
 def _resized(snapshot: Snapshot, pod: Pod, container: Container, record: ContainerRecord) -> bool:
     """Tell whether the next attempt gets other resources, such as more memory after an OOM kill."""
+    if pod_level_granted(snapshot, pod, record):
+        return True
     had = actual(pod, record, snapshot.applied)
     return not (had is None or same(had, container.resources) or resize_pending(snapshot, pod)[0])
 

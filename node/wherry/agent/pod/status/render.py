@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from wherry.agent.pod.lifecycle.plan import Snapshot
-from wherry.agent.pod.lifecycle.resize import resource_fields
+from wherry.agent.pod.lifecycle.resize import pod_level_fields, resource_fields
 from wherry.agent.pod.lifecycle.restart import current_round, restart_at, superseded, will_restart
 from wherry.agent.pod.lifecycle.state import (
     changed,
@@ -65,6 +65,7 @@ def render_status(pod: Pod, snapshot: Snapshot, observed: Observed) -> Json:
         "startTime": pod.status.start_time or format_time(began),
         "containerStatuses": sorted(apps, key=lambda each: each["name"]),
         "qosClass": qos_class(pod),
+        **pod_level_fields(pod, snapshot),
     }
     if pod.metadata.generation:
         status["observedGeneration"] = pod.metadata.generation
