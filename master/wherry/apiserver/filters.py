@@ -59,7 +59,7 @@ class Filters:
         """
         record.user, asked = user, record.asked
         self.log(record, "RequestReceived")
-        acts_as = acting(self._gate, user, headers)
+        acts_as = acting(self._gate, user, headers, asked)
         if acts_as is not user:
             record.impersonated = acts_as
         if request is not None:

@@ -3,8 +3,8 @@
 import pytest
 
 from support.apiserver.rest_world import World, answer, content, in_world
-from wherry.api.errors import BadRequestError
-from wherry.apiserver.access.gate import impersonation
+from wherry.api.errors import BadRequestError, ForbiddenError
+from wherry.apiserver.access.gate import Decision, acting, impersonation
 from wherry.apiserver.verbs import Attributes, User
 
 AUTHN = "authentication.k8s.io"
@@ -86,7 +86,7 @@ def test_groups_of_nobody(name: str) -> None:
 def test_at_the_door(allowed: bool) -> None:
     async def story(world: World) -> None:
         if not allowed:
-            world.gate.forbidden.add(("bob", "impersonate"))
+            world.gate.forbidden.update({("bob", "impersonate"), ("bob", "impersonate:user-info")})
         review = {"apiVersion": f"{AUTHN}/v1", "kind": "SelfSubjectReview"}
         path = f"/apis/{AUTHN}/v1/selfsubjectreviews"
         reply = answer(await world.ask("POST", path, review, impersonate_user="joe"))
@@ -102,3 +102,52 @@ def test_at_the_door(allowed: bool) -> None:
             )
 
     in_world(story)
+
+
+class Granted:
+    """A gate that allows some (verb, resource)."""
+
+    def __init__(self, *pairs: tuple[str, str]) -> None:
+        self.pairs = pairs
+
+    def decide(self, _: User, asked: Attributes) -> Decision:
+        return Decision((asked.verb, asked.resource) in self.pairs)
+
+
+ROBOT = "system:serviceaccount:a:robot"
+
+
+@pytest.mark.parametrize(
+    ("mode", "name", "group", "verb", "subresource", "first_group"),
+    [
+        ("user-info", "joe", "", "get", "", "system:authenticated"),
+        ("user-info", "joe", "devs", "get", "log", "devs"),
+        ("user-info", "joe", "", "delete", "", None),
+        ("user-info", "joe", "", "get", "exec", None),
+        ("user-info", "joe", "system:masters", "get", "", None),
+        ("user-info", ROBOT, "", "get", "", None),
+        ("user-info", "system:node:n1", "system:nodes", "get", "", None),
+        ("serviceaccount", ROBOT, "", "get", "", "system:serviceaccounts"),
+        ("serviceaccount", ROBOT, "devs", "get", "", None),
+        ("serviceaccount", "joe", "", "get", "", None),
+        ("associated-node", "system:node:n1", "", "get", "", "system:nodes"),
+        ("associated-node", "system:node:n2", "", "get", "", None),
+        ("arbitrary-node", "system:node:n2", "", "get", "", "system:nodes"),
+    ],
+)
+def test_constrained_to_reading_pods(mode, name, group, verb, subresource, first_group) -> None:
+    client = User("c", extra={"authentication.kubernetes.io/node-name": ["n1"]})
+    who = [
+        (f"impersonate:{mode}", each) for each in ("users", "groups", "serviceaccounts", "nodes")
+    ]
+    what = (f"impersonate-on:{mode}:get", "pods")
+    headers = [("impersonate-user", name), *([("impersonate-group", group)] if group else [])]
+    asked = Attributes(verb, "", "v1", "pods", subresource, "a", "p")
+
+    def groups(*granted):
+        try:
+            return acting(Granted(*granted), client, headers, asked).groups[0]
+        except ForbiddenError:
+            return None
+
+    assert (groups(*who, what), groups(*who), groups(what)) == (first_group, None, None)

@@ -10,7 +10,7 @@ The values made for every request are structs: a frozen dataclass costs ten time
 The authenticated user needs the verb `impersonate` for each header: on `users` (or on
 `serviceaccounts` of a namespace), `groups`, `uids` and `userextras/KEY` (upstream's rules). A
 request with a header that it may not use is refused. To ignore the header would be worse: a client
-that asks for fewer rights would act with all of its own.
+that asks for fewer rights would act with all of its own. `constrained.py` has narrower permissions.
 """
 
 from base64 import urlsafe_b64decode
@@ -30,6 +30,7 @@ from wherry.api.errors import (
 )
 from wherry.api.selectors import parse_fields
 from wherry.apiserver.access.authentication.certified import Certified
+from wherry.apiserver.access.constrained import ways
 from wherry.apiserver.verbs import ANONYMOUS, Attributes, User
 
 PROTOCOL_TOKEN: Final = "base64url.bearer.authorization.k8s.io."  # noqa: S105 - a prefix
@@ -115,7 +116,7 @@ def authorize(gate: Gate, user: User, attributes: Attributes) -> None:
     raise forbidden(user, attributes, decision.reason)
 
 
-def acting(gate: Gate, user: User, headers: Iterable[tuple[str, str]]) -> User:
+def acting(gate: Gate, user: User, headers: Iterable[tuple[str, str]], asked: Attributes) -> User:
     """Return the user that the headers impersonate, and `user` itself if they ask for none.
 
     Raises:
@@ -124,8 +125,14 @@ def acting(gate: Gate, user: User, headers: Iterable[tuple[str, str]]) -> User:
     wanted = impersonation(headers)
     if wanted is None:
         return user
-    for attributes in wanted.needed:
-        authorize(gate, user, attributes)
+    try:
+        for attributes in wanted.needed:
+            authorize(gate, user, attributes)
+    except ForbiddenError:
+        for acts_as, needed in ways(user, wanted.user, wanted.needed, asked):
+            if all(gate.decide(user, attributes).allowed for attributes in needed):
+                return acts_as
+        raise
     return wanted.user
 
 

@@ -1,0 +1,67 @@
+"""Constrained impersonation: the right to act as somebody else for certain requests only. Pure.
+
+In the place of `impersonate`, a client needs two kinds of permission:
+
+    impersonate:MODE            on the identity, in the group authentication.k8s.io
+    impersonate-on:MODE:VERB    on what it requests, for each VERB that it requests
+
+    MODE              identity
+    associated-node   the node on which the client's pod runs
+    arbitrary-node    a node
+    serviceaccount    a ServiceAccount
+    user-info         any other user, with groups, uid and extra fields; never system:masters
+
+Source: apiserver `filters/impersonation`.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from wherry.apiserver.verbs import Attributes, User
+from wherry.pki.node import NODE_PREFIX, NODES
+
+_AUTHN: Final = "authentication.k8s.io"
+_NODE_NAME: Final = "authentication.kubernetes.io/node-name"
+_STREAMS: Final = ("attach", "exec", "portforward")
+
+
+def ways(
+    client: User, wanted: User, identity: Sequence[Attributes], asked: Attributes
+) -> Iterator[tuple[User, list[Attributes]]]:
+    """Yield the user that each fitting mode gives, and the permissions that the mode needs.
+
+    Args:
+        client: The authenticated user.
+        wanted: Whom the headers name.
+        identity: What unconstrained impersonation needs: for the name, then for each other header.
+        asked: The request.
+    """
+    name, *more = identity
+    node = wanted.name.removeprefix(NODE_PREFIX) if wanted.name.startswith(NODE_PREFIX) else ""
+    if node and not more:
+        agent = User(wanted.name, (NODES, *wanted.groups))
+        nodes = replace(name, resource="nodes", name=node)
+        if list(client.extra.get(_NODE_NAME, ())) == [node]:
+            yield agent, _needed("associated-node", [replace(nodes, name="*")], asked)
+        yield agent, _needed("arbitrary-node", [nodes], asked)
+    elif name.resource == "serviceaccounts":
+        if not more:
+            yield wanted, _needed("serviceaccount", identity, asked)
+    elif not node and "system:masters" not in wanted.groups and all(map(_is_proper, more)):
+        yield wanted, _needed("user-info", identity, asked)
+
+
+def _is_proper(header: Attributes) -> bool:
+    """Refuse an empty value, and an extra field without a domain."""
+    return bool(header.name) and (header.resource != "userextras" or "/" in header.subresource)
+
+
+def _needed(mode: str, identity: Sequence[Attributes], asked: Attributes) -> list[Attributes]:
+    # A WebSocket begins with GET, and the right to read must not give a shell.
+    verbs = (asked.verb, "create") if asked.subresource in _STREAMS else (asked.verb,)
+    return [
+        *(replace(asked, verb=f"impersonate-on:{mode}:{verb}") for verb in verbs),
+        *(replace(each, verb=f"impersonate:{mode}", group=_AUTHN) for each in identity),
+    ]
