@@ -122,6 +122,8 @@ def test_a_data_source_stands_in_both_fields() -> None:
 def test_a_node_reads_only_its_own(name: str) -> None:
     slices = Attributes("list", "resource.k8s.io", "v1", "resourceslices")
     csi_node = Attributes("get", "storage.k8s.io", "v1", "csinodes", "", "", name)
+    creation = Attributes("create", "resource.k8s.io", "v1", "resourceslices")
+    assert node.decide("n1", creation, lambda *_: False).allowed  # NodeRestriction narrows it
     for asked in (selected(slices, f"spec.nodeName={name}"), csi_node):
         assert node.decide("n1", asked, lambda *_: False).allowed == (name == "n1")
 

@@ -44,7 +44,7 @@ _ON_ANY: Final[_Verbs] = {
     ("certificates.k8s.io", "podcertificaterequests", ""): ("create",),
     ("events.k8s.io", "events", ""): ("create", *_CHANGE),
     ("node.k8s.io", "runtimeclasses", ""): _READ,
-    ("resource.k8s.io", "resourceslices", ""): ("delete",),
+    ("resource.k8s.io", "resourceslices", ""): ("create", "delete"),
     ("storage.k8s.io", "csidrivers", ""): _READ,
     ("storage.k8s.io", "csinodes", ""): ("create",),
 }
