@@ -61,6 +61,8 @@ PAIRS = keyed(obj(k=TEXT, v=INT))
         (obj(_1=mapping(INT)), "has(self._1.x)", {"_1": {"x": 1}}, {"_1": {}}),
         (SET, "self == [1, 2]", [2, 1], [1, 3]),
         (array(INT), "self == [1, 2]", [1, 2], [2, 1]),
+        (SET, "self + [3] + [1] == [3, 2, 1]", [2, 1], [2, 4]),
+        (TEXT | {"format": "duration"}, "string(self) == '1.5s'", "1500ms", "1s"),
         (SET, "size(self + [1]) == 2", [2, 1], [2, 3]),
         (obj(a=PAIRS, b=PAIRS), "(self.a + self.b).map(e, e.v) == [2]",
          {"a": [{"k": "x", "v": 1}], "b": [{"k": "x", "v": 2}]},

@@ -48,6 +48,7 @@ class Rewriter:
     def __init__(self, definitions: Mapping[str, Checked]) -> None:
         self._definitions = definitions
         self._used: dict[str, Expr] = {}
+        self._unions: dict[int, Type] = {}  # by node: `a + b` is a set or map list if `a` is one
         self.types: list[Type] = []
         """What the numbers in calls of `__unordered` stand for."""
 
@@ -70,6 +71,7 @@ class Rewriter:
             if node.HasField("loop") and tree.literal_size(node.loop.iter_range) != 0
         }
         root = copy(checked.root)
+        outer, self._unions = self._unions, {}  # a definition has node ids of its own
         for node in tree.walk(root):
             if node.ident.name in self._definitions:
                 node.ident.name = self._slot(node.ident.name)
@@ -83,6 +85,7 @@ class Rewriter:
                 node.create_struct.message_name = ""
                 for entry in node.create_struct.entries:
                     entry.map_key.constant.string_value = entry.field_key
+        self._unions = outer
         return root
 
     def _slot(self, name: str) -> str:
@@ -95,6 +98,10 @@ class Rewriter:
         if function == "_+_" and tree.is_accumulator(operands[0]):
             return  # the engine appends in place, and the loop has paid
         types = [checked.type_of(operand) for operand in operands]
+        if function in ("_==_", "_!=_", "_+_") and operands[0].id in self._unions:
+            types[0] = self._unions[operands[0].id]
+        if function == "_+_" and unordered.concerns(function, types[0]):
+            self._unions[node.id] = types[0]
         names = [f"__{index}" for index in range(len(operands))]
         text = self._implementation(function, types, ", ".join(names))
         if sizes := _sizes(function, operands, types):

@@ -45,6 +45,7 @@ IN_CEL: Final = {
 AS_IN_GO: Final = {
     ("getMilliseconds", "duration"): "__0.getSeconds() * 1000 + NATIVE",
     ("string", "timestamp"): "__call('@trimFraction', [NATIVE])",
+    ("string", "duration"): "__call('@trimFraction', [NATIVE])",
     ("duration", "string"): "duration(__0.replace('µ', 'u').replace('μ', 'u'))",
 }
 """Templates for calls in which the engine differs from cel-go, by function and type of the first operand."""
