@@ -83,7 +83,8 @@ class NodeResources:
         self._agent = agent
         self._machine = agent.machine
         pods = agent.config.settings
-        runtime, logs = agent.runtime, LogFiles(Path(pods.log_root))
+        self.log_root = Path(pods.log_root)
+        runtime, logs = agent.runtime, LogFiles(self.log_root)
         logs.adopt(root / "logs")
         self.inspector = LinuxInspector(
             runtime, pods.cgroup_root, logs, storage.volumes.usage, clock

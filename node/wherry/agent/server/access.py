@@ -41,6 +41,7 @@ _STREAMS: Final = ("exec", "attach", "portForward", "dial")
 _SUBRESOURCES: Final = {
     "stats": ("stats",),
     "metrics": ("metrics",),
+    "logs": ("log",),
     "pods": ("pods", "proxy"),
     "healthz": ("healthz", "proxy"),
     "configz": ("configz", "proxy"),

@@ -5,6 +5,7 @@
     any  /exec/... /attach/... /portForward/{namespace}/{pod}  upgrades, passed on unchanged
     GET  /dial/{namespace}/{pod}  ?port; becomes a TCP connection to the pod's address
     POST /images  ?bytes; becomes the upload of an image archive
+    GET  /logs/{path}  files below /var/log
     GET  /pods /stats/summary /configz /healthz
     GET  /metrics /metrics/resource /metrics/cadvisor /metrics/probes
 
@@ -34,6 +35,7 @@ from wherry.agent.server.access import Access
 from wherry.agent.server.configz import configz
 from wherry.agent.server.image_load import load_images
 from wherry.agent.server.log_search import LogSearches
+from wherry.agent.server.node_logs import VAR_LOG, node_logs
 from wherry.agent.server.stats_pages import StatsPages
 from wherry.agent.server.streaming import dial, splice
 from wherry.agent.spec.views import pod_json
@@ -104,6 +106,8 @@ class AgentServer:
         self._clock = clock
         self._access = Access(api, clock, agents[0].name if len(agents) == 1 else "")
         self._settings = resources.settings if resources else None
+        # A hollow node has no files, and one with another --log-dir may not own the machine's.
+        self._has_var_log = resources is not None and resources.log_root.parent == VAR_LOG
         self._searches = LogSearches(resources.archive if resources else None, clock)
         inspector = resources.inspector if resources else Inspector()
         self._pages = {a: StatsPages(a, inspector, clock) for a in agents}
@@ -143,6 +147,8 @@ class AgentServer:
                 return load_images(
                     request.whole, request.text("bytes"), self._node(request).runtime
                 )
+            case ["logs", *path] if self._has_var_log:
+                return await node_logs(VAR_LOG, path)
             case ["logSearch", namespace]:
                 return self._searches.answer(self._node(request), namespace, request.text)
             case [_, namespace, pod, *rest]:
