@@ -90,6 +90,9 @@ def test_the_port_follows_its_service(caplog: pytest.LogCaptureFixture) -> None:
             await answers((200, 1, True))
             iptables.broken = True
             await answers((503, 1, False))
+            told = json.loads(proxy.healthz()[2])
+            assert "2020" < told["lastUpdated"] <= told["currentTime"]
+            assert not told["healthy"]
             await api.delete(kinds.SERVICE, "web", "default")
             await answers(None)
             task.cancel()

@@ -2,7 +2,7 @@
 
 import asyncio
 import shutil
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from ipaddress import ip_address, ip_network
 from pathlib import Path
@@ -19,6 +19,7 @@ from wherry.host.thread import HostError, HostThread
 from wherry.process.client import ClientFlags
 from wherry.process.command import process_command
 from wherry.process.flags import DIRECTORY, Flag, with_flags
+from wherry.process.health import Health
 from wherry.process.run import ProcessOptions, Runtime, run
 from wherry.proxy.balancer.component import announce
 from wherry.proxy.config import PRIMARY, ProxyConfig
@@ -31,6 +32,9 @@ from wherry.proxy.policy.component import enforce_policies
 from wherry.proxy.policy.enforcer import PolicyConfig
 from wherry.proxy.policy.render import TABLE as POLICY_TABLE
 from wherry.proxy.proxy import Proxy
+
+_HEALTH_PORT = 10256
+_STATUS_PORT = 10249
 
 
 def _cleanup(_context: click.Context, _parameter: click.Parameter, asked: bool) -> None:
@@ -106,7 +110,7 @@ class Flags:
     ] = False
 
 
-@process_command("proxy", health_port=10256)
+@process_command("proxy", health_port=_HEALTH_PORT)
 @with_flags(Flags)
 def command(process: ProcessOptions, flags: Flags) -> None:
     """Make Services reachable from this node, and enforce NetworkPolicies."""
@@ -131,11 +135,15 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             runtime.rng,
         )
         runtime.health.add_check("rules", proxy.not_ready)
+        runtime.health.pages["/healthz"] = proxy.healthz
+        runtime.health.pages["/proxyMode"] = lambda: (200, "text/plain", mode.encode())
         policy = PolicyConfig(config.node, config.cluster_dns, config.resync_s)
         state, clock = flags.state_dir, runtime.clock
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(proxy.run(), name="proxy")
+                if process.health_port == _HEALTH_PORT:
+                    tasks.create_task(_serve_status(runtime.health), name="status")
                 tasks.create_task(announce(config.node, state, proxy, clock), name="balancer")
                 policies = enforce_policies(policy, state, api, runtime.health, clock, runtime.rng)
                 tasks.create_task(policies, name="policy")
@@ -150,6 +158,13 @@ def command(process: ProcessOptions, flags: Flags) -> None:
             await api.close()
 
     run(main, process)
+
+
+async def _serve_status(health: Health) -> None:
+    """Answer on kube-proxy's port for `/metrics` and `/proxyMode` too, if it is free."""
+    with suppress(OSError):
+        async with await health.serve(_STATUS_PORT):
+            await asyncio.Event().wait()
 
 
 def _config(flags: Flags) -> ProxyConfig:

@@ -12,6 +12,7 @@ stay. The checkpoint is written before the rules, so a restart never goes back t
 """
 
 import asyncio
+import json
 import logging
 import math
 from collections.abc import Mapping
@@ -21,6 +22,7 @@ from random import Random
 from wherry.api import kinds
 from wherry.api.clock import Clock
 from wherry.api.objects import EndpointSlice, Node, Service
+from wherry.api.times import format_time
 from wherry.client.api import Api
 from wherry.client.backoff import Backoff
 from wherry.client.informer import Informer
@@ -90,6 +92,16 @@ class Proxy:
         """One failed pass must not take the node out of every load balancer."""
         age_s = self._clock.monotonic() - self._synced_at
         return not self._error or age_s < 2 * self._config.resync_s
+
+    def healthz(self) -> tuple[int, str, bytes]:
+        """Return kube-proxy's `/healthz`. Its status is 200 anyway: it tells that the process lives."""
+        now, age_s = self._clock.now(), self._clock.monotonic() - self._synced_at
+        told = {
+            "lastUpdated": format_time(max(now - age_s, 0)),
+            "currentTime": format_time(now),
+            "healthy": self._healthy(),
+        }
+        return 200, "application/json", json.dumps(told).encode()
 
     async def run(self) -> None:
         """Keep the rules current until cancelled; they stay when the proxy goes."""

@@ -37,6 +37,8 @@ class Health:
     def __init__(self) -> None:
         self._checks: dict[str, Check] = {}
         self._problems: dict[str, Check] = {}
+        self.pages: dict[str, Callable[[], tuple[int, str, bytes]]] = {}
+        """Further paths, or other answers for the usual ones; as `answer` returns them."""
 
     def add_check(self, name: str, check: Check) -> None:
         """Make readiness depend on `check`."""
@@ -62,6 +64,8 @@ class Health:
     def answer(self, target: str) -> tuple[int, str, bytes]:
         """Return (status, content type, body) for a path."""
         path = target.partition("?")[0]
+        if path in self.pages:
+            return self.pages[path]()
         if path == "/metrics":
             return 200, "text/plain; version=0.0.4; charset=utf-8", generate_latest(REGISTRY)
         if path in ("/healthz", "/livez"):
