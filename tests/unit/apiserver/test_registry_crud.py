@@ -69,7 +69,7 @@ def test_objects_begin_with_their_metadata_and_resource_version() -> None:
             'configmaps "taken" already exists',
         ),
         (
-            kinds.DEPLOYMENT,
+            kinds.CONFIG_MAP,
             {"metadata": {"name": "x", "resourceVersion": "3"}},
             BadRequestError,
             "resourceVersion should not be set on objects to be created",
