@@ -67,6 +67,10 @@ def test_the_pod_that_takes_too_much_is_evicted_and_no_other(play: Play) -> None
         message = await evicted(world, await world.run(write(80), **scratch(medium="Memory")))
         assert "low on resource: memory. Threshold quantity: 100Mi" in message
         assert ready(await world.pod(bystander))
+        assert (
+            'kubelet_evictions{eviction_signal="nodefs.available"}'
+            in (await world.ask("/metrics"))[1]
+        )
         images = await world.agent.agent.runtime.list_images()
         assert {tag for image in images for tag in image.tags} >= {BUSYBOX, PAUSE}
 
@@ -103,6 +107,39 @@ def test_limits_shrink_but_not_below_what_is_used(play: Play) -> None:
         await resize("500m", "16Mi")
         pod = await world.until(name, lambda p: "below current usage" in str(p["status"]))
         assert (limits(), container(pod)["restartCount"]) == ((50_000, 48), 0)
+
+    play(scenario)
+
+
+def test_a_container_gets_the_new_limits_of_its_pod(play: Play) -> None:
+    async def scenario(world: World) -> None:
+        async def resize(cpu: str, memory: str) -> Json:
+            resources = {"limits": {"cpu": cpu, "memory": memory}}
+            await world.api.patch(
+                POD, name, orjson.dumps({"spec": {"resources": resources}}), "default"
+            )
+            return resources
+
+        async def limits() -> list[str]:
+            lines = (await world.ask("/metrics/cadvisor"))[1].splitlines()
+            own = [
+                line
+                for line in lines
+                if line.startswith("container_spec_cpu_quota") and name in line
+            ]
+            return [line.split()[-2] for line in own]
+
+        large = {"limits": {"cpu": "500m", "memory": "64Mi"}}
+        name = await world.run(write(20, "/dev/shm/x"), resources=large)  # noqa: S108
+        await world.until(name, ready)
+        await world.says(name, lambda log: "up" in log)
+        for cpu in (900, 200):
+            wanted = await resize(f"{cpu}m", "48Mi")
+            await world.until(name, lambda p, wanted=wanted: p["status"]["resources"] == wanted)
+            assert await limits() == [f"{cpu}00.0"] * 2  # of the pod and of its container
+        await resize("200m", "16Mi")
+        pod = await world.until(name, lambda p: "below current usage" in str(p["status"]))
+        assert (pod["status"]["resources"], container(pod)["restartCount"]) == (wanted, 0)
 
     play(scenario)
 
@@ -144,6 +181,10 @@ def test_a_pod_with_a_device_as_operators_see_it(play: Play) -> None:
         assert await sample(world, "/metrics/resource", "container_cpu_usage_seconds_total")
         assert await sample(world, "/metrics/probes", "prober_probe_total", result="successful")
         assert await sample(world, "/metrics", "kubelet_running_pods") == 1
+        timed = "kubelet_runtime_operations_duration_seconds_count"
+        assert await sample(world, "/metrics", timed, operation_type="run_podsandbox")
+        for series in ("kubelet_pod_worker_duration_seconds_count", "kubernetes_build_info"):
+            assert await sample(world, "/metrics", series)
         [stats] = orjson.loads((await world.ask("/stats/summary"))[1])["pods"]
         assert 8192 <= stats["volume"][0]["usedBytes"] < stats["ephemeral-storage"]["usedBytes"]
         config = orjson.loads((await world.ask("/configz"))[1])["kubeletconfig"]

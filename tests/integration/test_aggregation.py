@@ -203,6 +203,10 @@ async def test_availability_and_discovery_follow_the_server(c: Cluster) -> None:
     await c.reasons_become(
         "ServedLocally", "Passed", "FailedDiscoveryCheck", "ServicePortError", "Local"
     )
+    now, lost = c.running.server._aggregator.collect()
+    unavailable = {each.labels["name"]: each.value for each in now.samples}
+    assert (unavailable[f"v1.{GROUP}"], unavailable[f"v2.{GROUP}"]) == (0, 1)
+    assert {"name": f"v1.{GROUP}", "reason": "ServiceNotFound"} in [s.labels for s in lost.samples]
     assert (await c.ask(f"/apis/{GROUP}"))[1]["preferredVersion"]["version"] == "v1"
     assert (await c.ask("/apis"))[1]["groups"][-1]["name"] == GROUP
     versions = (await c.ask("/apis", AGGREGATED))[1]["items"][-1]["versions"]

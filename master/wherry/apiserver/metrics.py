@@ -23,6 +23,7 @@ from prometheus_client.metrics_core import (
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
+from wherry.api.version import BUILD_LABELS
 from wherry.apiserver.cache.cache import WatchCache
 from wherry.apiserver.verbs import Attributes
 from wherry.http.bounds import Flight
@@ -34,6 +35,8 @@ _BUCKETS: Final = (
     *(4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0),
 )
 _BOUNDS: Final = [*map(floatToGoString, _BUCKETS), "+Inf"]
+_DAYS: Final = (0, 1 / 48, 1 / 24, 1 / 12, 0.25, 0.5, 1, 2, 4, 7, 30, 90, 180, 360)
+_LIFETIMES: Final = tuple(float(round(days * 86400)) for days in _DAYS)
 _LABELS: Final = ["verb", "group", "version", "resource", "subresource", "scope", "component"]
 _COMPONENT: Final = "apiserver"
 _CONNECTS: Final = ("attach", "exec", "portforward", "proxy")
@@ -77,6 +80,8 @@ class Metrics(Collector):
     def __init__(self, registry: CollectorRegistry | None = REGISTRY) -> None:
         self._answers: dict[tuple[str, str, Address], _Answers] = {}
         self._open = Counter[tuple[str, str, Address]]()
+        self._lifetimes = [0] * (len(_LIFETIMES) + 1)
+        self._lifetimes_s = 0.0
         self.registry = registry
         if registry is not None:
             registry.register(self)
@@ -90,6 +95,11 @@ class Metrics(Collector):
         answers.codes[code] += 1
         answers.counts[bisect_left(_BUCKETS, seconds)] += 1
         answers.total_s += seconds
+
+    def certified(self, left_s: float) -> None:
+        """Count a request whose client certificate is valid for so long."""
+        self._lifetimes[bisect_left(_LIFETIMES, left_s)] += 1
+        self._lifetimes_s += left_s
 
     def opened(self, listener: str, asked: Attributes = _SOMETHING) -> None:
         """Count a stream that begins."""
@@ -110,6 +120,17 @@ class Metrics(Collector):
     def collect(self) -> Iterable[Metric]:
         """Return the counts as prometheus_client's metric families."""
         yield self._requests()
+        yield self._terminations()
+        bounds = [*map(floatToGoString, _LIFETIMES), "+Inf"]
+        yield HistogramMetricFamily(
+            "apiserver_client_certificate_expiration_seconds",
+            "Seconds that the client certificates of requests had left.",
+            [(b, float(n)) for b, n in zip(bounds, accumulate(self._lifetimes), strict=True)],
+            self._lifetimes_s,
+        )
+        build = GaugeMetricFamily("kubernetes_build_info", "The version.", labels=[*BUILD_LABELS])
+        build.add_metric([*BUILD_LABELS.values()], 1)
+        yield build
         yield self._durations("duration", "Seconds until a request was answered.", ())
         yield self._durations(
             "sli_duration",
@@ -132,6 +153,19 @@ class Metrics(Collector):
         for (listener, verb, address), answers in self._answers.copy().items():
             for code, number in dict(answers.codes).items():
                 family.add_metric([*_labels(verb, address), listener, str(code)], number)
+        return family
+
+    def _terminations(self) -> CounterMetricFamily:
+        family = CounterMetricFamily(
+            "apiserver_request_terminations",
+            "Requests that the server ended to protect itself.",
+            labels=[*_LABELS, "door", "code"],
+        )
+        for (listener, verb, address), answers in self._answers.copy().items():
+            # The 429 of an eviction is a disruption budget's.
+            for code in (504,) if address[3] == "eviction" else (429, 504):
+                if number := answers.codes[code]:
+                    family.add_metric([*_labels(verb, address), listener, str(code)], number)
         return family
 
     def _durations(self, name: str, about: str, without: Iterable[str]) -> HistogramMetricFamily:

@@ -39,6 +39,20 @@ def test_requests_are_counted_by_all_that_they_are() -> None:
     assert b"# TYPE apiserver_request_total counter" in generate_latest(registry)
 
 
+def test_what_the_usual_alerts_read() -> None:
+    registry = CollectorRegistry()
+    metrics = Metrics(registry)
+    metrics.count("rest", "get", POD, 429, 0.0)
+    metrics.count("rest", "create", ("", "v1", "pods", "eviction", "resource"), 429, 0.0)
+    metrics.certified(5000)
+    value = registry.get_sample_value
+    assert value("apiserver_request_terminations_total", {**LABELS, "code": "429"}) == 1
+    assert generate_latest(registry).count(b"\napiserver_request_terminations_total") == 1
+    name = "apiserver_client_certificate_expiration_seconds_bucket"
+    assert [value(name, {"le": bound}) for bound in ("3600.0", "7200.0")] == [0, 1]
+    assert b'kubernetes_build_info{git_version="v1.' in generate_latest(registry)
+
+
 @pytest.mark.parametrize(
     ("verb", "subresource", "name"),
     [

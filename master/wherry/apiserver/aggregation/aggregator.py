@@ -6,13 +6,16 @@ cannot reach a node takes the API away from no other master. The status shows th
 
 import asyncio
 import logging
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final
 from urllib.parse import quote
 
 import msgspec
 import orjson
+from prometheus_client import Metric
+from prometheus_client.registry import Collector
 
 from wherry.api import kinds
 from wherry.api.clock import Clock
@@ -61,9 +64,12 @@ class Api:
     name: str
     spec: Object
     found: Discovered
+    unavailable: bool = False
+    losses: Counter[str] = field(default_factory=Counter)
+    """How often it became unavailable, by reason."""
 
 
-class Aggregator:
+class Aggregator(Collector):
     """Serves the APIs of APIServices. Raises `ConfigError` if the flags cannot work."""
 
     def __init__(self, registry: Registry, flags: FrontProxyFlags, clock: Clock) -> None:
@@ -72,6 +78,17 @@ class Aggregator:
         self._published = flags.published(registry.config.root_ca)
         self._clock = clock
         self._remote: Sequence[Api] = ()
+
+    def collect(self) -> Iterable[Metric]:
+        """Return the availability of each APIService that has a Service."""
+        name = "aggregator_unavailable_apiservice"
+        now = Metric(name, "1 while an APIService is not available.", "gauge")
+        lost = Metric(name, "How often it has become unavailable.", "counter")
+        for api in self._remote:
+            now.add_sample(name, {"name": api.name}, int(api.unavailable))
+            for reason, count in dict(api.losses).items():
+                lost.add_sample(f"{name}_total", {"name": api.name, "reason": reason}, count)
+        return now, lost
 
     def discovered(self) -> tuple[Discovered, ...]:
         """Return the APIs that discovery adds to the built-in and custom APIs, the preferred ones first."""
@@ -165,6 +182,9 @@ class Aggregator:
         while True:
             try:
                 state = await self._check(api)
+                if not (state.available or api.unavailable):
+                    api.losses[state.reason] += 1
+                api.unavailable = not state.available
                 await self._report(api, state)
             except StatusError as error:  # often another master, which has written the same
                 log.info("cannot write the status of APIService %r: %s", api.name, error)

@@ -207,7 +207,8 @@ class RestHandler:
         """Return the user, None without credentials; a certificate's user is kept while it is valid."""
         peer = http.peer
         known: Certified | None = peer.cache.get(_CERTIFIED)
-        if known is not None and self._clock.now() <= known.until_s:
+        if known is not None and (left_s := known.until_s - self._clock.now()) >= 0:
+            self._metrics.certified(left_s)
             return known.user
         given = http.headers.get("authorization")
         token = bearer(given) if given else ""

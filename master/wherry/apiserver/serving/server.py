@@ -221,7 +221,7 @@ class ApiServer:
         )
         if metrics.registry is not None:
             levels = Levels(self.http.flight, registry.caches)
-            for collector in filter(None, (levels, audit, self._flows)):
+            for collector in filter(None, (levels, audit, self._flows, self._aggregator)):
                 metrics.registry.register(collector)
         self._usage = NodeUsage(verbs, gate, dialer, answer_s=_MEASURED_S, keep_s=_KEPT_S)
 

@@ -11,6 +11,8 @@ from collections.abc import Callable, Mapping
 from random import Random
 from typing import Final
 
+from prometheus_client import Histogram
+
 from wherry.agent.pod.worker import PodWorker
 from wherry.agent.runtime.config import PodRef
 from wherry.agent.runtime.interface import (
@@ -26,6 +28,12 @@ log = logging.getLogger(__name__)
 RELIST_S: Final = 15.0
 RECONNECT_S: Final = 1.0
 QUICK_RELISTS: Final = 5
+_DURATION: Final = Histogram("kubelet_pleg_relist_duration_seconds", "Seconds to list all pods.")
+_INTERVAL: Final = Histogram(
+    "kubelet_pleg_relist_interval_seconds",
+    "Seconds between two lists of all pods.",
+    buckets=(0.1, 0.25, 0.5, 1, 2.5, 5, 10, 20, 60),
+)
 
 
 class Pleg:
@@ -79,7 +87,8 @@ class Pleg:
 
     async def run(self) -> None:
         """List all pods from time to time, until cancelled."""
-        failing = False
+        failing, now = False, asyncio.get_running_loop().time
+        began = now()
         while True:
             pause_s = RECONNECT_S if self._quick else RELIST_S * (0.9 + 0.2 * self._rng.random())
             with contextlib.suppress(TimeoutError):
@@ -87,8 +96,11 @@ class Pleg:
                     await self.relist.wait()
             self.relist.clear()
             self._quick = max(self._quick - 1, 0)
+            _INTERVAL.observe(now() - began)
+            began = now()
             try:
-                await self._compare()
+                with _DURATION.time():
+                    await self._compare()
                 failing = False
             except (UnavailableError, RuntimeRefusedError) as error:
                 log.log(logging.DEBUG if failing else logging.WARNING, "relist: %s", error)

@@ -11,6 +11,8 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
+from prometheus_client import Histogram
+
 from wherry.agent.images.puller import ImageError
 from wherry.agent.plugins.events import PodEvents
 from wherry.agent.plugins.interface import PrepareError, Rejection, StartError
@@ -50,6 +52,14 @@ RETRY_S: Final = 2.0
 MOST_RETRY_S: Final = 30.0
 _ORDINARY: Final = (WherryError, OSError)
 """Ordinary failures: no answer, a refusal, a missing file, a full disk."""
+_PASSES: Final = Histogram(
+    "kubelet_pod_worker_duration_seconds", "Seconds of one pass for a pod.", ["operation_type"]
+).labels("sync")
+_STARTS: Final = Histogram(
+    "kubelet_pod_start_duration_seconds",
+    "Seconds from the first sight of a pod until it runs.",
+    buckets=(0.5, 1, 2, 3, 4, 5, 6, 8, 10, 20, 30, 45, 60, 120, 180, 300, 600, 1200, 3600),
+)
 
 
 class PodWorker:
@@ -61,6 +71,7 @@ class PodWorker:
         self._seen = seen
         self._pod: Pod | None = None
         self._last_seen: Pod | None = None
+        self._first_seen_s = node.clock.monotonic()
         self._ending_since: float | None = None
         self._wake = asyncio.Event()
         self._interrupt = asyncio.Event()
@@ -108,6 +119,8 @@ class PodWorker:
         if old is not None and ends_sooner(old, pod):
             self._interrupt.set()
         if pod is not None and old is not None:
+            if (old.status.phase, pod.status.phase) == ("Pending", "Running"):
+                _STARTS.observe(self._node.clock.monotonic() - self._first_seen_s)
             if old.mutable_metadata != pod.mutable_metadata:
                 self._volumes.outdate()
             for name in other_images(old, pod):
@@ -141,7 +154,8 @@ class PodWorker:
             while True:
                 self._wake.clear()
                 try:
-                    wake_at = await self._pass()
+                    with _PASSES.time():
+                        wake_at = await self._pass()
                     backoff.reset()
                     said = ""
                 except _ORDINARY as error:

@@ -12,6 +12,7 @@ from wherry.agent.runtime.interface import ContainerState, RuntimePod
 from wherry.agent.stats.model import CgroupStats, Interface
 from wherry.agent.stats.summary import NodeStats
 from wherry.agent.storage.interface import VolumeUsage
+from wherry.api import version
 
 Labels = Mapping[str, str]
 
@@ -155,6 +156,7 @@ def kubelet_metrics(
     """Return the node's part of `/metrics`; `claims` are by namespace and name."""
     page = _Page()
     page.add({"node": node}, "kubelet", node_name=1)
+    page.add(version.BUILD_LABELS, "kubernetes", build_info=1)
     page.add({}, "kubelet", running_pods=sum(any(s.ready for s in p.sandboxes) for p in pods))
     states = Counter(c.state for p in pods for c in p.containers)
     for state in ContainerState:

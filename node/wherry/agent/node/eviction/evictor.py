@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
-from prometheus_client import Counter
+from prometheus_client import Gauge
 
 from wherry.agent.logs.archive import LogArchive
 from wherry.agent.node.agent import Agent
@@ -42,7 +42,11 @@ SETTLE_S: Final = 2.0
 """containerd deletes the files of a container or image after it has answered."""
 LIMITS_EVERY: Final = 3
 """Limits on local storage are checked in every third period: the check costs an idle node CPU."""
-_EVICTIONS: Final = Counter("kubelet_evictions", "Evicted pods.", ["eviction_signal"])
+_EVICTIONS: Final = [
+    Gauge(name, "Evicted pods.", ["eviction_signal"])
+    for name in ("kubelet_evictions", "kubelet_evictions_total")
+]
+"""The kubelet's name and our earlier one. A `Counter` cannot have a name without `_total`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,7 +211,8 @@ class Evictor(PodPlugin):
             log.warning("evicting pod %s: %s", pod.full_name, rejection.message)
             self._agent.reject(pod.metadata.uid, rejection)
             PodEvents(pod_ref(pod), self._event).pod("Warning", rejection.reason, rejection.message)
-            _EVICTIONS.labels(signal).inc()
+            for evictions in _EVICTIONS:
+                evictions.labels(signal).inc()
         with suppress(TimeoutError):
             async with asyncio.timeout(CLEANUP_S + max(r.grace_s or 0 for _, r in pods)):
                 for pod, _ in pods:

@@ -12,6 +12,8 @@ could slow down a Guaranteed one that has half a core.
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
+from prometheus_client import Histogram
+
 from wherry.agent.resources.cgroups.cgroupfs import Cgroups
 from wherry.agent.resources.cgroups.values import (
     UNLIMITED,
@@ -25,6 +27,10 @@ from wherry.agent.resources.cgroups.values import (
 from wherry.agent.runtime.config import CgroupDriver
 from wherry.agent.spec.resources import as_reported
 from wherry.agent.spec.views import Pod
+
+_SECONDS = Histogram(
+    "kubelet_cgroup_manager_duration_seconds", "Seconds to change cgroups.", ["operation_type"]
+)
 
 
 class NodeCgroups:
@@ -100,7 +106,8 @@ class NodeCgroups:
             classes = class_cgroups(
                 map(as_reported, self._pods()), self._limits, self._root, driver
             )
-            await asyncio.to_thread(self._write, [*classes, *make], remove)
+            with _SECONDS.labels("destroy" if remove else "update").time():
+                await asyncio.to_thread(self._write, [*classes, *make], remove)
 
     def _write(self, make: Sequence[PodCgroup], remove: Sequence[str]) -> None:
         for path in remove:

@@ -7,6 +7,7 @@ from typing import Any, Final, TypeVar
 import grpc
 import grpc.aio
 
+from wherry.agent.runtime.cri.metrics import failed
 from wherry.agent.runtime.interface import RuntimeRefusedError
 from wherry.api.errors import UnavailableError
 from wherry.wire.cri import runtime_pb2 as pb
@@ -27,6 +28,8 @@ async def reply_of(call: Awaitable[T]) -> T:
     try:
         return await call
     except grpc.aio.AioRpcError as error:
+        if error.code() is not grpc.StatusCode.NOT_FOUND:  # an ordinary answer here
+            failed(call)
         raise _refusal(error) from error
 
 

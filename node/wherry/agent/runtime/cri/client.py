@@ -29,6 +29,7 @@ from wherry.agent.runtime.cri.calls import (
     reply_of,
     uninterrupted,
 )
+from wherry.agent.runtime.cri.metrics import measured
 from wherry.agent.runtime.cri.pods import PodReader
 from wherry.agent.runtime.cri.requests import (
     auth_message,
@@ -94,9 +95,9 @@ class CriRuntime:
             ("grpc.http2.bdp_probe", 0),
         ]
         self._channel = grpc.aio.insecure_channel(self._endpoint, options=options)
-        self._runtime = rpc.RuntimeServiceStub(self._channel)
+        self._runtime = measured(rpc.RuntimeServiceStub(self._channel))
         self._pods = PodReader(self._runtime)
-        self._images = rpc.ImageServiceStub(self._channel)
+        self._images = measured(rpc.ImageServiceStub(self._channel))
         self._events = events_pb2_grpc.EventsStub(self._channel)
         return self
 
