@@ -177,7 +177,7 @@ class Mesh:
 
 
 def changes_of(n: int) -> dict[str, Json]:
-    """A policy for a whole namespace is not among them: it changes every pod's configuration."""
+    """A policy for a whole namespace has no aim: it changes every pod's configuration."""
     service, pods = Mesh.service(n), [Mesh.pod(n, i) for i in (1, 2, 3)]
     rule = {"timeout": "1s", "route": [{"destination": {"host": f"s{n}"}}]}
     return {
@@ -199,12 +199,16 @@ def measure_changes(report: Report, few: int, many: int) -> None:
     report.add("which sends each node", large.first_bytes / 1e3, "kB")
     costs: dict[str, list[tuple[float, float, float]]] = {}
     for n in range(min(few, 25)):
+        others = changes_of(many - 1 - n)  # the same change would be found encoded already
         for title, body in changes_of(n).items():
-            costs.setdefault(title, []).append((small.change(body)[0], *large.change(body)))
+            row = (small.change(body)[0], *large.change(others[title]))
+            costs.setdefault(title, []).append(row)
     for title, rows in costs.items():
         with_few, with_many, sent = map(statistics.median, zip(*rows, strict=True))
         report.add(f"{title}: CPU with {many} Services ({sent:.0f} bytes)", with_many * 1e3, "ms")
         report.add(f"{title}: {many} / {few} Services", with_many / with_few, "x", "<= 2")
+    for_all = large.change(objects.obj("PeerAuthentication", "default", "mtls: {mode: PERMISSIVE}"))
+    report.add(f"a policy for all {2 * many} pods: CPU", for_all[0], "s")
 
 
 def main() -> int:

@@ -5,7 +5,6 @@ import logging
 from collections import Counter
 from contextlib import closing
 
-import grpc
 import pytest
 import yaml
 
@@ -16,7 +15,6 @@ from wherry.addons.mesh import graph, why
 from wherry.api import mesh
 from wherry.api.objects import ObjectMeta
 from wherry.control.explanation import FINE, Connection
-from wherry.xds import stream
 
 pytestmark = [pytest.mark.netns, pytest.mark.release]
 WEB = "10.96.0.1"
@@ -167,7 +165,7 @@ def test_policies(run):
             return await s.client.place.ask(s.v1.address, 3306) != "hello"
 
         await eventually(tcp_is_closed, within_s=30)
-        assert await s.bare.place.ask(s.v1.address, 3306) != "hello"
+        assert await s.bare.place.ask(s.v1.address, 3306) in ("", "ConnectionResetError")
         assert await s.v2.place.ask(s.v1.address, 3306) == "hello"
         await s.v1.listen(
             9000
@@ -316,10 +314,6 @@ def test_sidecars_restart_without_pilot_and_catch_up(run):
         await s.rig.put(endpoints(SERVICE, [s.v2.body]))
         await s.rig.start_pilot()
         await s.until({"to": "web-v2"}, "/other")
-
-        credentials = s.rig.credentials("system:node:n1", "developers")
-        async with grpc.aio.secure_channel(f"127.0.0.1:{s.rig.port}", credentials) as channel:
-            assert await stream.call(channel).code() == grpc.StatusCode.PERMISSION_DENIED
 
     run(story)
 

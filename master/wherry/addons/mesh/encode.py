@@ -1,6 +1,8 @@
 """Turns resources from JSON into Envoy's protobuf.
 
-`envoy.binpb` has the descriptors of Envoy's API (Apache License 2.0); `scripts/envoy-api` makes it.
+`envoy.binpb` has the descriptors of a part of Envoy's API (github.com/envoyproxy/envoy, by the Envoy
+Project Authors) and of the files that it imports. `scripts/envoy-api` takes them unchanged from PyPI's
+xds-protos 1.85.0, which is under the Apache License 2.0 (www.apache.org/licenses/LICENSE-2.0).
 They are loaded into a pool of their own, so no package `envoy` or `opentelemetry` is installed.
 """
 
@@ -27,11 +29,16 @@ def encode(key: Key, content: Json) -> Resource:
     Raises:
         json_format.ParseError: it does not fit Envoy's API.
     """
-    pool = _pool()
-    message = message_factory.GetMessageClass(pool.FindMessageTypeByName(key.type.split("/")[1]))()
-    json_format.ParseDict(content, message, descriptor_pool=pool)
-    packed = Packed(type_url=key.type, value=message.SerializeToString())
+    packed = Packed(type_url=key.type, value=_serialized(key.type, orjson.dumps(content)))
     return Resource(name=str(key), version=version(content), resource=packed)
+
+
+@functools.lru_cache(maxsize=256)  # many pods have the same listeners and policies
+def _serialized(kind: str, text: bytes) -> bytes:
+    pool = _pool()
+    message = message_factory.GetMessageClass(pool.FindMessageTypeByName(kind.split("/")[1]))()
+    json_format.ParseDict(orjson.loads(text), message, descriptor_pool=pool)
+    return message.SerializeToString()
 
 
 @functools.cache

@@ -76,7 +76,11 @@ def _chains(
     match = {"destination_port": port} if port else {}
     if callers == []:
         return [{"filter_chain_match": match}]
-    secure = {"filters": filters, "transport_socket": envoy.server_tls(callers)}
+    secure: Json = {
+        "filters": filters,
+        "transport_socket": envoy.server_tls(callers),
+        "transport_socket_connect_timeout": "15s",  # or a plain client waits for a greeting for ever
+    }
     other = secure if strict or callers else {"filters": filters}
     by_sidecar = match | {"application_protocols": [mesh.ALPN]}
     return [secure | {"filter_chain_match": by_sidecar}, other | {"filter_chain_match": match}]
