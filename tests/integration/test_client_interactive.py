@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 
+import msgspec
 import pytest
 from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection, BytesMessage, Ping, Pong, Request
@@ -14,11 +15,13 @@ from support.apiserver.rest_front import running
 from support.apiserver.scripted_server import ScriptedServer
 from wherry import http
 from wherry.api.errors import UnavailableError
+from wherry.api.log_search import Batch, LogLine, LogQuery
 from wherry.client.clock import SystemClock
 from wherry.client.credentials import StaticCredentials
 from wherry.client.interactive.failover import SERVER_NAME, follow_masters
 from wherry.client.interactive.pod_streams import LINE_BYTES, PROTOCOL, read_log, terminal
 from wherry.client.kubeconfig import ClientConfig
+from wherry.client.log_search import search
 from wherry.client.rest import RestApi
 from wherry.pki.certificates import Subject, create_ca, issue
 from wherry.pki.tls import TlsFiles, server_context
@@ -191,5 +194,33 @@ def test_a_move_ends_the_watches_of_the_former_server() -> None:
                 await api.move(config)
                 with pytest.raises(UnavailableError):
                     await response.read()
+
+    run(story())
+
+
+@pytest.mark.parametrize("turns", range(6))
+def test_a_search_of_logs_can_be_cancelled_while_lines_arrive(turns: int) -> None:
+    """Before Python 3.12, `asyncio.wait_for` drops a cancellation that meets a result."""
+    batch = Batch([LogLine(1, "n", "p", "u", "c", 0, "stdout", "x" * 70_000)], 2)
+    lines = (msgspec.json.encode(batch) + b"\n") * 50
+
+    async def handle(request: http.Request) -> http.Response:
+        return http.Response(200, lines if "node=" in request.target else b'{"nodes": ["n"]}')
+
+    async def story() -> None:
+        server = http.HttpServer(handle, host="127.0.0.1", port=0, clock=SystemClock())
+        shown = asyncio.Event()
+
+        async def show(_lines) -> None:
+            shown.set()
+
+        async with running(server), RestApi(ClientConfig(f"http://127.0.0.1:{server.port}")) as api:
+            searching = asyncio.create_task(search(api, "a", LogQuery(), show, print))
+            await shown.wait()
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            searching.cancel()
+            await asyncio.wait([searching], timeout=30)
+            assert searching.cancelled()
 
     run(story())

@@ -212,7 +212,7 @@ class _Search:
                 connected = True
                 self._connecting.release()
                 unread = bytearray()
-                while piece := await asyncio.wait_for(anext(pieces, b""), SILENCE_S):
+                while piece := await _next_piece(pieces):
                     unread += piece
                     if b"\n" in piece:
                         *lines, unread = unread.split(b"\n")
@@ -226,3 +226,9 @@ class _Search:
             if not connected:
                 self._connecting.release()
         raise UnavailableError("the answer broke off")
+
+
+async def _next_piece(pieces: AsyncGenerator[bytes, None]) -> bytes:
+    # Not `wait_for`: before Python 3.12 it drops a cancellation that arrives with a result.
+    async with asyncio.timeout(SILENCE_S):
+        return await anext(pieces, b"")
