@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.needs("chromium")]
 
 MARKUP = "<img src=x onerror=console.error(1)>{{7*7}}"
 PROGRAM = (
-    'trap exit TERM; echo "started $GREETING"; until [ -e /tmp/crash ]; do sleep 1; done; '
+    'trap exit TERM; echo "started $GREETING"; until [ -e /run/crash ]; do sleep 1; done; '
     "echo last words; exit 3"
 )
 
@@ -27,7 +27,7 @@ def kubectl(lab: Lab) -> Iterator[Kubectl]:
     kubectl = Kubectl(debian_build(), lab.kubeconfig, "story")
     kubectl("create", "namespace", "story")
     yield kubectl
-    kubectl("delete", "namespace", "story", "--wait=false")
+    kubectl("delete", "namespace", "story")
 
 
 def test_deploy_break_repair_look_inside_and_go_back(lab: Lab, kubectl: Kubectl) -> None:
@@ -66,7 +66,7 @@ def test_deploy_break_repair_look_inside_and_go_back(lab: Lab, kubectl: Kubectl)
         expect(page.get_by_role("button", name="Delete")).to_be_visible()
 
         follow_the_first_write(page)
-        kill_the_leader(page, lab)
+        kill_the_leader(page, lab, kubectl)
 
 
 def open_tab(page: Page, title: str) -> None:
@@ -126,8 +126,8 @@ def type_into_a_shell(page: Page, kubectl: Kubectl) -> None:
     tall = rows.count()
     page.set_viewport_size({"width": 1360, "height": 700})
     expect(rows).not_to_have_count(tall)
-    page.keyboard.type("echo rows=$(stty size)\n")
-    expect(screen).to_contain_text(f"rows={rows.count()} ")
+    page.keyboard.type("while sleep 0.5; do echo rows=$(stty size).; done\n")
+    until(lambda: re.search(rf"rows={rows.count()}\s", screen.text_content()), "the new size")
 
     page.get_by_role("button", name="New shell").click()
     expect(page.get_by_text("rows=")).to_have_count(0)
@@ -143,7 +143,7 @@ def see_a_crash(page: Page, kubectl: Kubectl) -> None:
     open_tab(page, "Logs")
     started = page.locator(".w-log-text", has_text="started")
     expect(started).to_have_count(2)
-    kubectl.printed("exec", "deployment/web", "--", "touch", "/tmp/crash")
+    kubectl.printed("exec", "deployment/web", "--", "touch", "/run/crash")
     expect(started).to_have_count(3)
     choose(page, "Which logs", "Before the last crash")
     expect(page.locator(".w-log-text")).to_have_text([f"started {MARKUP}", "last words"])
@@ -169,17 +169,20 @@ def follow_the_first_write(page: Page) -> None:
         ).to_be_visible()
 
 
-def kill_the_leader(page: Page, lab: Lab) -> None:
+def kill_the_leader(page: Page, lab: Lab, kubectl: Kubectl) -> None:
     """Kill the store that leads, and the API server that the dashboard uses."""
     page.locator(".w-nav").get_by_text("Masters", exact=True).click()
     leader = page.locator(".w-member-leader h2")
     serving = page.locator(".w-member", has_text="API in use").locator("h2")
     victims = {"store": leader.inner_text(), "apiserver": serving.inner_text()}
+    card = page.locator(".w-member", has_text=victims["apiserver"]).inner_text()
+    server = "--server=https://{}:6443".format(re.search(r"([\d.]+):\d+", card)[1])
     with ExitStack() as restarts:
         for process, host in victims.items():
             lab("kill", host, process)
             restarts.callback(lab, "start", host, process)
-        expect(page.locator(".w-member-down h2")).to_have_text(victims["store"])
+        expect(page.locator(".w-member-down h2")).to_have_text([victims["store"]])
         expect(leader).to_have_text(re.compile(f"^(?!{victims['store']})master-"))
         expect(serving).to_have_text(re.compile(f"^(?!{victims['apiserver']})master-"))
     expect(page.locator(".w-quorum")).to_contain_text("3 of 3")
+    until(lambda: kubectl.printed(server, "get", "--raw=/readyz") == "ok", "the API server")

@@ -251,6 +251,14 @@ def test_the_picture_of_a_packet_ends_at_the_policy_that_drops_it(cluster, space
     expect(page.locator("img")).to_have_count(0)
 
 
+def test_pages_of_what_the_cluster_lacks_are_not_offered(page):
+    for path, said in (("/mesh", "The mesh is off"), ("/inside/masters", "does not show")):
+        go(page, path)
+        expect(page.locator(".w-state")).to_contain_text(said)
+    expect(page.locator(".w-nav").get_by_text("Deploy", exact=True)).to_be_visible()
+    expect(page.locator(".w-nav").get_by_text(re.compile("^(Mesh|Masters)$"))).to_have_count(0)
+
+
 def test_a_drain_asks_about_bare_pods_and_waits_for_the_budget(cluster, space, page):
     pod = named(
         "Pod", "bare", spec={"nodeName": "node-1", "containers": [{"name": "c", "image": "a"}]}

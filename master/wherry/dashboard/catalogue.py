@@ -8,12 +8,13 @@ from wherry.dashboard.actions.deploy import DEPLOY
 from wherry.dashboard.actions.editor import EDIT
 from wherry.dashboard.extension import Action, Page, Tab
 from wherry.dashboard.inside.masters import MASTERS
+from wherry.dashboard.inside.mesh import MESH
 from wherry.dashboard.inside.packet import PACKET
 from wherry.dashboard.inside.timeline import TIMELINE
 from wherry.dashboard.observe.charts import METRICS_TAB
 from wherry.dashboard.observe.logs import LOGS_PAGE, LOGS_TAB
 from wherry.dashboard.observe.shell import SHELL_TAB
 
-PAGES: Final[Sequence[Page]] = (DEPLOY, LOGS_PAGE, MASTERS, TIMELINE, PACKET)
+PAGES: Final[Sequence[Page]] = (DEPLOY, LOGS_PAGE, MASTERS, TIMELINE, PACKET, MESH)
 TABS: Final[Sequence[Tab]] = (LOGS_TAB, SHELL_TAB, METRICS_TAB, EDIT)
 ACTIONS: Final[Sequence[Action]] = BUTTONS

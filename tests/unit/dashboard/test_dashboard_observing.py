@@ -4,6 +4,7 @@ import pytest
 
 from wherry.api.history import Change, Member, Raft
 from wherry.api.log_search import SECOND
+from wherry.dashboard.inside.call_graph import columns
 from wherry.dashboard.inside.causes import commands, consequences
 from wherry.dashboard.inside.elections import news, quorum
 from wherry.dashboard.observe.log_lines import (
@@ -107,3 +108,12 @@ def test_a_command_is_followed_by_ownership_until_the_next_one() -> None:
     ]
     ways = [[c.revision for c in consequences(each, changes)] for each in commands(changes)]
     assert ways == [[9, 10], [3, 4], [0, 1, 2, 5, 6, 7, 8]]
+
+
+@pytest.mark.parametrize(
+    ("calls", "laid_out"),
+    [("ab ac bd cd ad", "a bc d"), ("za ab ba", "z a b"), ("aa", "a"), ("ab ba", "a b")],
+    ids=["diamond", "circle", "itself", "only a circle"],
+)
+def test_callers_stand_left_of_those_that_they_call(calls, laid_out) -> None:
+    assert " ".join(map("".join, columns(map(tuple, calls.split())))) == laid_out

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from nicegui import ui
 from nicegui.elements.mixins.text_element import TextElement
 
 from wherry.api.errors import WherryError
@@ -26,7 +27,7 @@ from wherry.api.selectors import format_selector
 from wherry.dashboard.actions import plans, writes
 from wherry.dashboard.actions.merge import difference
 from wherry.dashboard.actions.plans import Drained, Json
-from wherry.dashboard.actions.prompt import Prompt, prompt
+from wherry.dashboard.actions.prompt import prompt
 from wherry.dashboard.controls import choice, entry, labelled, tick
 from wherry.dashboard.extension import Action, Subject
 from wherry.dashboard.session import Session
@@ -122,43 +123,37 @@ async def _drain(session: Session, subject: Subject) -> None:
     needed = [flag for flag in _FLAGS if any(flag in each.needs for each in pods)]
     with prompt(session, f"Drain {_named(subject)}?", "Drain", danger=True) as asking:
 
+        def arguments() -> tuple[str, ...]:
+            return "drain", subject.name, "--ignore-daemonsets", *sorted(flags)
+
         def offer(flag: str, on: bool) -> None:  # noqa: FBT001
             (flags.add if on else flags.discard)(flag)
-            arguments = ("drain", subject.name, "--ignore-daemonsets", *sorted(flags))
-            asking.offer(arguments, enabled=flags >= set(needed))
+            asking.offer(arguments(), enabled=flags >= set(needed))
 
         text("The node is cordoned, and its pods are evicted as their budgets allow.", "w-muted")
         tell = _drain_table(pods)
         for flag in needed:
             tick(_FLAGS[flag], partial(offer, flag))
         offer("", on=False)
-        while await asking.confirmed():
-            if await _drained(session, asking, node, sorted(flags), tell):
-                return
 
+        async def drain_when_confirmed() -> None:
+            while await asking.confirmed():
+                asking.offer(arguments())
+                try:
+                    await writes.drain(session.api, NODE, node, sorted(flags), tell)
+                except WherryError as error:
+                    asking.refuse(error)
+                except asyncio.CancelledError:
+                    toast(f"The drain is stopped. Node {subject.name} stays cordoned.", "waiting")
+                    raise
+                else:
+                    toast(f"Node {subject.name} is drained.")
+                    asking.closed.set()
 
-async def _drained(
-    session: Session,
-    asking: Prompt,
-    node: Json,
-    flags: list[str],
-    tell: Callable[[Json, str], None],
-) -> bool:
-    """Drain until that is done or the user closes the dialog, as with Ctrl-C; False if it fails."""
-    name = node["metadata"]["name"]
-    try:
-        async with asyncio.TaskGroup() as tasks:
-            draining = tasks.create_task(writes.drain(session.api, NODE, node, flags, tell))
-            closing = tasks.create_task(asking.closed.wait())
-            await asyncio.wait((draining, closing), return_when=asyncio.FIRST_COMPLETED)
-            closing.cancel()
-            if draining.cancel():
-                toast(f"The drain is stopped. Node {name} stays cordoned.", "waiting")
-            else:
-                toast(f"Node {name} is drained.")
-    except* WherryError as errors:
-        asking.refuse(errors.exceptions[0])  # type: ignore[arg-type]
-    return asking.closed.is_set() or draining.exception() is None
+        draining = session.spawn(drain_when_confirmed())
+        await asking.closed.wait()
+        draining.cancel()  # as Ctrl-C ends kubectl's drain
+        await asyncio.wait([draining])
 
 
 def _drain_table(pods: list[Drained]) -> Callable[[Json, str], None]:
@@ -193,10 +188,10 @@ async def _may_drain(session: Session, subject: Subject) -> bool:
 async def _delete(session: Session, subject: Subject) -> None:
     obj, kind = subject.obj, subject.kind
     with prompt(session, f"Delete {_named(subject)}?", "Delete", danger=True) as asking:
-        orphan = None
+        orphan: ui.checkbox | None = None
 
         def plan() -> plans.Plan:
-            return plans.delete(kind, obj, orphan=bool(orphan and orphan.value))
+            return plans.delete(kind, obj, orphan=orphan is not None and bool(orphan.value))
 
         where = f"It is in the namespace {subject.namespace}. " if kind.namespaced else ""
         lost = _LOST.get(kind, "What it owns is deleted with it.")

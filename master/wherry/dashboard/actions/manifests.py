@@ -70,7 +70,7 @@ def _container(form: Form, port: int | None) -> Json:
         "command": command,
         "env": list(_variables(form.environment)),
         "ports": [] if port is None else [{"containerPort": port}],
-        "resources": requests and {"requests": requests},
+        "resources": {"requests": requests} if requests else {},
     }
     return {field: value for field, value in container.items() if value}
 

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections import deque
-from contextlib import suppress
 from datetime import datetime
 from typing import Final
 from urllib.parse import urlsplit
@@ -41,7 +40,7 @@ async def _masters(session: Session) -> None:
     before: Raft | None = None
     server = ""
     while True:
-        if now and (now, session.api.config.server) != (before, server):
+        if (now, session.api.config.server) != (before, server):
             told = news(before, now)
             if server not in ("", session.api.config.server):
                 told.append(News("waiting", f"The dashboard uses {session.api.config.server} now"))
@@ -58,10 +57,11 @@ async def _masters(session: Session) -> None:
                 with journal.clear():
                     _journal(seen)
         await asyncio.sleep(POLL_S)
-        with suppress(*PASSING):  # the frame says that the API server is away
-            now = None
-            now = await history.raft(session.api)
-        members.classes(**{"remove" if now else "add": "w-stale"})
+        try:
+            now = await history.raft(session.api) or now
+            members.classes(remove="w-stale")
+        except PASSING:  # the frame says that the API server is away
+            members.classes("w-stale")
 
 
 def _member(member: Member, raft: Raft, server: str) -> None:

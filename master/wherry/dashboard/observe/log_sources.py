@@ -27,6 +27,8 @@ TAIL_LINES: Final = 1000
 MOST_SEARCHED: Final = 200_000
 """Matching lines after which a search of the archives is given up."""
 _RETRY_S: Final = 2.0
+_LINES_PER_S: Final = 20_000
+"""Of one container: a flood must not starve the other tabs."""
 Report = Callable[[str, str], None]
 """Is told what lines are missing from, and why; "" when they no longer are."""
 
@@ -80,7 +82,7 @@ class Follower:
             async for batch in batches:
                 lines = (parse_line(text, of.pod, of.name) for text in batch)
                 yield [line for line in lines if line.time_ns > after_ns]
-                await asyncio.sleep(0)  # a flood must not starve the other tabs
+                await asyncio.sleep(len(batch) / _LINES_PER_S)
 
 
 async def read_previous(

@@ -34,6 +34,7 @@ _MODES: Final = {
 }
 _BLOCK_LINES: Final = 100
 _COLOURS: Final = 8
+_DRAWN_PER_S: Final = 2500
 
 
 class _Block(ui.element, component="log_block.js"):
@@ -186,15 +187,15 @@ class _Logs:
         )
 
     async def _draw(self, tail: Tail, reading: asyncio.Task[WherryError | None]) -> None:
-        grep, said = None, None
+        grep, said, search, new = None, None, Search(""), list[Line]()
         while True:
-            await asyncio.sleep(0.2)
+            await asyncio.sleep(0.2 + len(new) / _DRAWN_PER_S)
             new, at_end = tail.flush()
             if grep != self._settings["grep"] or not at_end:
                 grep, new = self._settings["grep"], tail.lines
                 search = Search(grep)
                 self._screen.clear()
-            self._screen.append(new, search, len(tail.lines))  # type: ignore[possibly-undefined]
+            self._screen.append(new, search, len(tail.lines))
             shown = min(self._screen.count, len(tail.lines))
             newest = "the newest " * tail.dropped
             of = f" of {newest}{len(tail.lines):,}" if shown < len(tail.lines) else ""

@@ -105,6 +105,9 @@ class _Console:
                         )
                     # Waiting for the browser slows a flood down, instead of piling it up here.
                     await self._screen.run_method("write", written, timeout=_WRITE_S)
+                    # NiceGUI waits by `wait_for`, which in Python 3.11 can drop a cancellation.
+                    if (task := asyncio.current_task()) and task.cancelling():
+                        raise asyncio.CancelledError  # noqa: TRY301
         except asyncio.CancelledError:
             if pid:
                 hanging_up = self._hang_up(to, pid)

@@ -1,0 +1,234 @@
+"""The page Mesh: who calls whom, with rate, errors and latency, from the sidecars' metrics.
+
+The sidecars' answers are parsed here. Only names and numbers of them reach the browser, as text.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from nicegui import ui
+
+from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
+from wherry.api.kinds import POD, POD_TEMPLATE
+from wherry.api.objects import ObjectMeta
+from wherry.dashboard.cluster import Cluster
+from wherry.dashboard.controls import notice
+from wherry.dashboard.extension import Page
+from wherry.dashboard.inside.call_graph import columns
+from wherry.dashboard.session import Session
+from wherry.dashboard.widgets import Tone, box, card, heading, state, table, text
+
+if TYPE_CHECKING:
+    from wherry.addons.mesh.graph import Edge, Reading
+
+PERIOD_S: Final = 5.0
+MOST_PODS: Final = 100
+MOST_DRAWN: Final = 60
+"""With more calls, the picture has the busiest."""
+MOST_ROWS: Final = 300
+_READINGS: Final = 7
+_ANSWER_BYTES: Final = 8 << 20
+_SIDECARS: Final = "wherry.io/sidecar=true"
+_WIDTH, _HEIGHT, _COLUMN, _ROW, _TRACK, _MARGIN = 150, 44, 270, 76, 20, 36
+
+
+async def _mesh(session: Session) -> None:
+    from wherry.addons.mesh.graph import edges  # loaded only where the add-on is used
+
+    window_s = (_READINGS - 1) * PERIOD_S
+    with heading("Who calls whom", f"as the callers' sidecars count, over up to {window_s:g} s"):
+        pass
+    if not (_has_kinds(session.cluster) and await _is_on(session)):
+        state("hub", "The mesh is off", "Start the cluster with --enable mesh.")
+        return
+    picture = box("w-card w-calls")  # outlasts each drawing, and so keeps its scroll position
+    place = box("w-stack w-calls-page")
+    readings: dict[str, deque[Reading]] = {}
+    while True:
+        listed = await session.list(
+            POD, session.namespace, labels=_SIDECARS, fields="status.phase=Running"
+        )
+        pods = [msgspec.convert(pod["metadata"], ObjectMeta) for pod in listed[:MOST_PODS]]
+        readings = {pod.uid: readings.get(pod.uid) or deque(maxlen=_READINGS) for pod in pods}
+        problems = await _read(session, pods, readings)
+        if len(listed) > MOST_PODS:
+            problems.insert(0, f"{MOST_PODS} of {len(listed)} pods are read: choose a namespace.")
+        pairs = [(each[0], each[-1]) for each in readings.values() if len(each) > 1]
+        picture.clear()
+        with place.clear():
+            for problem in problems[:3]:
+                notice(problem, broken=False)
+            if calls := edges(pairs):
+                _show(calls, picture)
+            elif not pods:
+                advice = "Label a namespace istio-injection=enabled, and restart its pods."
+                state("hub", "No pod has a sidecar", advice)
+            elif pairs:
+                state("hub", "No calls yet", "Calls appear here as the sidecars count them.")
+            elif not problems:
+                state("hourglass_empty", "Measuring", "A rate needs two readings.")
+        await asyncio.sleep(PERIOD_S if pairs or problems or not pods else 1)
+
+
+async def _read(
+    session: Session, pods: Sequence[ObjectMeta], readings: dict[str, "deque[Reading]"]
+) -> list[str]:
+    """Add a reading for each pod; return why some have none."""
+    from wherry.addons.mesh.graph import metrics_path, read
+
+    problems: list[str] = []
+    turns = asyncio.Semaphore(8)
+
+    async def one(pod: ObjectMeta) -> None:
+        try:
+            async with turns, asyncio.timeout(2 * PERIOD_S):
+                path, headers = metrics_path(pod), {"Accept": "text/plain"}
+                raw = await session.api.request(
+                    "GET", path, headers=headers, most_bytes=_ANSWER_BYTES
+                )
+            now = session.cluster.clock.monotonic()
+            readings[pod.uid].append(read(pod, raw.decode(errors="replace"), now))
+        except (WherryError, ValueError, TimeoutError) as error:
+            readings[pod.uid].clear()
+            problems.append(f"Calls of pod {pod.name} are missing: {str(error) or 'no answer'}")
+
+    async with asyncio.TaskGroup() as tasks:
+        for pod in pods:
+            tasks.create_task(one(pod))
+    return sorted(problems)
+
+
+def _tone(errors: float) -> Tone:
+    return "broken" if errors >= 0.05 else "waiting" if errors > 0 else "plain"
+
+
+def _rate(per_s: float) -> str:
+    return f"{per_s:,.{1 if 0 < per_s < 100 else 0}f}"
+
+
+def _time(ms: float | None) -> str:
+    return "" if ms is None else f"{_rate(ms)} ms"
+
+
+def _show(calls: Sequence["Edge"], picture: ui.element) -> None:
+    busiest = sorted(calls, key=lambda call: -call.requests_per_s - call.connections_per_s)
+    with picture:
+        _picture(busiest[:MOST_DRAWN])
+    shown = set(busiest[:MOST_ROWS])
+    with card("Calls", f"the busiest {MOST_ROWS}" * (len(calls) > MOST_ROWS), flush=True):
+        table(
+            (
+                "Caller",
+                "Called",
+                "Requests/s",
+                "Errors",
+                "Median",
+                "p99",
+                "Conn./s",
+            ),
+            (
+                (
+                    call.caller,
+                    f"{call.callee} ({call.subset})" if call.subset else call.callee,
+                    _rate(call.requests_per_s),
+                    partial(
+                        text,
+                        f"{call.errors:.1%}" if call.requests_per_s else "",
+                        f"w-{_tone(call.errors)}",
+                    ),
+                    _time(call.median_ms),
+                    _time(call.p99_ms),
+                    _rate(call.connections_per_s),
+                )
+                for call in calls
+                if call in shown
+            ),
+        )
+
+
+def _picture(calls: Sequence["Edge"]) -> None:
+    """Draw a box for each name. A call past the next column takes a track above all boxes."""
+    pairs = sorted({(call.caller, call.callee) for call in calls})
+    laid_out = columns(pairs)
+    column_of = {name: x for x, column in enumerate(laid_out) for name in column}
+    far = [pair for pair in pairs if column_of[pair[1]] != column_of[pair[0]] + 1]
+    rows, top = max(map(len, laid_out)), 16 + len(far) * _TRACK
+    at = {
+        name: (_MARGIN + x * _COLUMN, top + (y + (rows - len(column)) / 2) * _ROW)
+        for x, column in enumerate(laid_out)
+        for y, name in enumerate(column)
+    }
+    width, height = (len(laid_out) - 1) * _COLUMN + _WIDTH + 2 * _MARGIN, top + rows * _ROW - 16
+    about = "Who calls whom; the table has the figures"
+    with box(tag="svg", role="img", aria_label=about, width=width, height=height):
+        for pair in pairs:
+            subsets = [call for call in calls if (call.caller, call.callee) == pair]
+            track = 16 + far.index(pair) * _TRACK if pair in far else None
+            _arrow(at[pair[0]], at[pair[1]], track, subsets)
+        for whole, (x, y) in at.items():
+            name, _, namespace = whole.rpartition(".") if "." in whole else (whole, "", "")
+            box("w-call-node", "rect", x=x, y=y, width=_WIDTH, height=_HEIGHT, rx=8)
+            text(_short(name), "w-call-name", "text", x=x + 12, y=y + 19)
+            text(_short(namespace), "w-call-note", "text", x=x + 12, y=y + 35)
+
+
+def _short(name: str) -> str:
+    return name if len(name) <= 19 else f"{name[:18]}…"
+
+
+def _arrow(
+    start: tuple[float, float],
+    end: tuple[float, float],
+    track: float | None,
+    calls: Sequence["Edge"],
+) -> None:
+    requests = sum(call.requests_per_s for call in calls)
+    connections = sum(call.connections_per_s for call in calls)
+    errors = sum(call.errors * call.requests_per_s for call in calls) / (requests or 1)
+    x1, y1, x2, y2 = start[0] + _WIDTH, start[1] + _HEIGHT / 2, end[0], end[1] + _HEIGHT / 2
+    curve = f"M{x1},{y1} C{x1 + 60},{y1} {x2 - 60},{y2} {x2 - 7},{y2}"
+    if track is not None:
+        curve = (
+            f"M{x1},{y1} C{x1 + 40},{y1} {x1 + 40},{track} {x1 + (70 if x2 > x1 else 0)},{track}"
+        )
+        curve += f" H{x2 - (70 if x2 > x1 else 0)} C{x2 - 40},{track} {x2 - 40},{y2} {x2 - 7},{y2}"
+    idle = " w-call-idle" * (not requests and not connections)
+    with box(f"w-call w-{_tone(errors)}{idle}", "g"):
+        box(tag="path", d=curve)
+        box(tag="polygon", points=f"{x2},{y2} {x2 - 8},{y2 - 4} {x2 - 8},{y2 + 4}")
+        label = (
+            f"{_rate(connections)} conn/s"
+            if connections and not requests
+            else f"{_rate(requests)}/s"
+        )
+        label += f" · {errors:.0%} errors" if errors else ""
+        text(label, tag="text", x=(x1 + x2) / 2, y=(track or (y1 + y2) / 2) + 4)
+
+
+def _has_kinds(cluster: Cluster) -> bool:
+    return "peerauthentications.security.istio.io" in cluster.kinds
+
+
+async def _is_on(session: Session) -> bool:
+    """Look for the add-on's template of the sidecar: Istio itself defines the same kinds."""
+    try:
+        await session.api.get(POD_TEMPLATE, "wherry-mesh-sidecar", "kube-system")
+    except NotFoundError:
+        return False
+    except ForbiddenError:
+        found = await session.api.list(POD, session.namespace, labels=_SIDECARS, limit=1)
+        return bool(found.items)
+    return True
+
+
+async def _is_offered(session: Session) -> bool:
+    return await session.may("get", POD, session.namespace, "proxy") and await _is_on(session)
+
+
+MESH: Final = Page(
+    "/mesh", "Mesh", "hub", _mesh, "Network", offered=_has_kinds, allowed=_is_offered
+)
