@@ -70,9 +70,10 @@ class Findings:
 
     def report(self, session: Session, *, shrunk: int) -> None:
         sent = session.sent
-        for index, (difference, case) in enumerate(self.new.values()):
+        for difference, case in self.new.values():
             print(f"\n{difference}"[:600])
-            if index < shrunk:
+            if shrunk and not case.prepares:
+                shrunk -= 1
                 for request in self._small(session, difference, case).requests:
                     body = (
                         "" if request.body is None else msgspec.json.encode(request.body).decode()
@@ -97,7 +98,7 @@ class Findings:
                 for each in session.run(smaller)
             )
 
-        return case if case.prepares else shrink(case, shows)
+        return shrink(case, shows)
 
 
 def main() -> int:

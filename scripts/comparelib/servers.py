@@ -149,7 +149,7 @@ def wherry(directory: Path, files: TlsFiles, source: Path | None = None) -> Iter
     """Run Wherry's API server over a store in memory; `source` is another checkout to run."""
     secure, grpc = free_ports(2)
     argv = [sys.executable, "-P", "-m", "wherry.cli", "apiserver", "--store=memory://"]
-    argv += [*_serving(files, secure), f"--grpc-port={grpc}", "--no-dns-service"]
+    argv += [*_serving(files, secure), f"--grpc-port={grpc}"]
     roots = [str(source / root) for root in ("proto", "master", "node", "overlay") if source]
     ready, log = f"https://127.0.0.1:{secure}/readyz", directory / "wherry.log"
     with _healthy(argv, ready, files.ca, log, {"PYTHONPATH": os.pathsep.join(roots)}) as pid:
