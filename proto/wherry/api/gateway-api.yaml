@@ -186,7 +186,7 @@ schemas:
       matches: {type: array, maxItems: 64, items: *match, default: [{path: *anyPath}]}
       filters: *filters
       timeouts: {type: object, properties: {request: *duration, backendRequest: *duration}}
-      retry: *unsupported
+      retry: {<<: *unsupported, description: "attempts, codes and backoff; only the mesh supports them."}
       sessionPersistence:
         description: Keeps a client with the backend and pod of its first request, whatever the weights.
         type: object
