@@ -202,6 +202,7 @@ def test_what_keeps_the_command_from_starting_is_one_line(cluster, served):
         assert message in ran.stderr
 
 
+@pytest.mark.release
 def test_the_browser_gets_a_code_that_works_once_and_ctrl_c_ends_quietly(cluster):
     command = wherry("dashboard", "--kubeconfig", cluster.kubeconfig, "--port", 0)
     environment = os.environ | {"BROWSER": "echo"}
@@ -400,6 +401,7 @@ def test_a_reload_keeps_the_key_the_view_and_the_theme(page):
     expect(page.locator("body.body--dark")).to_be_attached()
 
 
+@pytest.mark.release
 def test_nothing_is_wider_than_a_phone(page):
     page.set_viewport_size({"width": 360, "height": 720})
     for url, last in (
