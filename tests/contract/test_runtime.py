@@ -32,6 +32,7 @@ from wherry.agent.runtime.interface import (
     RuntimeRefusedError,
 )
 from wherry.client.clock import SystemClock
+from wherry.host.program import output_of
 
 Scenario = Callable[["Bench"], Awaitable[None]]
 
@@ -195,6 +196,11 @@ def test_a_sandbox_is_ready_with_an_address_until_it_is_stopped(play: Play) -> N
         (sandbox,) = (await bench.runtime.pod_status(config.pod)).sandboxes
         assert (sandbox.id, sandbox.ready, sandbox.pod) == (sandbox_id, True, config.pod)
         assert sandbox.ip.count(".") == 3
+        if not bench.hollow:
+            enter = f"--net={await bench.runtime.network_namespace(sandbox_id)}"
+            assert f"{sandbox.ip}/".encode() in await output_of(("nsenter", enter, "ip", "a"), 60)
+        with pytest.raises(RuntimeRefusedError):
+            await bench.runtime.network_namespace("0" * 64)
         await bench.runtime.stop_sandbox(sandbox_id)
         (sandbox,) = (await bench.runtime.pod_status(config.pod)).sandboxes
         assert not sandbox.ready
