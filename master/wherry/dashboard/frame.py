@@ -93,8 +93,9 @@ class Frame:
                     running = [shown.create_task(contained(view, self._view))]
                     running.append(shown.create_task(self._keep_current(navigation, shown)))
                     await self._moved.wait()
-                    for task in running:
-                        task.cancel()
+                    # Python 3.11 loses a cancellation that meets an error in a TaskGroup.
+                    while running := [task for task in running if task.cancel()]:
+                        await asyncio.wait(running, timeout=2)
 
     async def _first_namespace(self) -> str:
         """Return the context's namespace; all, if that is `default` and the user may see them."""

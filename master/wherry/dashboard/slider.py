@@ -51,7 +51,8 @@ class Slider(ui.element, component="static/slider.js"):
         read_until = 0.0
         while True:
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._stale.wait(), PULSE_S)
+                async with asyncio.timeout(PULSE_S):
+                    await self._stale.wait()
             if self._stale.is_set():
                 self._stale.clear()
                 marks, read_until = Counter(), 0.0
