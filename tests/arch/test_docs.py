@@ -50,7 +50,7 @@ def commands(group):
 @pages
 def test_commands_that_are_named_exist(page):
     text = page.read_text()
-    unknown = [s for s in re.findall(r"\bscripts/[\w/.]*\w", text) if not (ROOT / s).exists()]
+    unknown = [s for s in re.findall(r"\bscripts/[\w/.-]*\w", text) if not (ROOT / s).exists()]
     told = re.findall(r"`(?:sudo )?(?:\./)?scripts/lab ([\w-]+)", text)
     unknown += [f"scripts/lab {name}" for name in told if name not in commands(lab)]
     told = re.findall(r"(?:`|^|\$ )wherry ([a-z][\w-]+)", text, re.MULTILINE)
