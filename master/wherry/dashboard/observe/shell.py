@@ -24,7 +24,8 @@ from wherry.dashboard.widgets import Tone, badge, box, button, command, state, t
 
 SHELL: Final = "export TERM=xterm; command -v bash >/dev/null && exec bash; exec sh"
 _MOST_CHOICES: Final = 100
-_WRITE_S: Final = 600.0
+_MOST_UNSHOWN: Final = 256 * 1024
+_WRITE_S: Final = 60.0
 _HANG_UP_S: Final = 60.0
 _OPTIONS: Final = {
     "fontFamily": 'ui-monospace, "SF Mono", Menlo, Consolas, "DejaVu Sans Mono", monospace',
@@ -43,9 +44,27 @@ class _Console:
         self._shell: Terminal | None = None
         self._size = (80, 24)
         self._mounted = asyncio.Event()
+        self._unshown = ""
+        self._written = asyncio.Event()
         with box("w-terminal"):
             self._screen = ui.xterm(_OPTIONS, on_data=self._typed, on_resize=self._resized)
             ui.element("q-resize-observer").on("resize", self._fit, [])
+        session.spawn(self._show())
+
+    async def _show(self) -> None:
+        """Send the output as fast as the browser takes it.
+
+        Of a flood only the end is kept. If the container had to wait instead, megabytes would pile
+        up in the sockets between, and would still arrive minutes after Ctrl-C.
+        """
+        task = asyncio.current_task()
+        # NiceGUI waits by `wait_for`, which in Python 3.11 can drop a cancellation.
+        while task and not task.cancelling():
+            await self._written.wait()
+            self._written.clear()
+            written, self._unshown = self._unshown, ""
+            with suppress(TimeoutError):
+                await self._screen.run_method("write", written, timeout=_WRITE_S)
 
     def _fit(self) -> None:
         self._screen.fit()
@@ -70,6 +89,7 @@ class _Console:
 
         say("Connecting", "waiting")
         await self._mounted.wait()
+        self._unshown = ""
         self._screen.run_terminal_method("reset")
         try:
             async with self._run(to, f"echo $$; {SHELL}") as shell:
@@ -78,7 +98,7 @@ class _Console:
                 self._screen.run_terminal_method("focus")
                 say("Connected", "fine")
                 await self._copy(shell, to)
-        except (WherryError, TimeoutError) as error:
+        except WherryError as error:
             say("Not connected", "broken", str(error))
         else:
             if shell.exit_code is None:
@@ -103,11 +123,8 @@ class _Console:
                         pid, written = (
                             (first[1], written[first.end() :]) if first else ("", written)
                         )
-                    # Waiting for the browser slows a flood down, instead of piling it up here.
-                    await self._screen.run_method("write", written, timeout=_WRITE_S)
-                    # NiceGUI waits by `wait_for`, which in Python 3.11 can drop a cancellation.
-                    if (task := asyncio.current_task()) and task.cancelling():
-                        raise asyncio.CancelledError  # noqa: TRY301
+                    self._unshown = (self._unshown + written)[-_MOST_UNSHOWN:]
+                    self._written.set()
         except asyncio.CancelledError:
             if pid:
                 hanging_up = self._hang_up(to, pid)
