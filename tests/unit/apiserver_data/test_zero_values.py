@@ -78,6 +78,22 @@ def test_a_write_back_of_what_an_earlier_release_stored_is_no_change(kind):
     in_world(story)
 
 
+def test_an_immutable_status_of_an_earlier_release_can_be_written_back():
+    async def story(w):
+        kind = kinds.RESOURCE_CLAIM
+        spec = {"devices": {"requests": [{"name": "a", "exactly": {"deviceClassName": "c"}}]}}
+        claim = await w.create(kind, "default", name="a", spec=spec)
+        result = {"request": "a", "driver": "d.test", "pool": "p", "device": "d"}
+        claim["status"] = {"allocation": {"devices": {"results": [result], "config": []}}}
+        await w.store.txn((), [Put(BUILT_IN[kind].key("default", "a"), encode(claim))])
+        user = {"resource": "pods", "name": "p", "uid": "u"}
+        patch = orjson.dumps({"status": {"reservedFor": [user]}})
+        now = orjson.loads(await w.api.patch(kind, "a", patch, "default", subresource="status"))
+        assert now["status"]["reservedFor"] == [user]
+
+    in_world(story)
+
+
 def replica_set(name, revision, pod_template):
     metadata = meta(name, annotations={REVISION: str(revision)})
     return view(ReplicaSet, {"metadata": metadata, "spec": {"template": pod_template}})

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import orjson
 
-from wherry.api.errors import AlreadyExistsError, Cause, NotFoundError
+from wherry.api.errors import AlreadyExistsError, Cause, InvalidError, NotFoundError
 from wherry.apiserver import refusal
 from wherry.apiserver.admission.chain import Attempt, Operation
 from wherry.apiserver.bodies.patch import copy_json
@@ -26,6 +26,7 @@ from wherry.kinds.custom.validation import same
 from wherry.kinds.resource import Resource
 from wherry.kinds.rules.names import check_finalizer
 from wherry.kinds.scale import SCALE_VIEW
+from wherry.kinds.schema import normalize
 
 Object = dict[str, Any]
 Edit = Callable[[Object], Awaitable[Edited]]
@@ -125,11 +126,13 @@ async def _plan_part(
     sent = await computed(partial(_checked, request, edited), long=is_large(current.value))
     sent = await _mutated(parts, attempt, sent, old, partial(conformed, request.resource))
     prepare.check_part(request, sent, old)
-    stored, old = old, await _comparable(request, old, sent, current)
+    stored = old
+    if request.subresource != "status":
+        old = await _comparable(request, old, sent, current)
     match request.subresource:
         case "status":
             sent = approval.dated(request, sent, old, now=now)
-            check = partial(prepare.update_status, request, sent, old)
+            check = partial(_update_status, request, sent, old)
             new = await validated(check, request.resource.strategy, old, old)
         case "approval":
             new = approval.decided(request, sent, old, now=now)
@@ -186,6 +189,17 @@ def _is_large(value: Any) -> bool:
     return is_large(orjson.dumps(value))
 
 
+def _update_status(request: ApiRequest, sent: Object, old: Object) -> Object:
+    """Validate a status. It is written often, so the stored one gets today's form only before a refusal."""
+    try:
+        return prepare.update_status(request, sent, old)
+    except InvalidError:
+        if request.resource.custom or "status" not in old:
+            raise
+        status = conformed(request.resource, {"status": old["status"]})["status"]
+        return prepare.update_status(request, sent, old | {"status": status})
+
+
 async def _comparable(request: ApiRequest, old: Object, new: Object, current: Current) -> Object:
     """Return the stored object in the form that `new` has, so that only real changes count.
 
@@ -193,7 +207,7 @@ async def _comparable(request: ApiRequest, old: Object, new: Object, current: Cu
     equals `new` has today's form, so only the fields that differ are looked at.
     """
     resource = request.resource
-    names = {"status"} if request.subresource == "status" else (old.keys() | new.keys()) - _APART
+    names = (old.keys() | new.keys()) - _APART
     if resource.custom or all(old.get(name) == new.get(name) for name in names):
         return old
 
@@ -201,9 +215,8 @@ async def _comparable(request: ApiRequest, old: Object, new: Object, current: Cu
         if all(_is_conformed(resource, name, old.get(name), new.get(name)) for name in names):
             return old
         known = conformed(resource, {name: old[name] for name in names if name in old})
-        if request.subresource != "status":
-            known["metadata"] = copy_json(old["metadata"])
-            resource.strategy.default(known)
+        known["metadata"] = copy_json(old["metadata"])
+        resource.strategy.default(known)
         kept = {name: value for name, value in old.items() if name in known or name not in names}
         return kept | {name: known[name] for name in names if name in known}
 
@@ -214,12 +227,12 @@ def _is_conformed(resource: Resource, name: str, old: Any, new: Any) -> bool:
     """Tell whether a field of the stored object has today's form where it differs from the new one."""
     if old == new:
         return True
-    if name not in ("spec", "status") or old is None or new is None:
-        return bool(conformed(resource, {name: old}).get(name) == old)
+    if name != "spec" or old is None or new is None:
+        return bool(normalize(resource.kind, {name: old}, "Ignore")[0].get(name) == old)
     differing = {
         key: old.get(key) for key in old.keys() | new.keys() if old.get(key) != new.get(key)
     }
-    known = conformed(resource, {name: differing})[name]
+    known = normalize(resource.kind, {name: differing}, "Ignore")[0][name]
     return all(known.get(key) == value for key, value in differing.items())
 
 
