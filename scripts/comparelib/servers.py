@@ -63,7 +63,7 @@ def free_ports(count: int) -> list[int]:
 
 
 @contextmanager
-def _healthy(
+def healthy(
     argv: list[str],
     url: str,
     ca: Path | None,
@@ -108,7 +108,9 @@ def _serving(files: TlsFiles, port: int) -> list[str]:
 
 
 @contextmanager
-def kubernetes(directory: Path, files: TlsFiles, flags: Sequence[str] = ()) -> Iterator[Server]:
+def kubernetes(
+    directory: Path, files: TlsFiles, flags: Sequence[str] = (), *, fsync: bool = False
+) -> Iterator[Server]:
     """Run etcd, then kube-apiserver, with data and logs in `directory`."""
     client, peer, secure = free_ports(3)
     store = f"http://127.0.0.1:{client}"
@@ -119,7 +121,7 @@ def kubernetes(directory: Path, files: TlsFiles, flags: Sequence[str] = ()) -> I
         f"--advertise-client-urls={store}",
         f"--listen-peer-urls=http://127.0.0.1:{peer}",
     ]
-    etcd += ["--unsafe-no-fsync=true"] * skips_fsync()
+    etcd += ["--unsafe-no-fsync=true"] * (not fsync and skips_fsync())
     apiserver = [
         program("kube-apiserver"),
         f"--etcd-servers={store}",
@@ -131,8 +133,8 @@ def kubernetes(directory: Path, files: TlsFiles, flags: Sequence[str] = ()) -> I
     ]
     health = f"https://127.0.0.1:{secure}/healthz"
     with (
-        _healthy(etcd, f"{store}/health", None, directory / "etcd.log") as first,
-        _healthy(apiserver, health, files.ca, directory / "kube-apiserver.log") as second,
+        healthy(etcd, f"{store}/health", None, directory / "etcd.log") as first,
+        healthy(apiserver, health, files.ca, directory / "kube-apiserver.log") as second,
     ):
         yield Server(secure, (first, second))
 
@@ -152,5 +154,5 @@ def wherry(directory: Path, files: TlsFiles, source: Path | None = None) -> Iter
     argv += [*_serving(files, secure), f"--grpc-port={grpc}"]
     roots = [str(source / root) for root in ("proto", "master", "node", "overlay") if source]
     ready, log = f"https://127.0.0.1:{secure}/readyz", directory / "wherry.log"
-    with _healthy(argv, ready, files.ca, log, {"PYTHONPATH": os.pathsep.join(roots)}) as pid:
+    with healthy(argv, ready, files.ca, log, {"PYTHONPATH": os.pathsep.join(roots)}) as pid:
         yield Server(secure, (pid,))
