@@ -1,0 +1,133 @@
+"""The client of both masters: HTTP/1.1 over kept TLS connections, without compression."""
+
+import asyncio
+import ssl
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from dataclasses import dataclass
+from typing import Any
+
+import orjson
+
+from wherry.apiserver.bodies.protobuf.encode import encode
+from wherry.http import client
+
+_PROTOBUF = "application/vnd.kubernetes.protobuf"
+
+
+@dataclass(frozen=True)
+class Request:
+    """A request with its body encoded, so that sending it costs little."""
+
+    method: str
+    path: str
+    headers: tuple[tuple[str, str], ...]
+    body: bytes
+
+
+@dataclass(frozen=True)
+class Codec:
+    """What a client sends and accepts."""
+
+    name: str
+    content_type: str
+    accept: str
+    encode: Callable[[dict[str, Any]], bytes]
+
+    def request(self, method: str, path: str, obj: dict[str, Any] | None = None) -> Request:
+        body = self.encode(obj) if obj else b""
+        headers = {
+            "Host": "127.0.0.1",
+            "User-Agent": "bench",
+            "Accept": self.accept,
+            "Content-Type": self.content_type,
+            "Content-Length": str(len(body)),
+        }
+        return Request(method, path, tuple(headers.items()), body)
+
+
+JSON = Codec("JSON", "application/json", "application/json", orjson.dumps)
+PROTOBUF = Codec("protobuf", _PROTOBUF, f"{_PROTOBUF},application/json", encode)
+"""The headers of client-go. Kubernetes answers them in protobuf, Wherry in JSON."""
+
+
+class Connection:
+    """An open connection."""
+
+    def __init__(self, streams: client.Connection) -> None:
+        self._streams = streams
+
+    async def status(self, request: Request) -> int:
+        """Send a request that may fail."""
+        answer = await self._send(request)
+        await answer.read()
+        return answer.status
+
+    async def ask(self, request: Request) -> bytes:
+        """Return the answer's body; a failure ends the run."""
+        return await (await self.begin(request)).read()
+
+    async def begin(self, request: Request) -> client.Answer:
+        """Return an answer whose body is still to be read; a failure ends the run."""
+        answer = await self._send(request)
+        if answer.status >= 300:
+            said = (await answer.read())[:300]
+            raise SystemExit(f"{request.method} {request.path}: {answer.status} {said!r}")
+        return answer
+
+    async def _send(self, request: Request) -> client.Answer:
+        return await client.exchange(
+            self._streams, request.method, request.path, request.headers, request.body
+        )
+
+
+@asynccontextmanager
+async def connected(port: int, tls: ssl.SSLContext, count: int) -> AsyncIterator[list[Connection]]:
+    """Yield connections whose handshake and first authentication are over."""
+    async with AsyncExitStack() as stack:
+        connections = []
+        for _ in range(count):
+            reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
+            stack.callback(writer.transport.abort)
+            connections.append(Connection(client.Connection(reader, writer)))
+            await connections[-1].ask(JSON.request("GET", "/version"))
+        yield connections
+
+
+async def send_all(connections: Sequence[Connection], requests: Iterable[Request]) -> None:
+    """Send each request once, on the connection that is free."""
+    left = iter(requests)
+
+    async def send(connection: Connection) -> None:
+        for request in left:
+            await connection.ask(request)
+
+    await asyncio.gather(*map(send, connections))
+
+
+async def until_seen(watch: client.Answer, mark: bytes, times: int) -> None:
+    """Read a watch of either codec until `mark` has come so often."""
+    rest = b""
+    async with aclosing(watch.body()) as pieces:
+        async for piece in pieces:
+            data = rest + piece
+            times -= data.count(mark)
+            if times <= 0:
+                return
+            rest = data[1 - len(mark) :]
+    raise SystemExit(f"a watch ended {times} events early")
+
+
+async def arrivals(watch: client.Answer, count: int) -> list[float]:
+    """Read a JSON watch until it has named `count` objects; return the loop's time for each."""
+    seen: dict[str, float] = {}
+    rest = b""
+    async with aclosing(watch.body()) as pieces:
+        async for piece in pieces:
+            *lines, rest = (rest + piece).split(b"\n")
+            for event in map(orjson.loads, lines):
+                if event["type"] == "ADDED":
+                    seen[event["object"]["metadata"]["name"]] = asyncio.get_running_loop().time()
+            if len(seen) >= count:
+                return list(seen.values())
+    raise SystemExit(f"a watch ended after {len(seen)} of {count} objects: {lines[-1:]!r}")
