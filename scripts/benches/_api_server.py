@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from random import SystemRandom
 
-from _report import cpu_s, rss_mb
+from _report import cpu_s, fine_cpu_s, rss_mb
 
 from lablib.chaos.rest import Connection
 from support.ports import claim
@@ -88,8 +88,8 @@ class Servers:
         return Connection(LOCALHOST, self.port, tls, timeout_s=60)
 
     def apiserver_cpu_s(self) -> float:
-        """Return the API server's CPU seconds, finer than /proc has them (clock_getcpuclockid(3))."""
-        return time.clock_gettime(~self._processes["apiserver"].pid << 3 | 2)
+        """Return the API server's CPU seconds."""
+        return fine_cpu_s(self._processes["apiserver"].pid)
 
     def cpu_s(self) -> float:
         """Return the CPU seconds that both have used, further workers included."""

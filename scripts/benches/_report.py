@@ -50,6 +50,11 @@ def cpu_s(pid: int) -> float:
     return sum(map(int, fields[11:15])) / TICKS
 
 
+def fine_cpu_s(pid: int) -> float:
+    """Return a process's own CPU seconds, finer than /proc has them (clock_getcpuclockid(3))."""
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 def rss_mb(pid: int) -> float:
     """Return resident memory in MB."""
     for line in Path(f"/proc/{pid}/status").read_text().splitlines():

@@ -1,10 +1,9 @@
 """The API server, its store included: CPU per operation of both processes.
 
-One store with fsync, one API server, TLS, keep-alive connections. Upstream's figures
-(kube-apiserver 1.36 on etcd 3.6, a machine of this kind) were measured once
-and are not repeated here: only CPU per operation can be compared with them, and the goals are
-what is asked of it. Whoever else uses the machine makes an operation dearer and never cheaper, so
-each phase has rounds, and the cheapest one counts; "fixed work" says how fast the machine was.
+One store with fsync, one API server, TLS, keep-alive connections. The goals for these costs are in
+`scripts/bench versus`; this is the shorter run for tuning, and needs no Kubernetes. Whoever else
+uses the machine makes an operation dearer and never cheaper, so each phase has rounds, and the
+cheapest one counts; "fixed work" says how fast the machine was.
 """
 
 import argparse
@@ -47,7 +46,6 @@ class Bench:
         clients: int,
         once: Once,
         *,
-        goal_ms: float | None = None,
         numbers: Iterator[int] | None = None,
     ) -> int:
         """Repeat `once` on so many connections until the phase is over or `numbers` end.
@@ -69,8 +67,7 @@ class Bench:
             rates.append(len(waited) / (time.perf_counter() - began))
             latencies += waited
         label = f"{name}, {clients} client{'s' if clients > 1 else ''}"
-        goal = f"<= {goal_ms}" if goal_ms else ""
-        self._report.add(f"{label}: server CPU", min(costs) * 1000, "ms/op", goal)
+        self._report.add(f"{label}: server CPU", min(costs) * 1000, "ms/op")
         self._report.add(f"{label}: rate", max(rates), "op/s")
         done = len(latencies)
         p99 = statistics.quantiles(latencies, n=100)[98] if done > 1 else latencies[0]
@@ -102,7 +99,6 @@ class Bench:
                 "create ConfigMap 1 KB",
                 clients,
                 lambda c, n: _drop(ask(c, "POST", CONFIG_MAPS, config_map(n))),
-                goal_ms=0.5,
                 numbers=count(made),
             )
             made += ROUNDS * clients  # numbers that were taken when a round ended
@@ -111,7 +107,6 @@ class Bench:
                 "get ConfigMap",
                 clients,
                 lambda c, n: _drop(ask(c, "GET", f"{CONFIG_MAPS}/cm-{n % 100}")),
-                goal_ms=0.1,
             )
         for clients in (1, 64):
             await self.phase(
@@ -120,7 +115,6 @@ class Bench:
                 lambda c, n: _drop(
                     ask(c, "PUT", f"{CONFIG_MAPS}/cm-{n % 100}", config_map(n % 100, n))
                 ),
-                goal_ms=0.6,
             )
         body = await ask(self.connections[0], "GET", f"{CONFIG_MAPS}?limit=100000")
         names = [item["metadata"]["name"] for item in json.loads(body)["items"]]
@@ -129,19 +123,16 @@ class Bench:
             "delete ConfigMap",
             16,
             lambda c, n: _drop(ask(c, "DELETE", f"{CONFIG_MAPS}/{names[n]}")),
-            goal_ms=0.5,
             numbers=iter(range(len(names))),
         )
 
     async def pods(self, many: int) -> None:
         """Create pods, and list 1,000 and 5,000 of them."""
-        made = await self.phase(
-            "create Pod", 16, lambda c, n: _drop(ask(c, "POST", PODS, pod(n))), goal_ms=1.0
-        )
+        made = await self.phase("create Pod", 16, lambda c, n: _drop(ask(c, "POST", PODS, pod(n))))
         made += ROUNDS * 16
-        for size, goal in ((1000, 3.0), (5000, 15.0)):
+        for size in (1000, 5000):
             made = await self._fill(made, size)
-            await self.phase(f"list {size} pods", 1, _lister(size), goal_ms=goal)
+            await self.phase(f"list {size} pods", 1, _lister(size))
         await self._fill(made, many)
 
     async def _fill(self, made: int, size: int) -> int:
@@ -177,14 +168,14 @@ class Bench:
             costs.append((self._servers.cpu_s() - used) / max(1, sum(seen) - before))
         name = f"{WATCHERS} watchers, {WRITES_PER_S} writes/s"
         cost = min(costs)
-        self._report.add(f"{name}: CPU per event", cost * 1000, "ms", "<= 0.02")
+        self._report.add(f"{name}: CPU per event", cost * 1000, "ms")
         share = cost - alone / WATCHERS
         self._report.add(f"{name}: CPU per event, without its write", share * 1000, "ms")
         lost = ROUNDS * WATCHERS * writes - sum(seen)
         self._report.add(f"{name}: lost", lost, "events", "<= 0")
         delays.sort()
-        self._report.add(f"{name}: p99", delays[int(len(delays) * 0.99)] * 1000, "ms", "< 20")
-        self._report.add(f"RSS with these and {pods} pods", self._servers.rss_mb(), "MB", "< 250")
+        self._report.add(f"{name}: p99", delays[int(len(delays) * 0.99)] * 1000, "ms")
+        self._report.add(f"RSS with these and {pods} pods", self._servers.rss_mb(), "MB")
         for task in watchers:
             task.cancel()
         await asyncio.gather(*watchers, return_exceptions=True)
@@ -243,8 +234,8 @@ async def run(report: Report, phase_s: float, many: int) -> None:
     os.sched_setaffinity(0, cores[2:] or cores)  # the load evicts nothing from the servers' caches
     try:
         servers.start()
-        report.add("cold start to /readyz", servers.cold_start_s, "s", "< 1")
-        report.add("RSS idle", servers.rss_mb(), "MB", "< 80")
+        report.add("cold start to /readyz", servers.cold_start_s, "s")
+        report.add("RSS idle", servers.rss_mb(), "MB")
         bench = Bench(servers, report, phase_s)
         await bench.config_maps()
         await bench.pods(many)

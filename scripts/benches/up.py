@@ -1,4 +1,7 @@
-"""`wherry up`: cold start, memory and idle CPU of one master, 10,000 pods on 1,000 hollow nodes."""
+"""`wherry up`: cold start, memory and idle CPU of one master, 10,000 pods on 1,000 hollow nodes.
+
+The goals for a master's start, memory and idle CPU are in `scripts/bench versus`.
+"""
 
 import argparse
 import json
@@ -103,7 +106,7 @@ def cold_start(report: Report) -> None:
     cluster = Cluster(nodes=1)
     try:
         wait_until(cluster.ready, within_s=60, what="/readyz")
-        report.add("cold start to /readyz", time.perf_counter() - cluster.began, "s", "< 2")
+        report.add("cold start to /readyz", time.perf_counter() - cluster.began, "s")
         wait_until(lambda: len(cluster.children()) == 5, within_s=30, what="all processes")
         wait_until(lambda: cluster.ready_nodes() == 1, within_s=60, what="a Ready node")
         report.add("cold start to a Ready node", time.perf_counter() - cluster.began, "s")
@@ -115,11 +118,11 @@ def cold_start(report: Report) -> None:
             if name != "agent":
                 total += memory
             report.add(f"RSS of {name}", memory, "MB")
-        report.add("RSS of one master's processes", total, "MB", "< 250")
+        report.add("RSS of one master's processes", total, "MB")
         idle = idle_percent(pids)
         for name, percent in sorted(idle.items()):
             report.add(f"idle CPU of {name}", percent, "%")
-        report.add("idle CPU of the host", sum(idle.values()), "%", "< 5")
+        report.add("idle CPU of the host", sum(idle.values()), "%")
     finally:
         cluster.stop()
 

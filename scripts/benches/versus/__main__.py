@@ -24,7 +24,7 @@ from versus.loads import SMALL, WHOLE, Loads, Size, admit_user
 from versus.masters import Master
 
 SETTLE_S = 5.0
-"""A start ends so long after the controllers' first work: others of them are still starting."""
+"""A start's CPU time is read so long after the controllers' first work; others start later."""
 LONGEST_S = 1800.0
 WRITE_GOALS = {1: 0.33, 64: 0.25}
 """By the number of clients."""
@@ -39,7 +39,7 @@ class Table:
         self.goals: dict[str, float] = {}
 
     def add(
-        self, row: str, figures: Sequence[float], unit: str, goal: float | None, codec: Codec = JSON
+        self, row: str, figures: Sequence[float], unit: str, goal: float, codec: Codec = JSON
     ) -> None:
         """`figures` are ours and theirs; in seconds if `unit` is ms."""
         ours, theirs = (figure * (1000 if unit == "ms" else 1) for figure in figures)
@@ -50,15 +50,14 @@ class Table:
             print(f"{line}: no ratio, the load was too small to measure")
             return
         self.ratios[row][codec.name] = ours / theirs
-        if goal and codec is JSON:
-            self.goals[row] = goal
-        wanted = f"<= {goal}" if goal and codec is JSON else ""
+        self.goals[row] = goal
+        wanted = f"<= {goal}" if codec is JSON else ""
         self._report.add(f"{line}: ratio", ours / theirs, "x", wanted)
 
 
 async def measure(table: Table, both: list[Master], size: Size) -> None:
     loads, codecs = Loads(both, size), (JSON, PROTOBUF)
-    table.add("CPU of an idle second", await loads.idle(), "ms", None)
+    table.add("CPU of an idle second", await loads.idle(), "ms", 1)
     table.add("memory when idle", [master.pss_mb() for master in both], "MB", 0.25)
     for clients, write_goal in WRITE_GOALS.items():
         for codec in codecs:
@@ -68,9 +67,13 @@ async def measure(table: Table, both: list[Master], size: Size) -> None:
                 table.add(row, await loads.verb(verb, clients, codec), "ms", goal, codec)
     for codec in codecs:
         row = f"watch event, {size.watchers} watchers"
-        table.add(row, await loads.watch(codec), "ms", 0.40, codec)
+        costs, delays = await loads.watch(codec)
+        table.add(row, costs, "ms", 0.40, codec)
+        table.add("delay of a watch event, p99", delays, "ms", 1, codec)
     for pods in size.lists:
-        await loads.add_pods(pods)
+        costs = await loads.add_pods(pods)
+        if pods == max(size.lists):
+            table.add("create a Pod, 64 clients", costs, "ms", WRITE_GOALS[64])
         for codec in codecs:
             table.add(f"list of {pods:,} pods", await loads.list_pods(codec), "ms", 0.06, codec)
     table.add(f"time to bind {max(size.lists):,} pods", await loads.backlog(), "s", 0.5)
@@ -82,14 +85,17 @@ async def measure(table: Table, both: list[Master], size: Size) -> None:
 
 def run(table: Table, size: Size) -> None:
     with ExitStack() as stack:
-        both, used = [], []
+        both, used, took = [], [], []
         for start in (masters.wherry, masters.kubernetes):
             directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="wherry-bench-"))
+            began = time.perf_counter()
             both.append(stack.enter_context(start(Path(directory))))
             uvloop.run(asyncio.wait_for(admit_user(both[-1]), LONGEST_S))
+            took.append(time.perf_counter() - began)
             time.sleep(SETTLE_S)
             used.append(both[-1].cpu_s())
         table.add("CPU of a start", used, "s", 0.5)
+        table.add("time of a start", took, "s", 1)
         uvloop.run(asyncio.wait_for(measure(table, both, size), LONGEST_S))
 
 

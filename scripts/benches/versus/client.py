@@ -2,6 +2,7 @@
 
 import asyncio
 import ssl
+import time
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import dataclass
@@ -105,21 +106,22 @@ async def send_all(connections: Sequence[Connection], requests: Iterable[Request
     await asyncio.gather(*map(send, connections))
 
 
-async def until_seen(watch: client.Answer, mark: bytes, times: int) -> None:
-    """Read a watch of either codec until `mark` has come so often."""
+async def until_seen(watch: client.Answer, mark: bytes, times: int) -> list[float]:
+    """Read a watch of either codec until `mark` has come so often; return when it came."""
+    came: list[float] = []
     rest = b""
     async with aclosing(watch.body()) as pieces:
         async for piece in pieces:
             data = rest + piece
-            times -= data.count(mark)
-            if times <= 0:
-                return
+            came += [time.perf_counter()] * data.count(mark)
+            if len(came) >= times:
+                return came
             rest = data[1 - len(mark) :]
-    raise SystemExit(f"a watch ended {times} events early")
+    raise SystemExit(f"a watch ended after {len(came)} of {times} events")
 
 
 async def arrivals(watch: client.Answer, count: int) -> list[float]:
-    """Read a JSON watch until it has named `count` objects; return the loop's time for each."""
+    """Read a JSON watch until it has named `count` objects; return when each came."""
     seen: dict[str, float] = {}
     rest = b""
     async with aclosing(watch.body()) as pieces:
@@ -127,7 +129,7 @@ async def arrivals(watch: client.Answer, count: int) -> list[float]:
             *lines, rest = (rest + piece).split(b"\n")
             for event in map(orjson.loads, lines):
                 if event["type"] == "ADDED":
-                    seen[event["object"]["metadata"]["name"]] = asyncio.get_running_loop().time()
+                    seen[event["object"]["metadata"]["name"]] = time.perf_counter()
             if len(seen) >= count:
                 return list(seen.values())
     raise SystemExit(f"a watch ended after {len(seen)} of {count} objects: {lines[-1:]!r}")

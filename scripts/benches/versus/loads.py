@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import partial
+from statistics import quantiles
 from typing import Any
 
 import orjson
@@ -32,7 +33,6 @@ _DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 _BINDINGS = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings"
 _WRITES_PER_S = 50
 _MARK = "seen-by-a-watcher"
-_FILLERS = 16
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ class Size:
     idle_s: float
 
 
-WHOLE = Size({1: 1000, 64: 2000}, {1000: 20, 5000: 5}, 200, 200, 100, 1000, 10)
+WHOLE = Size({1: 1000, 64: 2000}, {1000: 50, 5000: 10}, 200, 200, 100, 1000, 10)
 SMALL = Size({1: 20, 64: 64}, {20: 2, 60: 2}, 5, 10, 2, 20, 2)
 
 
@@ -100,14 +100,15 @@ class Loads:
         send = partial(send_all, requests=requests)
         return await self._cost(clients, send, len(requests), writes=verb != "get")
 
-    async def watch(self, codec: Codec) -> list[float]:
-        """Return the cost of an event for one watcher, with its share of the write."""
+    async def watch(self, codec: Codec) -> tuple[list[float], list[float]]:
+        """Return an event's cost for one watcher, with its share of the write, and its p99 delay."""
         watchers, count = self._size.watchers, self._size.watched_writes
         first = 0 if codec is JSON else count
         writes = [
             codec.request("POST", CONFIG_MAPS, _config_map(first + n, _MARK)) for n in range(count)
         ]
-        readers: dict[Connection, Awaitable[object]] = {}
+        readers: dict[Connection, Awaitable[list[list[float]]]] = {}
+        delays = []
 
         async def prepare(connections: list[Connection]) -> None:
             path = await _watch_path(connections[0], CONFIG_MAPS)
@@ -117,19 +118,24 @@ class Loads:
             )
 
         async def write(connections: list[Connection]) -> None:
-            began = time.perf_counter()
+            began, sent = time.perf_counter(), []
             for number, request in enumerate(writes):
                 await asyncio.sleep(began + number / _WRITES_PER_S - time.perf_counter())
+                sent.append(time.perf_counter())
                 await connections[0].ask(request)
-            await readers[connections[0]]
+            came = await readers[connections[0]]
+            waits = [b - a for times in came for a, b in zip(sent, times, strict=True)]
+            delays.append(quantiles(waits, n=100, method="inclusive")[98])
 
-        return await self._cost(1 + watchers, write, count * watchers, writes=True, prepare=prepare)
+        events = count * watchers
+        return await self._cost(1 + watchers, write, events, writes=True, prepare=prepare), delays
 
-    async def add_pods(self, total: int) -> None:
-        """Create pods that no running scheduler takes, until there are `total`."""
+    async def add_pods(self, total: int) -> list[float]:
+        """Create pods that no running scheduler takes, up to `total`; return the cost of one."""
         requests = [JSON.request("POST", PODS, _waiting(n)) for n in range(self._pods, total)]
-        await self._cost(_FILLERS, partial(send_all, requests=requests), 1, writes=True)
         self._pods = total
+        send = partial(send_all, requests=requests)
+        return await self._cost(max(self._size.requests), send, len(requests), writes=True)
 
     async def list_pods(self, codec: Codec) -> list[float]:
         """Return the cost of a list of all pods."""
@@ -170,7 +176,7 @@ class Loads:
             async with connected(master.port, master.user, 2) as (writer, watcher):
                 path = await _watch_path(watcher, PODS) + "&labelSelector=app%3Dmany"
                 watch = await watcher.begin(JSON.request("GET", path))
-                began = asyncio.get_running_loop().time()
+                began = time.perf_counter()
                 await writer.ask(JSON.request("POST", _DEPLOYMENTS, body))
                 took.append((await arrivals(watch, self._size.replicas))[-1] - began)
             await self._until_quiet()

@@ -9,7 +9,6 @@ import json
 import ssl
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
@@ -17,7 +16,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from _report import TICKS, wait_until
+from _report import TICKS, fine_cpu_s, wait_until
 
 from comparelib import servers
 from support.ports import claim, claim_row
@@ -72,9 +71,8 @@ class Master:
 
 
 def _cpu_s(pid: int) -> float:
-    """Read the process's clock (clock_getcpuclockid(3)), which is finer than /proc's ticks."""
     ended = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
-    return time.clock_gettime(~pid << 3 | 2) + sum(map(int, ended)) / TICKS
+    return fine_cpu_s(pid) + sum(map(int, ended)) / TICKS
 
 
 def versions() -> str:
@@ -127,7 +125,9 @@ def kubernetes(directory: Path) -> Iterator[Master]:
     pki = Pki(directory)
     files = pki.files("apiserver")
     with ExitStack() as stack:
-        server = stack.enter_context(servers.kubernetes(directory, files, fsync=True))
+        # Without this authority, the controller manager and the scheduler keep logging errors.
+        flags = [f"--requestheader-client-ca-file={pki.front_proxy.ca}"]
+        server = stack.enter_context(servers.kubernetes(directory, files, flags, fsync=True))
 
         def kubeconfig(name: str) -> Path:
             path = directory / f"{name}.kubeconfig"
