@@ -2,7 +2,7 @@
 
 Three API servers take turns with short batches of the same requests: an earlier revision, asked by
 an administrator; this tree with 1,000 roles and bindings, asked by a user whom one of them
-authorizes; and the same with an audit log. A figure is the median difference of their CPU times
+authorizes; and the same with an audit log. A figure is the median ratio of their CPU times
 within a turn, so a machine that is busy now and then moves it little.
 """
 
@@ -32,12 +32,17 @@ ROLES, CLIENTS, BATCH = 1000, 8, 48
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 Request = Callable[[int], tuple[Any, ...]]
 """The arguments of `ask` for the request with a number."""
-OPERATIONS: dict[str, tuple[Request, float]] = {
-    "create ConfigMap": (lambda n: ("POST", CONFIG_MAPS, config_map(n)), 0.10),
-    "update ConfigMap": (lambda n: ("PUT", f"{CONFIG_MAPS}/cm-{n}", config_map(n, n + 1)), 0.10),
-    "get ConfigMap": (lambda n: ("GET", f"{CONFIG_MAPS}/cm-{n}"), 0.02),
-    "create Pod": (lambda n: ("POST", PODS, pod(n)), 0.10),
+OPERATIONS: dict[str, tuple[Request, float, float]] = {
+    "create ConfigMap": (lambda n: ("POST", CONFIG_MAPS, config_map(n)), 1.13, 1.04),
+    "update ConfigMap": (
+        lambda n: ("PUT", f"{CONFIG_MAPS}/cm-{n}", config_map(n, n + 1)),
+        1.13,
+        1.04,
+    ),
+    "get ConfigMap": (lambda n: ("GET", f"{CONFIG_MAPS}/cm-{n}"), 1.10, 1.14),
+    "create Pod": (lambda n: ("POST", PODS, pod(n)), 1.08, 1.02),
 }
+"""A request, its goal beside the earlier revision, and that of the audit log beside this tree."""
 
 
 class Side:
@@ -85,7 +90,7 @@ async def compare(report: Report, servers: list[Servers], turns: int) -> None:
             await admin.cost_ms(creation, range(ROLES))
         await ask(each.connection(), "GET", f"{RBAC}/clusterrolebindings?limit=1")  # all are cached
     sides = [Side(*pair) for pair in zip(servers, ("admin", USER, USER), strict=True)]
-    for name, (request, goal_ms) in OPERATIONS.items():
+    for name, (request, goal, audit_goal) in OPERATIONS.items():
         costs: dict[Side, list[float]] = {side: [] for side in sides}
         for turn in range(turns):
             for side in sides[turn % 3 :] + sides[: turn % 3]:
@@ -94,12 +99,18 @@ async def compare(report: Report, servers: list[Servers], turns: int) -> None:
                 )
         before, now, audited = costs.values()
         report.add(f"{name}: before", statistics.median(before), "ms/op")
-        report.add(f"{name}: added since", _added(before, now), "ms/op", f"<= {goal_ms}")
-        report.add(f"{name}: added by audit at Metadata", _added(now, audited), "ms/op", "<= 0.03")
+        report.add(f"{name}: now, to before", _ratio(now, before), "x", f"<= {goal}")
+        line = f"{name}: with audit at Metadata, to now"
+        report.add(line, _ratio(audited, now), "x", f"<= {audit_goal}")
+        if name == "create ConfigMap":
+            rules_ms = 1000 / _custom_rules.rate()
+            report.add("20 CEL rules", rules_ms, "ms/op")
+            line = "20 CEL rules, to that creation before"
+            report.add(line, rules_ms / statistics.median(before), "x", "<= 0.63")
 
 
-def _added(without: list[float], with_it: list[float]) -> float:
-    return statistics.median(b - a for a, b in zip(without, with_it, strict=True))
+def _ratio(costs: list[float], floors: list[float]) -> float:
+    return statistics.median(cost / floor for cost, floor in zip(costs, floors, strict=True))
 
 
 def main() -> int:
@@ -109,7 +120,6 @@ def main() -> int:
     parser.add_argument("--turns", type=int, default=30, help="batches of each request")
     options = parser.parse_args()
     report = Report("admission")
-    report.add("custom resources validated by 20 rules", _custom_rules.rate(), "1/s", ">= 2000")
     with ExitStack() as stack:
         old = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         archive = subprocess.check_output(["git", "archive", options.before, *SOURCE_ROOTS])

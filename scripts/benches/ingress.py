@@ -12,6 +12,8 @@ from _report import Report
 
 from support.network.ingress_rig import change_under_load, ingress_rig
 
+OFFERED_PER_S = 520
+
 
 async def measure(report: Report, changes: int, others: int) -> None:
     async with ingress_rig() as rig:
@@ -22,10 +24,12 @@ async def measure(report: Report, changes: int, others: int) -> None:
             rule = {"host": f"site-{n}.example", "http": {"paths": paths}}
             await rig.put("Ingress", f"site-{n}", spec={"rules": [rule]})
         async with rig.running():
-            outcomes, took_s = await change_under_load(rig, changes, 520)
+            outcomes, took_s = await change_under_load(rig, changes, OFFERED_PER_S)
     print(dict(outcomes))
     failed = outcomes.total() - outcomes["a"] - outcomes["b"]
-    report.add("requests", outcomes.total() / took_s, "/s", ">= 500")
+    rate = outcomes.total() / took_s
+    report.add("requests", rate, "/s")
+    report.add("requests, to those offered", rate / OFFERED_PER_S, "x", ">= 0.96")
     report.add(f"failed during {changes} changes", failed, "requests", "<= 0")
     report.add(f"a change until it is served, {others} other Ingresses", took_s / changes, "s")
 

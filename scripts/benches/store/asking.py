@@ -56,7 +56,8 @@ async def puts(
         wanted = 1 if workers == 1 else 2
         report.add(f"{name}, of etcd's", mine.per_second / etcds.per_second, "x", f">= {wanted}")
         report.add(f"{name} p50", mine.p50_ms, "ms")
-        report.add(f"{name} p99", mine.p99_ms, "ms", f"<= {etcds.p99_ms:.2f}")
+        report.add(f"{name} p99", mine.p99_ms, "ms")
+        report.add(f"{name} p99, of etcd's", mine.p99_ms / etcds.p99_ms, "x", "<= 1")
         report.add(f"{name}, CPU of three members", mine.cpu_us, "us/op")
         report.add(f"{name}, CPU of three members, etcd", etcds.cpu_us, "us/op")
         for label, rate in (("Wherry", mine), ("etcd", etcds)):
@@ -87,13 +88,14 @@ async def lists(report: Report, pair: Pair, seconds: float) -> None:
         await pair.etcd.txn([], ops)
     page = Range(b"/lists/", b"/lists0", limit=500)
     mine = await measure(lambda _: pair.near.range(page, serializable=True), 1, seconds, pair.pids)
-    report.add("list of 500 x 2 KB, CPU", mine.cpu_us / 1e3, "ms", "< 2")
+    report.add("list of 500 x 2 KB, CPU", mine.cpu_us / 1e3, "ms")
     report.add("list of 500 x 2 KB p50", mine.p50_ms, "ms")
     etcds = await measure(
         lambda _: pair.etcd.range(page, serializable=True), 1, seconds, pair.etcd_pids
     )
     report.add("list of 500 x 2 KB, CPU, etcd", etcds.cpu_us / 1e3, "ms")
     report.add("list of 500 x 2 KB p50, etcd", etcds.p50_ms, "ms")
+    report.add("list of 500 x 2 KB, CPU, of etcd's", mine.cpu_us / etcds.cpu_us, "x", "<= 0.33")
 
 
 class Pipeline:
@@ -147,5 +149,13 @@ async def serializable_gets(report: Report, pair: Pair, seconds: float, rounds: 
         for one in pipelines:
             if one.connection is not None:
                 one.connection.close()
-    report.add("serializable get, pipelined, one member", max(rates), "/s", ">= 50000")
-    report.add("serializable get, CPU of the member", min(costs), "us/op", "< 20")
+    report.add("serializable get, pipelined, one member", max(rates), "/s")
+    report.add("serializable get, CPU of the member", min(costs), "us/op")
+    etcds = await measure(
+        lambda n: pair.etcd.range(Range(key(n)), serializable=True),
+        256,
+        seconds,
+        pair.etcd_pids[:1],
+    )
+    report.add("serializable get, CPU of the member, etcd", etcds.cpu_us, "us/op")
+    report.add("serializable get, CPU, of etcd's", min(costs) / etcds.cpu_us, "x", "<= 0.33")

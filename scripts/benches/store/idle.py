@@ -12,7 +12,7 @@ async def idle(report: Report, pair: Pair, seconds: float) -> None:
     await asyncio.sleep(1)
     used, etcd_used = cpu_of(pair.pids), cpu_of(pair.etcd_pids)
     await asyncio.sleep(seconds)
-    report.add("idle, three members", (cpu_of(pair.pids) - used) / seconds * 100, "% core", "< 2")
-    report.add(
-        "idle, three members, etcd", (cpu_of(pair.etcd_pids) - etcd_used) / seconds * 100, "% core"
-    )
+    used, etcd_used = cpu_of(pair.pids) - used, cpu_of(pair.etcd_pids) - etcd_used
+    report.add("idle, three members", used / seconds * 100, "% core")
+    report.add("idle, three members, etcd", etcd_used / seconds * 100, "% core")
+    report.add("idle, three members, of etcd's", used / etcd_used, "x", "<= 0.54")

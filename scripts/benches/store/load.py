@@ -5,7 +5,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
-from _report import cpu_s
+from _report import fine_cpu_s
 
 Call = Callable[[int], Awaitable[object]]
 
@@ -28,7 +28,7 @@ def quantile(values: Sequence[float], part: float) -> float:
 
 def cpu_of(pids: Sequence[int]) -> float:
     """Return the CPU time that processes have used so far, in seconds."""
-    return sum(map(cpu_s, pids))
+    return sum(map(fine_cpu_s, pids))
 
 
 async def measure(call: Call, workers: int, seconds: float, pids: Sequence[int]) -> Rate:
