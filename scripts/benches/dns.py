@@ -1,7 +1,7 @@
 """Answers for cluster names in a second of the DNS process' CPU, over UDP on loopback.
 
 Each Service is asked for as a pod's resolver does: A and AAAA, and a name of the search path that
-does not exist.
+does not exist. The floor is a process that only sends each query back with the expected header.
 """
 
 import argparse
@@ -9,14 +9,17 @@ import asyncio
 import multiprocessing
 import socket
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
 from multiprocessing.synchronize import Event
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import orjson
 import uvloop
-from _report import Report, cpu_s
+from _report import Report, fine_cpu_s
 
 from support.ports import claim
 from wherry.api import kinds
@@ -40,7 +43,7 @@ KINDS = (
 """Domain, type, and the expected rcode and number of records; a query's identifier is its index."""
 
 
-async def serve(port: int, services: int, ready: Event) -> None:
+async def serve(services: int, port: int, ready: Event) -> None:
     clock = SystemClock()
     api = FakeApi(clock)
     for n in range(services):
@@ -65,9 +68,39 @@ async def serve(port: int, services: int, ready: Event) -> None:
         ready.set()
 
 
+async def echo(port: int, ready: Event) -> None:
+    def answer() -> None:
+        query, client = server.recvfrom(512)
+        reply = bytearray(query)
+        reply[3], reply[7] = KINDS[query[1]][2]
+        server.sendto(reply, client)
+
+    with socket.socket(type=socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.0.1", port))
+        asyncio.get_running_loop().add_reader(server, answer)
+        ready.set()
+        await asyncio.Event().wait()
+
+
+@contextmanager
+def running(main: Callable[[int, Event], Coroutine[Any, Any, None]]) -> Iterator[tuple[int, int]]:
+    """Run a server in a process of its own; yield its port and pid."""
+    (port,), context = claim(1), multiprocessing.get_context("fork")
+    ready = context.Event()
+    server = context.Process(target=lambda: uvloop.run(main(port, ready)))
+    server.start()
+    try:
+        if not ready.wait(60) or server.pid is None:
+            raise SystemExit("the server did not start")
+        yield port, server.pid
+    finally:
+        server.terminate()
+        server.join()
+
+
 def rate(port: int, pid: int, queries: Sequence[bytes]) -> float:
     """Ask, check each reply, and return the answers in a second of the server's CPU."""
-    before_s = cpu_s(pid)
+    before_s = fine_cpu_s(pid)
     with socket.socket(type=socket.SOCK_DGRAM) as client:
         client.connect(("127.0.0.1", port))
         client.settimeout(30)
@@ -79,7 +112,7 @@ def rate(port: int, pid: int, queries: Sequence[bytes]) -> float:
                 reply = client.recv(512)
                 if (reply[3] & 0xF, reply[7]) != KINDS[reply[1]][2]:
                     raise SystemExit(f"wrong reply: {reply!r}")
-    return len(queries) / (cpu_s(pid) - before_s)
+    return len(queries) / (fine_cpu_s(pid) - before_s)
 
 
 def main() -> int:
@@ -92,20 +125,14 @@ def main() -> int:
         for n in range(options.services)
         for index, (domain, wanted, _) in enumerate(KINDS)
     ]
-    (port,), context = claim(1), multiprocessing.get_context("fork")
-    ready = context.Event()
-    server = context.Process(target=lambda: uvloop.run(serve(port, options.services, ready)))
-    server.start()
+    with running(partial(serve, options.services)) as server:
+        first, again = (rate(*server, times * queries) for times in (1, 30))
+    with running(echo) as server:
+        floor = rate(*server, 30 * queries)
     report = Report("dns")
-    try:
-        if not ready.wait(60) or server.pid is None:
-            raise SystemExit("the server did not start")
-        first, again = (rate(port, server.pid, times * queries) for times in (1, 30))
-        report.add("cluster names, first query after a change", first, "/s a core")
-        report.add("cluster names, later queries", again, "/s a core", ">= 20000")
-    finally:
-        server.terminate()
-        server.join()
+    report.add("cluster names, first query after a change", first, "/s a core")
+    report.add("cluster names, later queries", again, "/s a core", ">= 20000")
+    report.add("cluster names, later queries, to the floor", again / floor, "x")
     return report.finish(options.json)
 
 

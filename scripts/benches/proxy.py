@@ -1,7 +1,7 @@
 """The proxy with 5,000 Services of 4 endpoints, in both modes, in network namespaces. Needs root.
 
 A sync is everything from decoded objects to the checkpoint and the kernel. CPU times include `nft` and
-`iptables-restore`.
+`iptables-restore`, whose own CPU time for the same input is the floor of a sync.
 """
 
 import argparse
@@ -16,6 +16,7 @@ import tempfile
 import time
 from ipaddress import IPv4Address
 from pathlib import Path
+from typing import NamedTuple
 
 import _policy
 import msgspec
@@ -52,8 +53,16 @@ def objects(number: int, *, moved: bool = False) -> Objects:
     return msgspec.convert(service, Service), msgspec.convert(one, EndpointSlice)
 
 
-def cpu_s() -> float:
-    return time.process_time() + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+class Cost(NamedTuple):
+    """Of one pass; `cpu_s` includes `floor_s`, which `nft` or the iptables programs used."""
+
+    wall_s: float
+    cpu_s: float
+    floor_s: float
+
+
+def children_s() -> float:
+    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
 
 class Node:
@@ -66,13 +75,13 @@ class Node:
             "IPv4", proxier, NetlinkConntrack(host.thread), NetlinkNodeHost(host.thread)
         )
 
-    async def sync(self, changed: list[Objects], *, resync: bool = False) -> tuple[float, float]:
-        """Return the seconds that a pass takes, and its seconds of CPU."""
-        began, used = time.perf_counter(), cpu_s()
+    async def sync(self, changed: list[Objects], *, resync: bool = False) -> Cost:
+        began, own, children = time.perf_counter(), time.process_time(), children_s()
         found = {s.metadata.key: portals(s, [one], node="node-1") for s, one in changed}
         await self._checkpoint.update({"IPv4": found}, [])
         await self._rules.apply(found, FACTS, resync=resync)
-        return time.perf_counter() - began, cpu_s() - used
+        floor_s = children_s() - children
+        return Cost(time.perf_counter() - began, time.process_time() - own + floor_s, floor_s)
 
 
 def connect_s(address: str) -> float:
@@ -92,16 +101,20 @@ def connect_s(address: str) -> float:
 async def measure(report: Report, mode: str, count: int, made: Lab) -> None:
     large, small = made.hosts
     node, services = Node(large, mode, made.directory), [objects(number) for number in range(count)]
-    wall_s, used_s = await node.sync(services)
+    wall_s, used_s, floor_s = await node.sync(services)
     report.add(f"{mode}: full sync of {count} Services", wall_s, "s", f"< {FULL_SYNC_S[mode]}")
     report.add(f"{mode}: the same, CPU", used_s, "s")
-    report.add(f"{mode}: resync without drift, CPU", (await node.sync([], resync=True))[1], "s")
+    report.add(f"{mode}: the same, to the floor", used_s / floor_s, "x")
+    report.add(f"{mode}: resync without drift, CPU", (await node.sync([], resync=True)).cpu_s, "s")
     for what, changes in (
         ("one endpoint replaced", [objects(n, moved=True) for n in range(5)]),
         ("one Service added", [objects(count + n) for n in range(5)]),
     ):
-        costs = [(await node.sync([change]))[1] for change in changes]
-        report.add(f"{mode}: {what}, CPU", 1000 * statistics.median(costs), "ms", "< 30")
+        costs = [await node.sync([change]) for change in changes]
+        used_s = statistics.median(cost.cpu_s for cost in costs)
+        report.add(f"{mode}: {what}, CPU", 1000 * used_s, "ms", "< 30")
+        ratio = statistics.median(cost.cpu_s / cost.floor_s for cost in costs)
+        report.add(f"{mode}: {what}, to the floor", ratio, "x")
 
     await Node(small, mode, made.directory).sync(services[-1:])
     for host in (large, small):  # the host itself answers for every endpoint
