@@ -6,7 +6,7 @@ and after a failure that may pass it is run again.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
@@ -99,7 +99,7 @@ class Action:
 
     title: str
     icon: str
-    run: Callable[[Session, Subject], Awaitable[None]]
+    run: Callable[[Session, Subject], Coroutine[Any, Any, None]]
     applies: Callable[[Subject], bool] = lambda _: True
     verb: str = "patch"
     subresource: str = ""

@@ -12,7 +12,7 @@ from nicegui import ui
 from wherry.api import kinds as k
 from wherry.api.errors import ForbiddenError, NotFoundError, WherryError
 from wherry.api.kinds import Kind
-from wherry.api.objects import Meta, Node, Pod
+from wherry.api.objects import Meta, Node
 from wherry.dashboard.rows import SEVERITY, Tone
 from wherry.dashboard.session import Session
 from wherry.dashboard.views.kinds import title_of
@@ -21,6 +21,7 @@ from wherry.dashboard.widgets import box, card, heading, link, state, text
 from wherry.explain.reader import CachedReader
 from wherry.explain.survey import Problem, Survey, survey
 from wherry.scheduler.cache.resource import Resources, requests_of, resources_of
+from wherry.scheduler.views import Pod
 
 _COUNTED: Final = (k.NODE, k.POD, k.DEPLOYMENT, k.STATEFUL_SET, k.DAEMON_SET, k.JOB, k.SERVICE)
 _NODE_METRICS: Final = "nodes.metrics.k8s.io"
