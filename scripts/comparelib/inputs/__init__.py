@@ -1,7 +1,8 @@
 """Generates cases from a seed. Each family has a file, and draws from a random source of its own.
 
 Neither server may be made to call anybody. So a changed webhook, APIService or definition is only
-ever sent as a dry run, and the stored samples of these kinds name nobody to call.
+ever sent as a dry run, and the stored samples of these kinds name nobody to call. ComponentStatuses are
+never read: kube-apiserver would probe the ports of a scheduler and a controller manager on this machine.
 """
 
 from collections.abc import Callable, Iterator, Sequence
