@@ -72,7 +72,7 @@ THROUGH_DEVICE = """
 import socket, sys
 for target in sys.argv[2:]:
     with socket.socket() as s:
-        s.settimeout(2); s.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, sys.argv[1].encode())
+        s.settimeout(5); s.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, sys.argv[1].encode())
         host, port = target.split(":")
         if s.connect_ex((host, int(port))) == 0:
             print(target)
@@ -251,17 +251,22 @@ def test_nothing_but_exports_passes_even_if_the_peer_drops_its_own_rules(sides):
             "10.96.0.1:443",
         ]
         device = side.device(node)
-        side.lab("stop", node, "proxy")
+        # Only tunnel and rules stay: nothing may restore the rules, move a gateway, or dial anew.
+        stopped = [(each, "master-1", "addon-multicluster") for each in sides]
+        stopped += [(each, each.gateway, "proxy") for each in reversed(sides)]
+        for each, *process in stopped:
+            each.lab("stop", *process)
         side.on(node, "nft", "delete table inet wherry-link")
         key = side.link["spec"]["peerPublicKey"]
         side.on(node, "wg", "set", device, "peer", key, "allowed-ips", "0.0.0.0/0")
         # The same addresses exist here: this node's own rules must not translate or drop them.
         side.on(node, "nft", _UNTRACKED.replace("$device", device))
-        targets = (ports[other.name], *closed)
+        targets = (ports[other.name], *closed, ports[other.name])
         reached = side.on(node, sys.executable, "-c", THROUGH_DEVICE, device, *targets)
         side.on(node, "nft", "delete table ip untracked")
-        side.lab("start", node, "proxy")
-        assert reached.split() == [ports[other.name]]
+        for each, *process in reversed(stopped):
+            each.lab("start", *process)
+        assert reached.split() == [ports[other.name]] * 2
         side.gets(other.name, other.name)
 
 
