@@ -20,7 +20,7 @@ import uvloop
 from _report import Report
 from versus import masters
 from versus.client import JSON, PROTOBUF, Codec
-from versus.loads import SMALL, WHOLE, Loads, Size, admit_user
+from versus.loads import SMALL, WHOLE, EventsMissingError, Loads, Size, admit_user
 from versus.masters import Master
 
 SETTLE_S = 5.0
@@ -47,12 +47,16 @@ class Table:
         self._report.add(f"{line}: Wherry", ours, unit)
         self._report.add(f"{line}: Kubernetes", theirs, unit)
         if min(ours, theirs) <= 0:
-            print(f"{line}: no ratio, the load was too small to measure")
+            self.not_measured(line, "the load was too small")
             return
         self.ratios[row][codec.name] = ours / theirs
         self.goals[row] = goal
         wanted = f"<= {goal}" if codec is JSON else ""
         self._report.add(f"{line}: ratio", ours / theirs, "x", wanted)
+
+    def not_measured(self, line: str, why: str) -> None:
+        """Count a row as missed; the run goes on."""
+        self._report.add(f"{line}: not measured, {why}", 1, "row", "<= 0")
 
 
 async def measure(table: Table, both: list[Master], size: Size) -> None:
@@ -67,9 +71,13 @@ async def measure(table: Table, both: list[Master], size: Size) -> None:
                 table.add(row, await loads.verb(verb, clients, codec), "ms", goal, codec)
     for codec in codecs:
         row = f"watch event, {size.watchers} watchers"
-        costs, delays = await loads.watch(codec)
-        table.add(row, costs, "ms", 0.40, codec)
-        table.add("delay of a watch event, p99", delays, "ms", 1, codec)
+        try:
+            costs, delays = await loads.watch(codec)
+        except* EventsMissingError as group:
+            table.not_measured(f"{row}, {codec.name}", str(group.exceptions[0]))
+        else:
+            table.add(row, costs, "ms", 0.40, codec)
+            table.add("delay of a watch event, p99", delays, "ms", 1, codec)
     for pods in size.lists:
         costs = await loads.add_pods(pods)
         if pods == max(size.lists):

@@ -107,7 +107,7 @@ async def send_all(connections: Sequence[Connection], requests: Iterable[Request
 
 
 async def until_seen(watch: client.Answer, mark: bytes, times: int) -> list[float]:
-    """Read a watch of either codec until `mark` has come so often; return when it came."""
+    """Read a watch of either codec until it ends or `mark` has come so often; return when it came."""
     came: list[float] = []
     rest = b""
     async with aclosing(watch.body()) as pieces:
@@ -115,21 +115,31 @@ async def until_seen(watch: client.Answer, mark: bytes, times: int) -> list[floa
             data = rest + piece
             came += [time.perf_counter()] * data.count(mark)
             if len(came) >= times:
-                return came
+                break
             rest = data[1 - len(mark) :]
-    raise SystemExit(f"a watch ended after {len(came)} of {times} events")
+    return came
 
 
-async def arrivals(watch: client.Answer, count: int) -> list[float]:
-    """Read a JSON watch until it has named `count` objects; return when each came."""
-    seen: dict[str, float] = {}
-    rest = b""
-    async with aclosing(watch.body()) as pieces:
-        async for piece in pieces:
-            *lines, rest = (rest + piece).split(b"\n")
-            for event in map(orjson.loads, lines):
-                if event["type"] == "ADDED":
-                    seen[event["object"]["metadata"]["name"]] = time.perf_counter()
-            if len(seen) >= count:
-                return list(seen.values())
-    raise SystemExit(f"a watch ended after {len(seen)} of {count} objects: {lines[-1:]!r}")
+async def arrivals(
+    port: int, tls: ssl.SSLContext, path: str, version: str, count: int
+) -> list[float]:
+    """Watch `path` (with a query) until `count` objects were added; return when each came.
+
+    Kubernetes ends a watch that falls behind in a burst. It is resumed, as an informer does it.
+    """
+    came: list[float] = []
+    while True:
+        async with connected(port, tls, 1) as (connection,):
+            request = JSON.request("GET", f"{path}&watch=1&resourceVersion={version}")
+            async with aclosing((await connection.begin(request)).body()) as pieces:
+                rest = b""
+                async for piece in pieces:
+                    *lines, rest = (rest + piece).split(b"\n")
+                    for event in map(orjson.loads, lines):
+                        if event["type"] == "ERROR":
+                            raise SystemExit(f"a watch failed: {event['object']}")
+                        version = event["object"]["metadata"]["resourceVersion"]
+                        came += [time.perf_counter()] * (event["type"] == "ADDED")
+                    if len(came) >= count:
+                        return came
+        print(f"a watch on port {port} ended after {len(came)} of {count} objects, and is resumed")

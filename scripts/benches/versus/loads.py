@@ -35,6 +35,10 @@ _WRITES_PER_S = 50
 _MARK = "seen-by-a-watcher"
 
 
+class EventsMissingError(Exception):
+    """A server has ended a watch that fell behind; the load's cost would be too low."""
+
+
 @dataclass(frozen=True)
 class Size:
     """How large the loads are."""
@@ -111,7 +115,8 @@ class Loads:
         delays = []
 
         async def prepare(connections: list[Connection]) -> None:
-            path = await _watch_path(connections[0], CONFIG_MAPS)
+            version = await _version(connections[0], CONFIG_MAPS)
+            path = f"{CONFIG_MAPS}?watch=1&resourceVersion={version}"
             watches = [await each.begin(codec.request("GET", path)) for each in connections[1:]]
             readers[connections[0]] = asyncio.gather(
                 *(until_seen(watch, _MARK.encode(), count) for watch in watches)
@@ -124,7 +129,9 @@ class Loads:
                 sent.append(time.perf_counter())
                 await connections[0].ask(request)
             came = await readers[connections[0]]
-            waits = [b - a for times in came for a, b in zip(sent, times, strict=True)]
+            waits = [b - a for times in came for a, b in zip(sent, times, strict=False)]
+            if missing := count * watchers - len(waits):
+                raise EventsMissingError(f"watches ended early, and {missing} events did not come")
             delays.append(quantiles(waits, n=100, method="inclusive")[98])
 
         events = count * watchers
@@ -157,10 +164,10 @@ class Loads:
         for master in self._masters:
             async with connected(master.port, master.user, 1) as (connection,):
                 await send_all([connection], nodes)
-                path = await _watch_path(connection, PODS) + "&fieldSelector=spec.nodeName!%3D"
-                watch = await connection.begin(JSON.request("GET", path))
-                with master.second_scheduler():
-                    bound = await arrivals(watch, self._pods)
+                version = await _version(connection, PODS)
+            path = f"{PODS}?fieldSelector=spec.nodeName!%3D"
+            with master.second_scheduler():
+                bound = await arrivals(master.port, master.user, path, version, self._pods)
             took.append(bound[-1] - bound[0])
             await self._until_quiet()
         return took
@@ -173,12 +180,12 @@ class Loads:
         body = {"metadata": {"name": "many"}, "spec": spec | {"replicas": self._size.replicas}}
         took = []
         for master in self._masters:
-            async with connected(master.port, master.user, 2) as (writer, watcher):
-                path = await _watch_path(watcher, PODS) + "&labelSelector=app%3Dmany"
-                watch = await watcher.begin(JSON.request("GET", path))
-                began = time.perf_counter()
-                await writer.ask(JSON.request("POST", _DEPLOYMENTS, body))
-                took.append((await arrivals(watch, self._size.replicas))[-1] - began)
+            async with connected(master.port, master.user, 1) as (connection,):
+                version, began = await _version(connection, PODS), time.perf_counter()
+                await connection.ask(JSON.request("POST", _DEPLOYMENTS, body))
+            path = f"{PODS}?labelSelector=app%3Dmany"
+            made = await arrivals(master.port, master.user, path, version, self._size.replicas)
+            took.append(made[-1] - began)
             await self._until_quiet()
         return took
 
@@ -218,9 +225,9 @@ class Loads:
         return [each.result() for each in totals]
 
 
-async def _watch_path(connection: Connection, path: str) -> str:
+async def _version(connection: Connection, path: str) -> str:
     listed = orjson.loads(await connection.ask(JSON.request("GET", f"{path}?limit=1")))
-    return f"{path}?watch=1&resourceVersion={listed['metadata']['resourceVersion']}"
+    return str(listed["metadata"]["resourceVersion"])
 
 
 def _config_map(number: int, text: str) -> dict[str, Any]:
