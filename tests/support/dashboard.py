@@ -45,7 +45,8 @@ class Served:
 
 @contextmanager
 def dashboard(kubeconfig: Path | str, *, wherry: tuple[str, ...] = ()) -> Iterator[Served]:
-    command = [*(wherry or (sys.executable, "-m", "wherry.cli")), "dashboard", "--no-browser"]
+    command = ["/bin/sh", "-c", 'trap "" INT; exec "$@"', "sh"]  # as a script's `&` starts it
+    command += [*(wherry or (sys.executable, "-m", "wherry.cli")), "dashboard", "--no-browser"]
     command += ["--port", "0", "--kubeconfig", str(kubeconfig)]
     with (
         tempfile.TemporaryFile("w+") as errors,

@@ -61,7 +61,8 @@ def command(port: int | None, no_browser: bool, kubeconfig: Path | None, context
 
     flags = ["--kubeconfig", str(kubeconfig)] if kubeconfig else []
     flags += ["--context", context] if context else []
-    # uvicorn shuts down at a signal, and then raises it again.
+    # uvicorn shuts down at a signal, and then raises it again. A script's `&` leaves SIGINT ignored.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     with _listen(port) as listener, suppress(KeyboardInterrupt):
         asyncio.run(serve(partial(load, kubeconfig, context), flags, listener, ready))
