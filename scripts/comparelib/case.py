@@ -24,7 +24,7 @@ class Request(msgspec.Struct, frozen=True, omit_defaults=True):
     body: Any = None
     media: str = JSON
     user: str = ""
-    """Who is impersonated; the administrator asks."""
+    """The user that the administrator's client impersonates."""
     writes_back: bool = False
     """The body is a merge patch. Each server gets its own last object, changed by that patch."""
 

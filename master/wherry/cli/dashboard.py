@@ -54,7 +54,7 @@ def command(port: int | None, no_browser: bool, kubeconfig: Path | None, context
 
     def ready(url: str, once: str) -> None:
         click.echo(
-            f"The dashboard is at {url}\nWhoever has this URL has your rights. Ctrl-C ends it."
+            f"The dashboard is at {url}\nThis URL gives your rights: keep it secret. Ctrl-C ends the dashboard."
         )
         if not no_browser and _has_screen():  # some browsers' commands do not return
             threading.Thread(target=webbrowser.open, args=(once,), daemon=True).start()

@@ -1,4 +1,4 @@
-"""Who may do what: random roles, and reviews and real requests of those who have them."""
+"""Generates random roles, and reviews and real requests of the users bound to them."""
 
 from collections.abc import Iterator
 from random import Random

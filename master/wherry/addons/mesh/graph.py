@@ -1,4 +1,4 @@
-"""Who calls whom, with rate, errors and latency, from two readings of the sidecars' metrics. Pure.
+"""Computes each call's rate, errors and latency from two readings of the sidecars' metrics. Pure.
 
 The caller's sidecar counts, so the latency includes the network and the server's sidecar, and a
 request that was retried counts once. Callers without a sidecar are not seen.

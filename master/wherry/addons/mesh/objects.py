@@ -139,5 +139,5 @@ def _config_topics(config: Config) -> Iterator[Topic]:
 
 
 def _own(kind: Kind, view: Config | HttpRoute, services: list[str]) -> Iterator[Topic]:
-    """Who may write in one namespace must not redirect the calls to the Services of another."""
+    """A route of one namespace must not redirect the calls to the Services of another."""
     return ((kind.kind, key) for key in services if key.startswith(f"{view.metadata.namespace}/"))

@@ -103,7 +103,7 @@ class PeerAuthentication(Strict, frozen=True, kw_only=True):
 
 
 class Source(Filled, frozen=True, kw_only=True):
-    """Who calls; all fields must match. A value may begin or end with `*`."""
+    """The caller; all fields must match. A value may begin or end with `*`."""
 
     principals: Values = None
     not_principals: Values = None

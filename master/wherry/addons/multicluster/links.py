@@ -217,7 +217,7 @@ def _imports(links: Sequence[ClusterLink], caches: Caches) -> dict[str, tuple[Im
 
 
 def _ipv4(text: str) -> str | None:
-    """Whoever may create Services could make a headless one under the derived name."""
+    """The Service with the derived name may be a user's headless one, without an address."""
     return text if text.count(".") == 3 and ":" not in text else None
 
 

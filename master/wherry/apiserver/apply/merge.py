@@ -72,8 +72,8 @@ def _merge_lists(live: list[Any], config: list[Any], typ: Type) -> list[Any]:
 def prune(merged: dict[str, Any], last: FieldSet, owned: FieldSet, typ: Type) -> dict[str, Any]:
     """Return the object without what only `last` had.
 
-    Who owns anything in a field of a struct holds that field. So a probe whose port was given up goes as a
-    whole, with the defaults in it that nobody owns; it stays if another manager owns its `periodSeconds`.
+    A manager that owns anything in a struct's field holds that field. So a probe whose port was given up
+    goes as a whole, with the defaults in it that nobody owns; it stays if another manager owns its `periodSeconds`.
     Elements of lists and keys of maps belong only to who owns them as such.
 
     Args:
