@@ -90,7 +90,7 @@ def _field(number: int, schema: Object, value: Any) -> bytes:
     if schema.get("type") in ("integer", "boolean"):
         return _number(number, int(value))
     if schema.get("type") == "number":
-        return _varint(number << 3 | 1) + struct.pack("<d", value)
+        return varint(number << 3 | 1) + struct.pack("<d", value)
     return _block(number, b64decode(value) if schema.get("format") == "byte" else value.encode())
 
 
@@ -121,7 +121,8 @@ def _referred(name: str, value: Any) -> bytes:  # noqa: PLR0911 - one for each s
     return _message(name, value)
 
 
-def _varint(value: int) -> bytes:
+def varint(value: int) -> bytes:
+    """Return a protobuf varint; a negative value has 64 bits."""
     value &= 0xFFFF_FFFF_FFFF_FFFF
     out = bytearray()
     while value > 0x7F:
@@ -132,11 +133,11 @@ def _varint(value: int) -> bytes:
 
 
 def _number(number: int, value: int) -> bytes:
-    return _varint(number << 3) + _varint(value)
+    return varint(number << 3) + varint(value)
 
 
 def _block(number: int, body: bytes) -> bytes:
-    return _varint(number << 3 | 2) + _varint(len(body)) + body
+    return varint(number << 3 | 2) + varint(len(body)) + body
 
 
 def _text(number: int, text: str) -> bytes:

@@ -9,6 +9,8 @@ from typing import Any
 
 import orjson
 
+from wherry.apiserver.bodies.protobuf.encode import varint
+
 _METHODS = {
     "get": 2,
     "put": 3,
@@ -33,17 +35,8 @@ def encode(document: Mapping[str, Any]) -> bytes:
     )
 
 
-def _varint(number: int) -> bytes:
-    out = bytearray()
-    while number > 0x7F:
-        out.append(number & 0x7F | 0x80)
-        number >>= 7
-    out.append(number)
-    return bytes(out)
-
-
 def _field(number: int, body: bytes) -> bytes:
-    return _varint(number << 3 | 2) + _varint(len(body)) + body
+    return varint(number << 3 | 2) + varint(len(body)) + body
 
 
 def _text(number: int, text: str | None) -> bytes:
@@ -51,7 +44,7 @@ def _text(number: int, text: str | None) -> bytes:
 
 
 def _true(number: int) -> bytes:
-    return _varint(number << 3) + b"\x01"
+    return varint(number << 3) + b"\x01"
 
 
 def _texts(number: int, texts: Iterable[str]) -> bytes:
